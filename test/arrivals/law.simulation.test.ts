@@ -1,6 +1,7 @@
 /**
- * Callers that keep arriving don't delay each other. A caller in a loop waits for its last call, so loops hide a
- * mechanism that waits for a pause, or that serves one caller after the other. Here its backlog would grow.
+ * Latency under open-loop load: calls arrive at random times, whether earlier ones have ended or not. Runs each
+ * operation of `table.ts` on each connection of `stores.ts`. A closed loop would hide a mechanism that waits for a
+ * pause, or that serves callers one at a time. Here the backlog of such a mechanism would grow.
  */
 import { describe, expect, it } from "vitest"
 import { chooseSeed } from "@weft/domain/testing/Prng"
@@ -37,9 +38,9 @@ describe("no take starves", () => {
   const longest = async (name: string, load: Load) =>
     Math.max(...(await measure(ways["without a cache"]!, table[name]!, load, seed)))
 
-  it(`beside offers to a queue that is nearly empty (WEFT_SEED=${seed})`, async () =>
+  it(`during offers to a queue that is nearly empty (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.offer to takers", { processes: 1, callsPerRoundTrip: 2, calls: 800 })).toBeLessThan(30))
 
-  it(`beside the allotments of its own process (WEFT_SEED=${seed})`, async () =>
+  it(`during two-phase takes of its own process (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.poll", { processes: 3, callsPerRoundTrip: 8, calls: 800 })).toBeLessThan(60))
 })

@@ -48,6 +48,6 @@ export const measure = (way: Way, row: Row, load: Load, seed: number): Promise<A
     return yield* Fiber.joinAll(fibers)
   })
   const limited = program.pipe(Effect.timeout("1 minute"), Effect.scoped, Effect.provide(Logger.layer([])))
-  // Each step has got its services from its process.
+  // Each step has received its services from its process.
   return sim.run(limited as Effect.Effect<Array<number>, unknown>)
 }

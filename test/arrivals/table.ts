@@ -1,4 +1,4 @@
-/** A row for each kind of call that shares reads, commits or waits with the calls beside it. */
+/** A row for each kind of call that shares reads, commits or waits with concurrent calls. */
 import { Array, Effect, Exit, Schema, Stream } from "effect"
 import { Coordination, DCounter, DJobs, DMap, DQueue, DTopic, Lock, Tx } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
@@ -39,7 +39,7 @@ export interface Row {
 
 const concurrently = { concurrency: "unbounded" } as const
 
-/** So many that a consumer is free for each item. */
+/** Enough that a consumer is free for each item. */
 const consumers = 64
 
 const inLoops = (step: Step): Step => Effect.all(Array.replicate(Effect.forever(step), consumers), concurrently)

@@ -39,7 +39,7 @@ const on = <A, E>(store: string, self: Effect.Effect<A, E, Store | Backend>) => 
   return Effect.provide(self, Layer.merge(Store.layer(backend), backend))
 }
 
-/** The bytes of all keys and values, except those that belong to the place. */
+/** The bytes of all keys and values, except the records of moves, which differ by location. */
 const allCells = Effect.map(
   Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] })),
   ({ ranges }) =>
@@ -75,7 +75,7 @@ const timeout = isFullScale ? 1_800_000 : 900_000
 
 onRedis("weft backup and weft restore", ({ address }) => {
   it(
-    "move a store with everything from a file to Redis, to three servers and to a file, and it is equal",
+    "preserve every cell from a file to Redis, to three Raft servers, and to a file again",
     { timeout },
     () =>
       run(
@@ -111,7 +111,7 @@ onRedis("weft backup and weft restore", ({ address }) => {
   )
 
   for (const kind of ["a file", "Redis"]) {
-    it(`copy ${kind} beside a process that writes as fast as it can, and survive being killed`, { timeout }, () =>
+    it(`copy ${kind} while a process writes as fast as it can, and survive being killed`, { timeout }, () =>
       run(
         Effect.gen(function* () {
           const here = yield* directory

@@ -35,7 +35,7 @@ const watchForFaults = `{
   }).observe(document, { subtree: true, childList: true, characterData: true })
 }`
 
-/** Opens the board for a new member, who has a line of their own to nginx. */
+/** Opens the board for a new member, who has a proxy of their own in front of nginx. */
 const openTab = async (browser: Browser, site: Site, user: string, release = 1) => {
   await site.run(members.set([user, team], true))
   const [scope, page] = [Scope.makeUnsafe(), await browser.newPage()]

@@ -9,7 +9,7 @@ import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 
 onCeph("weft member raise-epoch", ({ address }) =>
-  it("tells programs that a pool was replaced by an older copy", async () => {
+  it("raises the epoch, which tells clients that the pool was replaced by an older copy", async () => {
     const store = address()
     const read = Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [] }))
     expect((await runWeft({ WEFT_STORE: store })("list")).errors).toContain("does not exist")

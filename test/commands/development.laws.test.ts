@@ -1,4 +1,7 @@
-/** A store for each test, resets, and commands that create nothing, on real servers. */
+/**
+ * Features for development, on real Redis and PostgreSQL: temporary stores, `reset`, and that a command with a mistyped
+ * address creates no store.
+ */
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { it } from "@effect/vitest"
@@ -51,7 +54,7 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
     expect(await server().ask("select from pg_namespace where nspname = 'mistyped'")).toEqual([])
   })
 
-  it.live("each opening of a temporary store has its own, and leaves no row", () =>
+  it.live("each opening with temporary=true gets a store of its own, and leaves no row", () =>
     Effect.gen(function* () {
       const store = longLeaseStore(Backends.layer(`${url()}?temporary=true`))
       const test = (n: number) => Effect.provide(Effect.andThen(users.set(`${n}`, n), users.values()), store)
@@ -70,7 +73,7 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
     }).pipe(Effect.provide(longLeaseStore(Backends.layer(`${url()}?weftSchema=queued`))))
   })
 
-  it.live("a store can be emptied more often than it has epochs, while a worker runs", () =>
+  it.live("repeated resets empty the store without using up epochs, while a worker runs", () =>
     Effect.gen(function* () {
       const epoch = Effect.map(Tx.versioned(users.size), ({ version }) => epochOf(version))
       const first = yield* epoch

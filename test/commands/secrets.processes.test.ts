@@ -99,7 +99,7 @@ it("a password in an address needs no encoding, unless it could be a setting", a
   expect(error.message).toContain("? as %3F")
 })
 
-it("stores, Raft logs, backups and exports are for their owner, unless `mode` says otherwise", () =>
+it("stores, Raft logs, backups and exports are readable only by their owner, unless `mode` says otherwise", () =>
   Effect.gen(function* () {
     const at = yield* directory
     const weft = (line: string) =>

@@ -1,4 +1,7 @@
-/** A Schema that waits works, or its error names the rule. Both cures that this error advises work. */
+/**
+ * An asynchronous Schema either works, or fails with an error that says it must be synchronous. Both fixes that this
+ * error advises work: a synchronous transformation, and `Schema.toEncoded`.
+ */
 import { Effect, Layer, Option, Schema, SchemaGetter, type Scope, Stream } from "effect"
 import { RpcTest } from "effect/rpc"
 import { Activity, Workflow } from "effect/workflow"
@@ -100,7 +103,7 @@ const refused: Readonly<Record<string, (text: Text) => Program>> = {
   "a command's result": (text) => replicated(Schema.String, text)
 }
 
-it.each(Object.entries(refused))("the error names the rule, and its advice works: %s", async (_, use) => {
+it.each(Object.entries(refused))("%s must be synchronous, and the error's advice works", async (_, use) => {
   await expect(inStore(() => use(Waiting))).rejects.toThrow("must be synchronous")
   for (const cure of [Immediate, Schema.toEncoded(Waiting)]) await inStore(() => use(cure))
 })
@@ -120,7 +123,7 @@ test("stored values can get an index, also with a migration, once their Schema i
   expect(yield* migrated(Immediate)).toEqual(Option.some(7))
 })
 
-test("a failed job says why its error has lost its type", function* () {
+test("a job's error with an asynchronous Schema is stored only as text, and says so", function* () {
   const jobs = DJobs.make("jobs", { value: key, error: Card })
   for (const [id, error] of [
     ["typed", card],
@@ -133,7 +136,7 @@ test("a failed job says why its error has lost its type", function* () {
   }
 })
 
-test("a document refuses a default that waits, until the field is set", function* () {
+test("a document refuses an asynchronous default, until the field is set", function* () {
   yield* DDoc.make("doc", { value: Schema.Struct({ a: key }), initial: { a: 0 } }).set({ a: 1 })
   const b = key.pipe(Schema.withDecodingDefaultKey(Effect.promise(async () => 0)))
   const doc = DDoc.make("doc", { value: Schema.Struct({ a: key, b }), initial: { a: 0, b: 0 } })
@@ -142,7 +145,7 @@ test("a document refuses a default that waits, until the field is set", function
   expect(yield* doc.get).toEqual({ a: 1, b: 2 })
 })
 
-test("a migration from it to a plain Schema works", function* () {
+test("a migration from an asynchronous Schema to a plain one works", function* () {
   yield* stored
   yield* DRef.make("ref", { value: Card, initial: { text: "?" } }).set(card)
   yield* DQueue.make("queue", { value: Card }).offer(card)
@@ -157,13 +160,13 @@ test("a migration from it to a plain Schema works", function* () {
   expect(yield* DMap.make("cards", { key, value: Schema.String }).values()).toEqual(["abc"])
 })
 
-test("a workflow and its steps work", function* () {
+test("a workflow and its steps accept asynchronous Schemas", function* () {
   const Pay = Workflow.make("Pay", { payload: Card.fields, idempotencyKey: ({ text }) => text, success: Card })
   const worker = Pay.toLayer((given) => Activity.make({ name: "step", success: Card, execute: Effect.succeed(given) }))
   expect(yield* Effect.provide(Pay.execute(card), Layer.provideMerge(worker, WeftWorkflow.layer()))).toEqual(card)
 })
 
-test("a client's template finds a tuple", function* () {
+test("a client's template finds a tuple with an asynchronous Schema", function* () {
   const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Card]) })
   const found = asClient({ space }, (remote) => Effect.andThen(remote.space.out([card]), remote.space.readAll([card])))
   expect(yield* found).toEqual([[card]])
@@ -176,7 +179,7 @@ test("the error of a tuple space's worker keeps its type", function* () {
   expect(error).toBeInstanceOf(Declined)
 })
 
-test("a list comes in chunks", function* () {
+test("a query's list with an asynchronous Schema is streamed in chunks", function* () {
   const run = () => Effect.succeed([card])
   const api = { list: ServerQuery.make("list", { payload: {}, success: Schema.Array(Card), run }) }
   const handlers: any = yield* Layer.build(layerHandlers(api))

@@ -1,4 +1,4 @@
-/** The columns of the table in `everywhere.test.ts`: each place where an application's code runs. */
+/** The columns of the table in `everywhere.test.ts`: each call site, or place where an application's code runs. */
 import * as path from "node:path"
 import { Context, Effect, Layer, Option, Queue, Schedule, Schema, Stream } from "effect"
 import { ClusterSchema } from "effect/cluster"
@@ -18,14 +18,17 @@ import { type Step, workflow } from "./features.ts"
 import { http, portOf } from "./ports.ts"
 import { act, actTwice, api, built, services } from "./served.ts"
 
-/** Calls the feature with this name from the place. */
+/** Calls the feature with this name from the call site. */
 type Caller = (name: string) => Step
 
 export interface CallSite {
   readonly name: string
-  /** A `function` and a `query` are transactions with no place around them. A `workflow` runs again from its start. */
+  /**
+   * A `function` and a `query` are transactions, and the application can run no code around them. A `workflow` runs
+   * again from its start.
+   */
   readonly kind: "plain" | "transaction" | "function" | "query" | "workflow"
-  /** Starts the application and the place. */
+  /** Starts the application and the call site. */
   readonly open: Step<{ readonly call: Caller; readonly context: Context.Context<any> }>
 }
 

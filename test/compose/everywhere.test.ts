@@ -1,6 +1,7 @@
 /**
- * Calls each feature from each place where an application's code runs. A call takes effect exactly once, also if its
- * place runs it again. Or it is refused, takes no effect, and its advice can be followed in that place.
+ * Calls each feature (`features.ts`) from each call site of an application (`callSites.ts`), such as a server function
+ * or a workflow. Either the call takes effect exactly once, even if its site runs it again. Or it is refused without an
+ * effect, and the advice in its error can be followed at that site.
  */
 import { basename } from "node:path"
 import { Cause, Effect, Exit } from "effect"
@@ -12,10 +13,10 @@ import { type Feature, features, others, type Step } from "./features.ts"
 import { type CallSite, callSites } from "./callSites.ts"
 import { Failures } from "./served.ts"
 
-/** Advice that needs a place outside the transaction. */
+/** Advice to move the call out of the transaction. */
 const leaving = /outside|(before|after|around) the transaction|out of it|provide the same store/
 
-/** Returns the advice that a cell must give, or `undefined` if its call must work. */
+/** Returns the advice that the error must give for this site and feature, or `undefined` if the call must work. */
 const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature): RegExp | undefined => {
   if (siteKind === "plain" || kind === "reads") return undefined
   if (siteKind === "workflow")
@@ -29,7 +30,7 @@ const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature):
 /** What the function of a workflow may do outside its steps, besides reading. */
 const isSafeToReplay = /^(WeftWorkflow|WeftPersistence)/
 
-/** Returns what is wrong with a cell, if anything. */
+/** Calls a feature from a site, and returns what is wrong, if anything. */
 const faultOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, call: (name: string) => Step) {
   const { before = Effect.void, count, isLate, name } = feature
   yield* before
@@ -45,7 +46,7 @@ const faultOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, c
   return times === wanted || (isPerAttempt && times === 2) ? undefined : `has taken effect ${times} times`
 })
 
-it.for(callSites)("each feature works in $name, or is refused with an advice for that place", (site) =>
+it.for(callSites)("each feature works in $name, or is refused with advice that applies there", (site) =>
   Effect.gen(function* () {
     const { call, context } = yield* site.open
     const cells = Effect.forEach(features, (feature) => faultOf(site, feature, call))
@@ -54,7 +55,7 @@ it.for(callSites)("each feature works in $name, or is refused with an advice for
   }).pipe((test) => run(test as Effect.Effect<void>))
 )
 
-it("each public module has a row, or a reason why it needs none", () => {
+it("each public module has an entry in features.ts, or a reason why it needs none", () => {
   const modules = publicModules()
     .filter(({ home, isMain }) => !isMain && ["domain", "server", "tuplespace"].includes(home))
     .map(({ path }) => basename(path))

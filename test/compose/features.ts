@@ -37,7 +37,7 @@ import { Client, Collections, ServerFunction, ServerQuery } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
 import { StoreTupleSpace } from "@weft/tuplespace"
 
-/** The table has the cells that the types refuse, too, because a service can hide a requirement. */
+/** The table also has the calls that the types reject, because a service can hide a requirement. */
 export type Step<A = unknown> = Effect.Effect<A, unknown, any>
 
 export interface Feature {

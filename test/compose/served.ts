@@ -1,10 +1,10 @@
-/** The code that the places run, as a module that `weft serve --module` can load. */
+/** The code that the call sites of `everywhere.test.ts` run, as a module that `weft serve --module` can load. */
 import { Cause, Context, Effect, Layer, Queue, Schedule, Schema } from "effect"
 import { DJobs, DMap, Tx } from "@weft/domain"
 import { ServerFunction, ServerQuery } from "@weft/server"
 import { application, features, type Step } from "./features.ts"
 
-/** The last failure of each row. Most places hide it from their caller. */
+/** The last failure of each row. Most call sites hide it from their caller. */
 export class Failures extends Context.Service<Failures, Map<string, string>>()("Failures") {}
 
 /** Calls the feature with this name. */

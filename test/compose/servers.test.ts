@@ -1,4 +1,7 @@
-/** A server serves the store that its Layer is given, and each call of a function that makes a server makes its own. */
+/**
+ * How servers compose with an application's Layers. A server serves the store that its Layer is given, and two server
+ * Layers in one program share nothing.
+ */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -32,7 +35,7 @@ const newStore = () => Store.layer(MemoryBackend.layer())
 
 const Own = RpcGroup.make(Rpc.make("ping", { success: Schema.Int }))
 
-/** Each call returns 1 if its server answers from a store of its own. */
+/** Each call returns 1 if its server uses a store of its own. */
 const kinds: Record<
   string,
   {
@@ -63,7 +66,7 @@ const kinds: Record<
   }
 }
 
-it("each of two servers of each kind answers from its own store", () =>
+it("two servers of the same kind each use their own store", () =>
   run(
     Effect.gen(function* () {
       const calls: Array<Effect.Effect<number, unknown>> = []
@@ -78,7 +81,7 @@ it("each of two servers of each kind answers from its own store", () =>
     })
   ))
 
-it("each of two monitoring ports answers", () =>
+it("two monitoring Layers each respond on their own port", () =>
   run(
     Effect.gen(function* () {
       const ports: Array<number> = []
@@ -106,7 +109,7 @@ it.for(Object.entries({ Store, Billing }))("a route refuses a request that carri
   }).pipe(Effect.provide([newStore(), Billing.layer(MemoryBackend.layer())]), run)
 )
 
-it("a route with its own store beside a default one works as its refusal advises", () =>
+it("a route can have another store than the application, if it is wired as the error advises", () =>
   Effect.gen(function* () {
     const visitAt = (host: string) => Effect.provide(visit, Client.layer(shop, `ws://${host}/weft`))
     const [route, store] = [StoreServer.layerRoute(shop, options), newStore()]
@@ -187,7 +190,7 @@ const logOf = (collection: string) =>
 
 const stores = {
   "in memory": newStore,
-  "that answers asynchronously": () =>
+  "that is asynchronous": () =>
     Store.layer(
       Layer.provide(
         Layer.effect(
@@ -199,7 +202,7 @@ const stores = {
     )
 }
 
-it.for(Object.entries(stores))("the audit log of a store %s names each caller, and has no other writer", ([, store]) =>
+it.for(Object.entries(stores))("the audit log of a store %s records only audited callers, by name", ([, store]) =>
   Effect.gen(function* () {
     const [as, unaudited] = [yield* serveOffice(true), yield* serveOffice(false)]
     const remote = Collections.remote(office)

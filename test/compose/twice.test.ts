@@ -1,4 +1,7 @@
-/** Each call of a function that returns a Layer makes a thing of its own. Give each new such function a row here. */
+/**
+ * Two calls of a function that returns a Layer give independent instances, although Effect memoizes Layers. Give each
+ * new such function a row here.
+ */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -174,7 +177,7 @@ const rows = {
   )
 }
 
-describe("two of each Layer", () => {
+describe("two Layers in one program share no state", () => {
   for (const [name, check] of Object.entries(rows))
     it.live(name, () => ignoringStalls(check() as Effect.Effect<void, unknown, Scope.Scope>))
 
@@ -190,7 +193,7 @@ describe("two of each Layer", () => {
   )
 })
 
-describe("Effect builds a constant once", () => {
+describe("Effect builds a constant Layer once", () => {
   it.live("Store.layerMemory is one store", () => row(() => Store.layerMemory, visit)([1, 2, 3]))
 
   it.live("a named store in memory shares no data with the default one", () => {

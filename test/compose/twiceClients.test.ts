@@ -30,7 +30,7 @@ const service = () => {
   }
 }
 
-describe("two services whose members have the same names", () => {
+describe("with two APIs whose members have the same names", () => {
   const [billing, shipping] = [service(), service()]
   const remote = Collections.remote(billing)
   type Row = Effect.Effect<unknown, unknown, any>
@@ -92,7 +92,7 @@ describe("two services whose members have the same names", () => {
   )
 
   it.live.each(Object.entries(rows))(
-    "%s",
+    "a remote %s uses the connection of its own API",
     ([, { call, read }]) =>
       Effect.gen(function* () {
         const { client, local } = yield* serve(billing)
@@ -136,7 +136,7 @@ describe("two services whose members have the same names", () => {
     })
   )
 
-  it.live("live queries and atoms", () =>
+  it.live("live queries and atoms use the client of their own API", () =>
     Effect.gen(function* () {
       const [ours, theirs] = [yield* serve(billing), yield* serve(shipping)]
       yield* ours.local(billing.settings.set("k", "v"))
@@ -196,7 +196,7 @@ describe("which client gets a write", () => {
     "members of two APIs": [{ settings }, billing, sharing, "matches several clients"]
   }
 
-  it.live("by the APIs of the handle and the clients", () =>
+  it.live("the client whose API matches the handle gets it, or else the write fails", () =>
     Effect.gen(function* () {
       const servers = { outer: yield* serve(billing), inner: yield* serve(billing) }
       for (const [name, [api, outer, inner, expected]] of Object.entries(rows)) {

@@ -1,4 +1,7 @@
-/** What holds a job, a lock or a copy stays with its store, where the program provides another one. */
+/**
+ * Runs of jobs, held locks, subscriptions, views and leases keep using the store that they came from, even where the
+ * program provides another `Store`.
+ */
 import { expect, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Option, Schema } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Lock, Tx, View } from "@weft/domain"
@@ -10,7 +13,7 @@ const value = Schema.String
 const notes = DMap.make("notes", { key: value, value })
 const jobs = DJobs.make("jobs", { value, checkpoint: value, keepCompleted: "1 hour" })
 
-it.live("a job's run", () =>
+it.live("a job's run uses its own store, and can't join a transaction of another", () =>
   Effect.gen(function* () {
     const [own, tenant] = [yield* open(), yield* open()]
     const id = yield* own(jobs.add("acme"))
@@ -30,7 +33,7 @@ it.live("a job's run", () =>
   })
 )
 
-it.live("the runs of a batch", () =>
+it.live("the runs of a batch report progress to their own store", () =>
   Effect.gen(function* () {
     const [own, tenant] = [yield* open(), yield* open()]
     const id = yield* own(jobs.add("acme"))
@@ -45,7 +48,7 @@ it.live("the runs of a batch", () =>
   })
 )
 
-it.live("a held lock", () =>
+it.live("a held lock is upgraded and downgraded in its own store", () =>
   Effect.gen(function* () {
     const [own, other] = [yield* open(), yield* open()]
     const isFree = (lock: typeof writing) => Effect.map(own(lock.withLockIfFree(Effect.void)), Option.isSome)
@@ -58,7 +61,7 @@ it.live("a held lock", () =>
   })
 )
 
-it.live("a subscription", () =>
+it.live("a subscription reads, seeks and is removed in its own store", () =>
   Effect.gen(function* () {
     const [own, tenant] = [yield* open(), yield* open()]
     const topic = DTopic.make("topic", { value })
@@ -75,7 +78,7 @@ it.live("a subscription", () =>
   })
 )
 
-it.live("a view", () =>
+it.live("a view reads its own store, and can't join a transaction of another", () =>
   Effect.gen(function* () {
     const [own, other] = [yield* open(), yield* open()]
     yield* own(notes.set("k", "v"))
@@ -85,7 +88,7 @@ it.live("a view", () =>
   })
 )
 
-it.live("a leased item and a leased tuple", () =>
+it.live("a leased item and a leased tuple are settled in their own store", () =>
   Effect.gen(function* () {
     const [own, other] = [yield* open(), yield* open()]
     const queue = DQueue.make("queue", { value })

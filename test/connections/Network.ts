@@ -17,13 +17,13 @@ export interface Wire {
   /** The position of its server among those of the network. */
   readonly server: number
   purpose: (typeof purposes)[number][0] | "calls"
-  /** Nothing passes any more, not even its end. */
+  /** No bytes pass any more, and neither does a close. */
   isSilent: boolean
   /** Whether the process still has it. */
   isOpen: boolean
 }
 
-/** A slow link passes so many bytes at once. */
+/** A slow link passes this many bytes at a time. */
 const packetBytes = 8192
 
 export class Network {
@@ -35,7 +35,7 @@ export class Network {
       if (String(message).includes("is silent")) this.warnings.push(String(message))
     })
   ])
-  /** So many of the next connections are silent from the start. */
+  /** The number of next connections that are silent from the start. */
   silentHandshakes = 0
   /** Of each direction, for all connections together. */
   bytesPerSecond = Infinity
@@ -109,7 +109,7 @@ export class Network {
     })
   }
 
-  /** Takes all bytes at once, as large buffers do. So the sender can't see how far they have come. */
+  /** Accepts all bytes immediately, as large buffers do. So the sender can't see how far they have come. */
   private forward(
     wire: Wire,
     from: net.Socket,

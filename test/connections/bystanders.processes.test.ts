@@ -1,4 +1,7 @@
-/** What a process receives of the work of others, on each store that is reached over a network. */
+/**
+ * A process (the bystander) receives almost no bytes about other processes' writes to data that it does not read, and
+ * still misses no change that it follows. Runs on each store that is reached over a network.
+ */
 import * as net from "node:net"
 import { Transform } from "node:stream"
 import { assert, describe, it } from "@effect/vitest"
@@ -22,7 +25,7 @@ interface StoreLocation {
   readonly layer: (url: string) => Layer.Layer<Backend, unknown>
 }
 
-/** Passes bytes on in their order, each chunk after some milliseconds. */
+/** Forwards bytes in their order, each chunk after some milliseconds. */
 const delayed = (millis: () => number) =>
   new Transform({
     transform: (chunk, _, done) => {
@@ -61,7 +64,7 @@ const flags = DMap.make("flags", { key: Schema.String, value: Schema.String })
 const foreign = DMap.make("foreign", { key: Schema.Int, value: Schema.String })
 const mails = DJobs.make("mails", { value: Schema.Int })
 
-/** Makes so many commits, 100 at a time. */
+/** Makes this many commits, 100 at a time. */
 const writeForeign = (commits: number) =>
   Effect.forEach(Array(commits).keys(), (i) => foreign.set(i % 1000, "x".repeat(100)), {
     concurrency: 100,
@@ -74,7 +77,7 @@ const rounds = isFullScale ? 400 : 8
 const toQueue = Stream.toQueue({ capacity: "unbounded" })
 
 const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, isPolled = false): void => {
-  it.live("a report gets the old values of what it reads, and nothing of 40 MB in another collection", () =>
+  it.live("a read-only transaction gets the old values that it reads, and nothing of 40 MB elsewhere", () =>
     Effect.gen(function* () {
       const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
@@ -165,7 +168,7 @@ const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, 
     })
   )
 
-  it.live(`no change is missed while interests come and go on slow connections that break (WEFT_SEED=${seed})`, () =>
+  it.live(`no change is missed while streams start and end on slow connections that break (WEFT_SEED=${seed})`, () =>
     Effect.gen(function* () {
       const shared = yield* location
       const draw = new Prng.Prng(seed)

@@ -1,6 +1,7 @@
 /**
- * Several calls of one process in flight together, on each store that is reached over a network. Replay with
- * `WEFT_SEED=<seed> npx vitest run test/connections/callsInFlight.processes.test.ts`.
+ * One process can have several reads and commits in flight together, without losing a guarantee. Runs on each store
+ * that is reached over a network. Replay with `WEFT_SEED=<seed> npx vitest run
+ * test/connections/callsInFlight.processes.test.ts`.
  */
 import * as net from "node:net"
 import { assert, describe, it } from "@effect/vitest"
@@ -19,7 +20,7 @@ import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
-/** What a network does. Each connection keeps the order of its bytes. */
+/** The link between a process and its store, with delays and cuts. Each connection keeps the order of its bytes. */
 class Line {
   /** All that the process has sent, as latin1. */
   sent = ""
@@ -58,7 +59,10 @@ class Line {
   }
 }
 
-/** Starts a process with a line of its own. `onOverlap` is called for each batch that is sent beside another. */
+/**
+ * Starts a process with a link of its own. `onOverlap` is called for each batch that is sent while another is in
+ * flight.
+ */
 const openProcess = Effect.fnUntraced(function* (url: string, onOverlap: (line: Line) => void = () => {}) {
   const address = new URL(url)
   const port = Number(address.port)

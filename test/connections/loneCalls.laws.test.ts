@@ -1,4 +1,7 @@
-/** What a read or a commit without company costs below `Backend`, on real connections. */
+/**
+ * Counts the messages, fibers and deferrals that a lone read or commit (one without concurrent calls) costs below
+ * `Backend`, on real connections.
+ */
 import { createHook } from "node:async_hooks"
 import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import type { Socket } from "node:net"
@@ -53,7 +56,10 @@ const costOf = Effect.fnUntraced(function* <E>(writes: Writes, call: Effect.Effe
   return { messages: writes.length, fibers: nextFiberId() - fiberId - 1, deferrals }
 })
 
-/** The first calls expect company, and any call may meet a ping or a check of its connection. So the least counts. */
+/**
+ * Returns the minimum of 30 calls. The first ones still wait for concurrent calls to batch with, and any may coincide
+ * with a ping or a check of its connection.
+ */
 const leastCostOf = <E>(writes: Writes, call: Effect.Effect<unknown, E>) =>
   Effect.map(Effect.replicateEffect(costOf(writes, call), 30), (costs) => {
     const least = (name: keyof (typeof costs)[number]) => Math.min(...costs.map((cost) => cost[name]))

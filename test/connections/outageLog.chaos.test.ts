@@ -1,6 +1,6 @@
 /**
- * An outage of a real store is logged while the calls still wait, once, and once at its end. The stores have their default
- * settings. The tests mostly wait, so they run together.
+ * An outage of a real store is logged twice: once while the calls still wait, and once at its end. The stores have
+ * their default settings. The tests mostly wait, so they run together.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger } from "effect"
@@ -46,7 +46,7 @@ const register = <R>(target: Target<R>) =>
     target.lacking,
     target.name,
     () => {
-      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(target, how))
+      for (const how of ["refuses", "is silent"] as const) it.live(`logs a server that ${how}`, () => law(target, how))
     },
     { concurrent: true }
   )
@@ -77,4 +77,4 @@ const raftLaw = Effect.fnUntraced(function* () {
 })
 
 // The start of a server blocks this process, which would be an outage for the nodes in it. So this test runs alone.
-it.live("a Raft node loses its majority", raftLaw)
+it.live("a Raft node that loses its majority logs the outage and its end", raftLaw)

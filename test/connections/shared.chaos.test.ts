@@ -1,4 +1,7 @@
-/** Silent connections that several stores share. The tests mostly wait, so they run together. */
+/**
+ * A connection that several stores share goes silent: it drops all bytes without closing. It must be replaced, and no
+ * store may miss a commit. The tests mostly wait, so they run together.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer } from "effect"
 import { Store, Tx } from "@weft/domain"
@@ -25,7 +28,10 @@ const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, st
     })
   )
   let rings = 0
-  /** Lets a transaction wait in each store. The result commits by another process, and waits until each has woken. */
+  /**
+   * Lets a transaction wait in each store. The returned effect commits from another process, and waits until each has
+   * woken.
+   */
   const startWaiting = Effect.gen(function* () {
     const wanted = ++rings
     const rung = Tx.transact(Effect.flatMap(bell.get, (count) => (count === wanted ? Effect.void : Tx.retry)))

@@ -1,6 +1,7 @@
 /**
- * The law for silent connections, on each store with its default checks. The tests mostly wait, so they run together.
- * `npm run test:full -- connections/silent --silent=false` makes three passes, and prints each stall.
+ * A silent connection drops all bytes without closing. The process must notice and replace it, and lose no lock, call
+ * or wake-up. Runs on each store with its default checks. The tests mostly wait, so they run together. `npm run
+ * test:full -- connections/silent --silent=false` makes three passes, and prints each stall.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
@@ -47,7 +48,10 @@ const silence = (network: Network, name: string) =>
     return wires
   })
 
-/** Follows the bell. The result checks that each of several commits of another process is pushed, and wakes the stream. */
+/**
+ * Follows the changes of the counter `bell`. The returned effect checks that each of several commits of another process
+ * is pushed, and wakes the stream.
+ */
 const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Target<R>, url: string, network: Network) {
   const ring = Effect.provideContext(Effect.orDie(office.bell.increment), yield* Layer.build(layer(url)))
   let [wakeUps, pushes] = [0, 0]

@@ -1,4 +1,7 @@
-/** Connections that are slow but not silent, and silent ones that look slow. The tests mostly wait, so they run together. */
+/**
+ * A process keeps a connection that is only slow, and replaces one that is silent (drops all bytes without closing),
+ * even if it looks slow. The tests mostly wait, so they run together.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
@@ -33,7 +36,7 @@ const assertKept = ({ network, wires }: Opened): void => {
   assert.includeMembers([...network.open], [...wires])
 }
 
-/** Waits until the process has sent a text so many times. */
+/** Waits until the process has sent a text this many times. */
 const untilSent = (network: Network, sign: string, times: number) => {
   let count = 0
   network.onRequest = (_, text) => {

@@ -18,7 +18,7 @@ import type { Wire } from "./Network.ts"
 
 const office = { desk: Lock.make("desk"), writes: DCounter.make("writes"), bell: DCounter.make("bell") }
 
-/** What the law uses of `office`, locally or over RPC. */
+/** What the tests use of `office`, locally or over RPC. */
 interface Office<R> {
   readonly desk: {
     readonly write: (path: string) => {
@@ -49,7 +49,7 @@ export interface Target<R> {
   readonly office: Office<R>
   /** The connections that a process keeps. The pool of PostgreSQL counts as one. */
   readonly purposes: ReadonlyArray<Wire["purpose"]>
-  /** Matches what tells of a commit, if a poll would hide that it is missing. */
+  /** Matches the notification of a commit. Set for stores where polling would hide a missing one. */
   readonly push?: RegExp
 }
 

@@ -1,5 +1,5 @@
 /**
- * A store by a third party, written with what the packages export. It logs all commits and passes them on to a store in
+ * A store by a third party, written with what the packages export. It logs all commits and forwards them to a store in
  * memory. It has no synchronous methods, so the engine uses it like a store over a network.
  */
 import * as Effect from "effect/Effect"

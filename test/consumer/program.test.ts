@@ -6,4 +6,4 @@ import { layer, program } from "./main.ts"
 import * as ThirdParty from "./ThirdPartyBackend.ts"
 
 it.live("runs on a store in memory", () => Effect.provide(program, layer))
-it.live("runs unchanged on a store of somebody else", () => Effect.provide(program, Store.layer(ThirdParty.layer())))
+it.live("runs unchanged on a third party's store", () => Effect.provide(program, Store.layer(ThirdParty.layer())))

@@ -1,4 +1,8 @@
-/** Next.js gives pages and routes each a minified copy of Effect and Weft, whose functions have other source text. */
+/**
+ * Next.js gives pages and routes each a minified copy of Effect and Weft, whose functions have other source text. Weft
+ * must still recognize Effect's functions there: in compensations of workflows, and in the guards that refuse caches,
+ * resolvers and timeouts in a transaction.
+ */
 import { writeFileSync } from "node:fs"
 import { createRequire } from "node:module"
 import { join } from "node:path"

@@ -1,4 +1,7 @@
-/** A copy of another version gets an error that names both versions. */
+/**
+ * If one process loads two versions of Weft and mixes their handles and stores, it gets an error that names both
+ * versions.
+ */
 import { globSync, readFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"
 import { Cause, Effect, Layer, Schema, type Scope, Stream } from "effect"

@@ -1,4 +1,7 @@
-/** Programs that mix two copies of one version of Weft. The second one has its own Effect, too. */
+/**
+ * One process loads the same version of Weft twice, as bundlers may cause, and can mix the two copies freely. The
+ * second one has its own Effect, too.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
 import { SocketServer } from "effect/socket"

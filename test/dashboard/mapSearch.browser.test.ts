@@ -84,7 +84,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     await service.runPromise(customers.setMany(all))
     await open()
 
-    // The step behind key 2000 gets no response, until the test decides otherwise.
+    // The search request that continues after key 2000 gets no response, until the test decides otherwise.
     let thirdStep: "hangs" | "fails" | "works" = "hangs"
     await tab.route(/\/rpc/, (route) => {
       const isThird = /Admin\.searchEntries.*values.*"2000/.test(route.request().postData() ?? "")
@@ -138,7 +138,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     await press("Show secrets")
     await tab.getByRole("link", { name: "1", exact: true }).waitFor()
 
-    // An edit leaves the indexes behind, because the page lacks the code of the application.
+    // An edit leaves the indexes stale, because the dashboard lacks the application's code.
     await find("Okonkwo")
     await tab.getByRole("link", { name: "800", exact: true }).click()
     await tab.locator("[name=name]").fill("Inés Berg")

@@ -31,7 +31,7 @@ const markup = "<img src=x onerror=alert(1)>"
 const Login = Schema.Struct({ name: Schema.String, password: Schema.Redacted(Schema.String) })
 const logins = DMap.make("logins", { key: Schema.String, value: Login })
 
-/** The service and its page have a connection each to one file. */
+/** The service and its dashboard each have their own connection to the same file. */
 const start = async () => {
   const directory = mkdtempSync(join(tmpdir(), "weft-operator-"))
   const file = () => FileBackend.layer({ path: join(directory, "billing.weft") })
@@ -149,7 +149,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     ])
     const id = "0193f2a4-7b1c-7def-8a90-1b2c3dc2a4f1"
     await service.runPromise(logins.set(id, { name: "Ada", password: Redacted.make("hunter2") }))
-    await task("edits an entry beside its hidden secret, and then asks for that", async () => {
+    await task("edits an entry that has a hidden secret, and then reveals the secret", async () => {
       await follow("logins")
       await follow("0193…c2a4f1")
       await see(`logins: ${id}`)

@@ -1,6 +1,7 @@
 /**
- * Runs the program on a Raft cluster, a Redis server, a Weft server, PostgreSQL and a Ceph cluster, with several processes, and kills
- * some. The index equals that of an undisturbed run on a file.
+ * Runs the demo (`apps/demo`), which builds a concordance, or word index, of text files. It runs on a Raft cluster, a
+ * Redis server, a Weft server, PostgreSQL and a Ceph cluster, in several processes, some of which are killed. The index
+ * must equal that of an undisturbed run on a file.
  */
 import { execFile } from "node:child_process"
 import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs"

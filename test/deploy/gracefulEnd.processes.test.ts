@@ -14,7 +14,10 @@ const blocksOf = (page: string) =>
 
 const fileOfNext = (name: string) => blocksOf("nextjs.md").find((code) => code.startsWith(`// ${name}\n`))!
 
-/** The handler stops its process. For a customer, it then adds another mail. The next process must get only that one. */
+/**
+ * The handler sends `SIGTERM` to its own process. If the mail is for a customer, it then adds a second mail. The next
+ * process must receive only the second mail.
+ */
 const sendWith = (add: string) => `
 const add = ${add}
 const send = async (to) => {
@@ -46,7 +49,7 @@ const recipes: Record<string, Record<string, string>> = {
 }
 
 for (const [name, files] of Object.entries(recipes))
-  it(`with the recipe for ${name}, a handler keeps its store during a stop`, async ({ onTestFinished }) => {
+  it(`with the recipe for ${name}, a handler can use its store after SIGTERM`, async ({ onTestFinished }) => {
     // The files must be inside the repository, to find its packages.
     mkdirSync(join(root, "dist"), { recursive: true })
     const cwd = mkdtempSync(join(root, "dist", "graceful-end-"))

@@ -5,7 +5,7 @@ import { Result, Schema } from "effect"
 import * as Yaml from "effect/encoding/Yaml"
 
 export interface Server {
-  /** The name by which the others reach it. */
+  /** The host name by which the other servers reach this one. */
   readonly host: string
   readonly args: ReadonlyArray<string>
   readonly env: Readonly<Record<string, string>>

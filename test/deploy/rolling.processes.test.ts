@@ -2,8 +2,9 @@
  * Two processes go through rolling deploys under load, back and forth between two releases. Each job, item and step runs
  * once. The short form has one deploy on each store, `WEFT_SCALE=full` has 10.
  *
- * The test prints the longest wait, which depends on the machine. It asserts that the causes of long waits are absent: no
- * attempt counts, so nothing backs off. No lease has to end. And new work runs while old workers are still there.
+ * The test prints the longest wait, which depends on the machine. It asserts that the causes of long waits are absent:
+ * no attempt counts as failed, so nothing backs off. No lease has to expire. And new work runs while old workers are
+ * still there.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"
@@ -89,7 +90,9 @@ class Application {
     })
   })
 
-  /** Returns the longest time for which a run has waited beside a worker that could read it, in milliseconds. */
+  /**
+   * Returns the longest time for which a run has waited while a worker that could decode it was up, in milliseconds.
+   */
   get longestWait(): number {
     const starts = new Map(this.started.map(({ atMillis, name }) => [name, atMillis]))
     const waitOf = (task: Added, name: string, before: string | undefined) => {

@@ -1,6 +1,6 @@
 /**
  * One release of an application, with workers for jobs, items and workflows: `rollingWorker.ts URL RELEASE`. It reports
- * each run to its parent, and stops in good order at `SIGTERM`. The parent uses the collections, too.
+ * each run to its parent, and shuts down gracefully on `SIGTERM`. The parent uses the collections, too.
  */
 import { NodeRuntime } from "@effect/platform-node"
 import { Effect, Layer, Logger, Schema } from "effect"
@@ -12,7 +12,7 @@ import { generousMillis, longLeaseStore } from "@weft/domain/test/timeouts"
 
 export type Release = "old" | "new"
 
-/** A handler or a step has begun. `attempt` counts as its queue does. */
+/** A handler or a step has begun. `attempt` is the attempt number that its queue reports. */
 export interface Started {
   readonly name: string
   readonly attempt: number

@@ -37,7 +37,7 @@ const section = (heading: string) => sectionOf("ceph.md", heading)
 
 type Administrator = Effect.Success<typeof administrator>
 
-/** Flushes and watches hide their errors, so this looks at what they have done. */
+/** Flushes and watches hide their errors, so this checks their effects. */
 const capabilitiesSuffice = Effect.fnUntraced(function* ({ admin, url }: Administrator) {
   const rados = "rados --pool shop --namespace weft/default"
   const shards = Effect.map(admin.run(`${rados} ls | grep -c cells-`), ({ output }) => Number(output))

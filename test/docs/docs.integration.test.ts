@@ -51,7 +51,7 @@ afterAll(() => {
 describe("blocks of a document", () => {
   const blocks = blocksOf("FIXTURE.md", fixture)
 
-  it("are found with their lines, and what continues has what it continues", () => {
+  it("are found with their lines, and a `continues` block includes the code before it", () => {
     assert.deepStrictEqual(
       blocks.map(({ expected, isRun, line }) => ({ line, isRun, expected })),
       [
@@ -64,11 +64,11 @@ describe("blocks of a document", () => {
     assert.include(blocks[2]!.code, "const s: string = 1")
   })
 
-  it("a word that means nothing is refused", () => {
+  it("are rejected if the fence has an unknown keyword", () => {
     assert.throws(() => blocksOf("FIXTURE.md", `${fence}ts rnu\n1\n${fence}`), /"rnu" after/)
   })
 
-  it("a type error is told with the line of the document, and what is not printed is missed", () => {
+  it("report a type error with the document's line, and output that differs from the expected one", () => {
     write(blocks, fixtureFolder)
     const errors = compile(blocks, fixtureFolder)
     assert.deepStrictEqual(errors.get(blocks[0]!), [])
@@ -77,7 +77,7 @@ describe("blocks of a document", () => {
     assert.notDeepEqual(run(blocks[3]!, fixtureFolder).printed, blocks[3]!.expected)
   })
 
-  it("links to files are found, others are not", () => {
+  it("`linksOf` returns links to files, and skips URLs and anchors", () => {
     const text = "[a](docs/A.md#part) [b](https://example.org) [c](#here)\n[d](./LICENSE)"
     assert.deepStrictEqual(linksOf(text), [
       { line: 1, target: "docs/A.md" },

@@ -1,4 +1,4 @@
-/** Options that are durations: their syntax in text, their way to the store, and the refusal of invalid ones. */
+/** Options that are durations: how they are parsed, that they reach the store, and that invalid ones are rejected. */
 import { Config, ConfigProvider, Duration, Effect, Layer, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"

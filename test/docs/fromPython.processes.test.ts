@@ -1,6 +1,7 @@
 /**
- * Runs the rows of the tables in `from-python.md`. Each test names its rows by the start of their first cell, and must use
- * every name that their second cell has as code. A row without code says that there is nothing to call.
+ * Checks the tables in `from-python.md`, which map the APIs of Python libraries to Weft's. Each call of `translates` is
+ * a test. It selects rows by the start of their Python column, which is also its title, and must use every identifier
+ * in their Weft column. A row without code says that there is nothing to call.
  */
 import { spawn } from "node:child_process"
 import { readFileSync, rmSync } from "node:fs"
@@ -43,7 +44,7 @@ import { root } from "../../scripts/files.ts"
 const directory = temporaryDirectory("from-python")
 afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
-/** The rows that have code, as "first cell" and the names in that code. Heads of tables have none. */
+/** The rows that have code: their Python column, and the identifiers in their Weft column. Header rows have no code. */
 const rows = readFileSync(join(root, "docs/guide/from-python.md"), "utf8")
   .split("\n")
   .filter((line) => line.startsWith("| "))
@@ -360,7 +361,7 @@ describe("PySyncObj", () => {
 
   translates(["counter.inc(), which"], function* () {
     const { objects } = yield* Replicated.make({ ...alone(), objects: { counter: Counter(0) } })
-    // The fiber that calls it ends at once, as the handler of a request does.
+    // The fiber that calls it ends immediately, as the handler of a request does.
     yield* Fiber.join(yield* Effect.forkChild(Effect.forkDetach(objects.counter.inc())))
     yield* Stream.runHead(Stream.filter(objects.counter.changes, (count) => count === 1))
   })

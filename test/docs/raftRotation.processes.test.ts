@@ -75,7 +75,7 @@ describe.concurrent("while all nodes commit", { timeout: 180_000 }, () => {
         yield* change(["a", "b"], { passwordFile: "old-zq\nnew-zq\n" })
         yield* change(["a", "b"], { passwordFile: "new-zq\n" })
         yield* isLockedOut
-        // It tries the last password first, which the others don't have.
+        // Node c tries the last password first, which the others don't have.
         yield* change(["c"], { passwordFile: "new-zq\nnewer-zq\n" })
         yield* stop
         expect(logs.join()).not.toContain("zq")

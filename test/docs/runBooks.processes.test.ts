@@ -1,4 +1,7 @@
-/** Follows the run-books that change the history of a store, while a leader, a job worker and a topic reader run. */
+/**
+ * Follows the operations guide's run-books for a restore and a move, while a leader, a job worker and a topic reader
+ * run. All of them must recover.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Redacted, Schedule, Schema, Stream } from "effect"
 import { DJobs, DSet, DTopic, Store, Tx } from "@weft/domain"
@@ -98,7 +101,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
       const stored = yield* finish
       assert.includeMembers([...stored], upTo(saved))
       assert.notInclude(stored, undone)
-      // From where it was told, the reader has all that the store has.
+      // From the message with `hasMissed` on, the reader has received every order that the store has.
       const told = seen.read.slice(seen.read.findIndex(({ hasMissed }) => hasMissed)).map(({ value }) => value)
       assert.deepStrictEqual(
         told,

@@ -71,7 +71,7 @@ const open = <E>(layer: Layer.Layer<Backend, E>) =>
     layer
   )
 
-it("an address sets numbers and groups", async () => {
+it("an address sets numeric and nested settings", async () => {
   const address = `file:${join(directory, "a.weft")}?limits.keyBytes=99&cacheBytes=0&limits.valueBytes=1000`
   const { limits } = await Effect.runPromise(open(Backends.layer(address)))
   expect(limits).toMatchObject({ keyBytes: 99, valueBytes: 1000 })

@@ -1,4 +1,7 @@
-/** Activities of workflows that are transactions, on a cluster of one process. */
+/**
+ * Activities of Effect's cluster workflows that run as transactions (`ClusterSchema.WithTransaction`), on a cluster of
+ * one process. Their writes must commit once, together with their result, or not at all.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schedule, Schema } from "effect"
 import {
@@ -70,7 +73,7 @@ const isWaiting = Store.useSync(({ engine }) => engine.stats.waits > 0)
 
 describe.each([
   ["in memory", () => MemoryBackend.layer()],
-  ["on a store that answers later", () => withoutSyncMethods(MemoryBackend.layer())]
+  ["on an asynchronous store", () => withoutSyncMethods(MemoryBackend.layer())]
 ])("a transactional activity %s", (_, backend) => {
   const store = Store.layer(backend())
   const cluster = (body: Step, workflow = Transfer) =>
@@ -88,7 +91,7 @@ describe.each([
         Layer.provideMerge(store)
       )
 
-  it.live("that fails writes nothing, and only the try that succeeds counts", () => {
+  it.live("that fails writes nothing, and only the successful retry commits", () => {
     let tries = 0
     const third = Effect.suspend(() => (++tries < 3 ? Effect.fail("closed") : Effect.succeed(tries)))
     return Effect.gen(function* () {
@@ -114,7 +117,7 @@ describe.each([
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Suspending)))
   )
 
-  it.live("that sleeps durably is woken, and its writes count once", () => {
+  it.live("that sleeps durably is woken, and its writes commit once", () => {
     const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
     return Effect.gen(function* () {
       assert.deepStrictEqual([yield* start, yield* balance.get], [1, 70])
@@ -155,9 +158,9 @@ describe.each([
       "would count twice",
       100
     ],
-    ["before its writes counts once", (interrupt) => Effect.all([interrupt, withdraw, withdraw]), "Success", 40],
+    ["before its writes commits them once", (interrupt) => Effect.all([interrupt, withdraw, withdraw]), "Success", 40],
     [
-      "within Tx.transact counts once",
+      "within Tx.transact commits once",
       (interrupt) => Effect.orDie(Tx.transact(Effect.all([withdraw, interrupt]))),
       "Success",
       70
@@ -180,7 +183,7 @@ describe.each([
   describe.each([
     ["", Transfer],
     [", in a workflow that suspends on failures", Suspending]
-  ])("is not ended by Weft%s", (_, workflow) => {
+  ])("is run again instead of failing%s", (_, workflow) => {
     it.live.each([
       ["", Effect.orDie(approvals.take)],
       [" in an async callback", takeInCallback]
@@ -194,7 +197,7 @@ describe.each([
       }).pipe(Effect.provide(cluster(withdrawThen(take), workflow)))
     )
 
-    it.live("if it loses to another transaction, also before it fails", () => {
+    it.live("if it conflicts, even if that attempt then fails", () => {
       let runs = 0
       const overtaken = Effect.gen(function* () {
         if (runs++ > 0) return runs
@@ -207,7 +210,7 @@ describe.each([
     })
   })
 
-  it.live("that waits for a change lets its runner shut down, and goes on in the next runner", () => {
+  it.live("that waits for a change lets its runner shut down, and continues in the next runner", () => {
     const runner = () => cluster(withdrawThen(Effect.orDie(approvals.take)))
     return Effect.gen(function* () {
       const begin = Effect.andThen(Transfer.execute({ id: "one" }, { discard: true }), until(isWaiting))

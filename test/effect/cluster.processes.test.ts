@@ -44,7 +44,7 @@ const sendAll = (numbers: ReadonlyArray<number>) =>
 
 describe("a cluster on a file", () => {
   it.live(
-    "has one owner of each entity, and runs no request that has a response, while runners are killed",
+    "has one owner of each entity, and never reruns a request that has a stored response, while runners are killed",
     () =>
       Effect.gen(function* () {
         const { file, signal, start } = yield* cluster
@@ -89,7 +89,7 @@ describe("a cluster on a file", () => {
 
   // Clients notice a paused runner after ten seconds.
   it.live.skipIf(!isFullScale)(
-    "(only with WEFT_SCALE=full) goes on without a runner that is paused, and what that does later has no effect",
+    "(only with WEFT_SCALE=full) continues without a paused runner, whose late writes have no effect",
     () =>
       Effect.gen(function* () {
         const { file, signal, start } = yield* cluster
@@ -102,7 +102,7 @@ describe("a cluster on a file", () => {
           yield* start("b")
           const replies = yield* Fiber.join(sending)
           yield* signal("a", "SIGCONT")
-          // It serves requests again when it has noticed.
+          // Runner a serves requests again once it has noticed that it lost its shards.
           yield* signal("b", "SIGKILL")
           yield* sendAll([57])
           assert.strictEqual(new Set(replies).size, replies.length)

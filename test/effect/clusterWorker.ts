@@ -1,6 +1,6 @@
 /**
- * A runner of an Effect cluster: `clusterWorker.ts FILE PORT`. It serves accounts until it is killed, and notes in the
- * store what must never happen. The parent uses the same entity and collections.
+ * A runner of an Effect cluster: `clusterWorker.ts FILE PORT`. It serves accounts until it is killed, and records
+ * violations of invariants in the store. The parent uses the same entity and collections.
  */
 import * as NodeClusterSocket from "@effect/platform-node/NodeClusterSocket"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
@@ -64,8 +64,8 @@ const locks = DMap.make("cluster/shards", { key: Schema.String, value: Schema.St
 const runners = DMap.make("cluster/runners", { key: Schema.String, value: Registered })
 
 /**
- * Returns the session of this runner if it holds the shard. On a busy machine it can lose the shard while it has the
- * request in hand. What it does then has no effect.
+ * Returns the session of this runner if it holds the shard. On a busy machine it can lose the shard while it handles
+ * the request. What it does then has no effect.
  */
 const holding = (me: string, shard: string) =>
   Effect.gen(function* () {

@@ -1,4 +1,7 @@
-/** What the layers for Effect's interfaces do beyond their contracts, and Effect's own programs on them. */
+/**
+ * Tests Weft's layers for Effect's `KeyValueStore`, `Persistence`, `PersistedQueue`, `RateLimiter` and cluster: what
+ * the conformance suites don't cover, and Effect's own modules on top of these layers.
+ */
 import { assert, describe, it, layer } from "@effect/vitest"
 import { Context, Deferred, Duration, Effect, Layer, Random, Schema } from "effect"
 import {
@@ -74,7 +77,7 @@ class User extends Persistable.Class<{ payload: { readonly id: number } }>()("Us
 }) {}
 
 describe("Persistence", () => {
-  it.effect("a result that one process has found is there for the others", () =>
+  it.effect("a result that one process has looked up is cached for the others", () =>
     Effect.gen(function* () {
       let lookups = 0
       const results = () => Persistence.layer.pipe(Layer.provide(WeftPersistence.layerBacking()))
@@ -95,7 +98,7 @@ describe("PersistedQueue", () => {
   const queues = () => PersistedQueue.layer.pipe(Layer.provide(WeftPersistedQueue.layerStore()))
   const mails = PersistedQueue.make({ name: "mails", schema: Schema.String })
 
-  it("an element that is always too slow for its taker does not keep the front", () =>
+  it("an element whose handler is interrupted again and again does not block the queue", () =>
     Effect.gen(function* () {
       const queue = yield* mails
       yield* Effect.forEach(["slow", "quick"], (mail) => queue.offer(mail))
@@ -130,7 +133,7 @@ describe("PersistedQueue", () => {
     }).pipe(Effect.provide(Layer.provideMerge(queues(), Store.layerMemory)))
   )
 
-  it.effect("an element that can't be decoded is set aside with the error of the Schema", () =>
+  it.effect("an element that can't be decoded is dead-lettered with the Schema's error", () =>
     Effect.gen(function* () {
       const [numbers, queue] = [yield* PersistedQueue.make({ name: "mails", schema: Schema.Int }), yield* mails]
       yield* numbers.offer(7)
@@ -180,7 +183,7 @@ describe("RateLimiter", () => {
     }).pipe(Effect.provide(onStore(WeftRateLimiter.layerStore())))
   )
 
-  it.effect("answers like Effect's store in memory, whatever is asked", () =>
+  it.effect("returns the same results as Effect's store in memory for random calls", () =>
     Effect.gen(function* () {
       const seed = chooseSeed()
       const build = (layer: Layer.Layer<RateLimiter.RateLimiterStore, never, Store>) =>
@@ -326,7 +329,7 @@ layer(oneRunner, { excludeTestServices: true })("a cluster of one process", (it)
     })
   )
 
-  it.effect("a workflow goes on after its pauses, and each of its activities runs once", () =>
+  it.effect("a workflow resumes after a durable sleep, and each of its activities runs once", () =>
     Effect.gen(function* () {
       assert.strictEqual(yield* Order.execute({ id: "one" }), 1)
       assert.strictEqual(yield* Order.execute({ id: "one" }), 1)

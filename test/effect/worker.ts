@@ -37,7 +37,7 @@ export const numbers = PersistedQueue.make({
   retrySchedule: Schedule.spaced("10 millis")
 })
 
-/** Most elements that may be handled, although there is time for more. */
+/** The rate limit: the maximum number of elements that may be handled in its window. */
 export const limit = 10_000
 
 class Square extends Persistable.Class<{ payload: { readonly n: number } }>()("Square", {

@@ -1,4 +1,7 @@
-/** Effect's own programs in several processes that share a file, while one of them is killed. */
+/**
+ * Runs Effect's persisted queue, cache, key-value store and rate limiter in several processes (`worker.ts`) that share
+ * a file, while one of them is killed.
+ */
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -33,7 +36,7 @@ it.live("every element of a queue is handled although a process is killed, and n
       yield* until(times, (each) => each.filter((n) => n > 0).length >= count / 2, { pause: Effect.sleep(20) })
       running[0]!.kill("SIGKILL")
       yield* until(times, (each) => each.filter((n) => n > 0).length >= count, { pause: Effect.sleep(20) })
-      // Results are found again by other processes. A few are found at the same time.
+      // Other processes reuse cached results. Only a few are computed twice, by concurrent lookups.
       assert.isAtMost(Number(yield* store.get("squares")), 30)
       const limiter = yield* RateLimiter.RateLimiter
       const { remaining } = yield* limiter.consume({ key: "all", limit, window: "1 hour" })

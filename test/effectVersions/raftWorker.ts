@@ -1,6 +1,7 @@
 /**
  * Runs a node of a cluster with a queue for each sample. For the message "pass", it puts each sample into its queue and
- * takes it out again. For any other, it looks whether the queues are empty. It replies with the samples that went wrong.
+ * takes it out again. For any other, it checks whether the queues are empty. It replies with the samples that went
+ * wrong.
  */
 import { isDeepStrictEqual } from "node:util"
 import { Effect, Exit, Logger, Option, Record, Redacted, Schema } from "effect"
@@ -16,7 +17,7 @@ const members = JSON.parse(process.argv[3]!) as Record<string, string>
 const Paid = Schema.Struct({ type: Schema.Literal("paid"), cents: Schema.Int })
 const samples: Record<string, Sample> = {
   ...Record.mapKeys(unions, (name) => name.replaceAll(" ", "-")),
-  // The value has a known tag, but fits only the second member.
+  // The value has a known tag, but matches only the second member.
   fallback: { schema: Schema.Union([Paid, Schema.Json]), value: { type: "paid", amount: "1.50" } }
 }
 

@@ -1,4 +1,7 @@
-/** Whatever decodes `SchemaBinary` chooses the member of a union by its tag (`visibleTags.ts`). */
+/**
+ * Every decoder of `SchemaBinary` in Weft must choose the member of a union by its tag. Effect alone doesn't if another
+ * member has no tag, so `visibleTags.ts` works around that.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Option, Schema } from "effect"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"

@@ -1,6 +1,6 @@
 /**
- * Unions whose tag is declared after a field, beside a member without a tag. One member converts that field by a function
- * that throws on the other member's text.
+ * Unions whose tag is declared after a field, and which also have a member without a tag. One member converts that
+ * field by a function that throws on the other member's text.
  */
 import { Option, Schema, SchemaGetter } from "effect"
 

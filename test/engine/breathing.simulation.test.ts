@@ -1,4 +1,7 @@
-/** No long call holds the event loop for more than a few pages. A Schema notes which entries each iteration has converted. */
+/**
+ * Bulk operations must yield to the event loop after a few pages of entries. An instrumented Schema records which
+ * entries are encoded or decoded in each iteration of the loop.
+ */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -111,7 +114,7 @@ describe.each([
     "on a remote store",
     () => Layer.succeed(Backend, FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.void }))
   ]
-])("%s, the process breathes during", (_, backend) => {
+])("%s, the process yields to the event loop during", (_, backend) => {
   const runtime = ManagedRuntime.make(Store.layer(backend()))
   const seen = new Map<string, { all: number; most: number }>()
   beforeAll(async () => {
@@ -125,7 +128,7 @@ describe.each([
   })
 })
 
-describe("the pauses", () => {
+describe("the yields to the event loop", () => {
   const copy = Effect.andThen(map.setMany(pairs), map.entries()).pipe(Effect.provide(Store.layerMemory))
 
   it("need no clock", async () => {
@@ -133,7 +136,7 @@ describe("the pauses", () => {
     expect(await Sim.make({ seed: 1 }).run(copy)).toEqual(pairs)
   })
 
-  it("spare short reads, however many iterations have had one", () =>
+  it("never delay a short read, even after short reads in many iterations", () =>
     Effect.gen(function* () {
       yield* map.setMany(pairs.slice(0, 100))
       for (let iteration = 0; iteration < 50; iteration++) {
@@ -145,7 +148,7 @@ describe("the pauses", () => {
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("lose no item of a take that is interrupted there", () =>
+  it("lose no item if a take is interrupted while it yields", () =>
     Effect.gen(function* () {
       const queue = DQueue.make("queue", { value: Schema.Int })
       yield* Effect.all([queue.offer(1), map.setMany(pairs.slice(0, 1_000))])

@@ -1,4 +1,7 @@
-/** A library's async callback as one transaction, on real stores. Each process has its own connection. */
+/**
+ * Runs the shared `cases` on PostgreSQL and Redis: the Weft calls inside a library's async callback must form one
+ * transaction. Each process has its own connection.
+ */
 import { describe, it } from "@effect/vitest"
 import * as Backends from "@weft/backends/Backends"
 import { Store } from "@weft/domain"

@@ -1,4 +1,7 @@
-/** The suite of the engine on PostgreSQL. `WEFT_SUITES=all`: also that of tuple spaces, and both behind PgBouncer. */
+/**
+ * Runs the engine's transaction suite on PostgreSQL. With `WEFT_SUITES=all`, it also runs the suite of tuple spaces,
+ * and both suites through PgBouncer.
+ */
 import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { onBothWays, runsAllSuites } from "../../packages/backends/test/services/onPostgres.ts"
 import { suiteOptions } from "../tuples/suiteOptions.ts"

@@ -14,7 +14,7 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {}) {}
 
 const outcome = { success: Schema.Void, error: Refused }
 
-/** The functions of the page in `page.ts`. Both return how often its user has visited. */
+/** For the functions of the browser client in `page.ts`. Both return how often its user has visited. */
 const ofPage = {
   visit: Api.fn("visit", { payload: {}, success: Schema.Int }),
   visits: Api.fn("visits", { payload: {}, success: Schema.Int })
@@ -51,7 +51,7 @@ export const balances = DMap.make("balances", { ...byKey, value: Schema.Int })
 export const statementOf = (account: string) =>
   DList.make(`statement/${account}`, { value: Schema.Int, partitionBy: () => account })
 export const lastAuditId = DCounter.make("last audit id", { partitionBy: () => "audits" })
-/** Each partition has all of them. */
+/** Each partition has a copy of all prices. */
 export const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int, partitionBy: "local" })
 
 const Credit = Schema.Struct({ to: Schema.String, amount: Schema.Int, address: Schema.optionalKey(Schema.String) })

@@ -1,6 +1,6 @@
 /**
  * A bank grows from one store to 8 partitions, and then to 16. At each size, typed clients sign up and transfer, while
- * its servers are killed. The clients note what they were told, and each balance must be exactly that.
+ * its servers are killed. The clients record each acknowledged call, and the balances must match that record exactly.
  */
 import { fork } from "node:child_process"
 import { once } from "node:events"
@@ -25,7 +25,7 @@ import { openPage } from "./page.ts"
 const remote = Api.remote(api)
 const maxMillis = 900_000
 
-/** What the clients were told. */
+/** The state that the acknowledged calls imply. */
 class Ledger {
   readonly balances = new Map<string, number>()
   /** The account of each address. */
@@ -78,7 +78,10 @@ const serve = Effect.fnUntraced(function* (port: number, urls: ReadonlyArray<str
   return child
 })
 
-/** Runs two servers until the scope ends. Kills each once while two clients call, and runs `meanwhile` beside the first kill. */
+/**
+ * Runs two servers until the scope ends. Kills each once while two clients call, and runs `meanwhile` concurrently with
+ * the first kill.
+ */
 const doBusiness = Effect.fnUntraced(function* <E, R>(
   ledger: Ledger,
   urls: ReadonlyArray<string>,
@@ -173,7 +176,7 @@ const grow = Effect.fnUntraced(
       everywhere: [prices],
       leave: ["credits"]
     }
-    /** The counter of ids goes on in its home, and fails in all other partitions. */
+    /** The id counter continues in the partition that owns it, and fails in all other partitions. */
     const takesId = (Bank: typeof Eight, id: number) =>
       Effect.map(Effect.provide(Bank.all(Effect.option(lastAuditId.addAndGet(1))), Bank.layer), (all) =>
         assert.deepStrictEqual(all.flatMap(Option.toArray), [id])

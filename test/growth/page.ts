@@ -1,4 +1,7 @@
-/** A page that stays open while the bank grows. It has its own server, which runs only around each copy. */
+/**
+ * A browser client that stays open while the bank is repartitioned. It has its own server, which runs only before and
+ * after each `copyFrom`.
+ */
 import type { ChildProcess } from "node:child_process"
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Layer, type Scope } from "effect"

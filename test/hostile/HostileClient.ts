@@ -1,4 +1,7 @@
-/** A client that sends generated requests as bytes, and searches all bytes that it receives for the canary. */
+/**
+ * A client that sends generated requests as bytes, and searches all bytes that it receives for the canary, a marker in
+ * the victims' data (`world.ts`).
+ */
 import * as net from "node:net"
 import type { Duplex } from "node:stream"
 import { createWebSocketStream, WebSocket } from "@effect/platform-node/NodeWS"
@@ -127,7 +130,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   const encoded = (tag: string, payload: unknown) => encoder(tag)(payload)
   const arbitraryOf = byTag((tag) => Arbitrary.schema(formOf(tag)))
   const decodeExit = byTag((tag) => Schema.decodeUnknownOption(wire(codecFor(Rpc.exitSchema(rpcs.get(tag)!)))))
-  /** Replaces most strings and numbers by those that mean something. */
+  /** Replaces most strings and numbers with values that the server knows. */
   const aimed = (value: unknown, field?: string | number): unknown => {
     if (field === "queue") return prng.pick(["mine jobs", "minds jobs"])
     if (field === "read" || field === "write") return prng.chance(0.5) ? [] : [encode([prng.pick(words.slice(0, -1))])]
@@ -264,7 +267,10 @@ export class HostileClient {
     if (message._tag === "Exit") this.open.delete(String(requestId))
   }
 
-  /** Sends the requests at once, and waits for those that can't wait. Interrupts what is left of the round before. */
+  /**
+   * Sends the requests concurrently, and awaits those that can't block. Interrupts the calls left from the previous
+   * round.
+   */
   readonly round = Effect.fnUntraced({ self: this }, function* (requests: ReadonlyArray<Request>) {
     if (this.link === undefined || this.link.socket.destroyed) this.link = yield* this.connect
     const { send, socket } = this.link

@@ -1,6 +1,7 @@
 /**
- * A hostile end user with a valid login, and one without, send generated calls over WebSockets: 1,000 each, or 100,000 in
- * full size. Meanwhile a victim follows the same live queries, and writes.
+ * A fuzz test of the isolation between end users. Two hostile clients, `eve` with a valid login and `nobody` without
+ * one, send generated calls over WebSockets: 1,000 each, or 100,000 in full size. Meanwhile the victim `bob` follows
+ * the same live queries, and writes. No client may receive another user's data.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -60,7 +61,10 @@ const start = Effect.gen(function* () {
   return { cursors, dump, locally, ofOthers, port: (address as { port: number }).port, served }
 })
 
-/** Returns a function that makes the tag and the payload of a call that the application's page could make, or nearly. */
+/**
+ * Returns a function that makes the tag and the payload of a call that the application's browser client could make, or
+ * nearly.
+ */
 const webCalls = (prng: Prng.Prng, cursors: ReadonlyArray<string | undefined>) => {
   const tags = Object.keys(queries)
   const cursor = (name: string) => (prng.chance(0.5) ? {} : { [name]: prng.pick(cursors) })
@@ -141,7 +145,7 @@ const hostileRun = Effect.gen(function* () {
       isKeepAlive === true || permission === "own" ? [`${tag}.${name}`] : []
     )
   )
-  // Everybody has the right to these, though some of them always fail.
+  // Everybody has permission for these, though some of them always fail.
   const mayCompare = planOf(served).members.flatMap(([tag, { name }]) =>
     name.startsWith("web ") ? `${tag}.compare` : []
   )

@@ -1,6 +1,8 @@
 /**
- * A hostile user sends generated requests, well-formed and not, to the raw and the typed RPCs of a server: 1,500 on each
- * store, or 100,000 in full size. It has permissions only to what is called `mine`.
+ * A fuzz test of permissions. The hostile user `eve` sends generated requests, well-formed and not, to the raw and the
+ * typed RPCs of a server: 1,500 on each store, or 100,000 in full size. That user has permissions only for names that
+ * begin with `mine`. It must neither change the victims' cells, nor receive the `canary` string that marks their data
+ * (`world.ts`).
  */
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -69,7 +71,7 @@ const work = Lock.write(`/busy/${canary}`).withLock(
   )
 )
 
-/** Takes one thing of each kind, and holds them. It fails if it loses one. */
+/** Acquires a lease or lock of each kind, and holds them all. Fails if it loses one. */
 const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =>
   Effect.gen(function* () {
     yield* members.space.out([canary, 1])
@@ -172,7 +174,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
       })
     }
     yield* Fiber.join(working)
-    // An administrator's process runs all that the hostile user has left behind.
+    // An administrator's process runs all cleanup actions that the hostile user has left behind.
     const { end, start: first } = Cells.rangeOf(Cells.prefixes.cleanup, "eve")
     const actions = (yield* dump).ranges[0]!.filter(({ key }) => first <= key && key < end)
     const cleanUp = Effect.forEach(actions, ({ key }) => Effect.exit(endSessionWith(Store, key)))
@@ -188,7 +190,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
   const succeeded = [...eve.successes.keys()]
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
-  // A call that only changes what the user holds needs no right, and finds nothing.
+  // A call that only changes what the user holds needs no permission, and finds nothing.
   const keepAlives = planOf(world.served).served.flatMap(([tag, { table }]) =>
     Object.entries(table).flatMap(([name, { isKeepAlive, permission }]) =>
       isKeepAlive === true || permission === "own" ? [`${tag}.${name}`] : []

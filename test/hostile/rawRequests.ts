@@ -1,4 +1,4 @@
-/** Makes requests to the raw store that lie close to the border of a user's permissions, on both sides. */
+/** Makes requests to the raw store that are just inside or just outside a user's permissions. */
 import type { Entry, Write } from "@weft/domain/core/commits/Commit"
 import { Footprint, priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"

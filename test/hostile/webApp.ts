@@ -49,7 +49,7 @@ export const emails = DMap.indexed("emails", {
   indexes: { email: { key: Schema.String, of: (email) => [email], unique: true } }
 })
 
-/** It rises all the time. Some queries read the identity only while it is odd. */
+/** A counter that keeps rising. Some queries read the identity only while it is odd. */
 export const tick = DRef.make("tick", { value: Schema.Int, initial: 0 })
 
 class Own extends Schema.TaggedError<Own>()("Own", { secret: Schema.String }) {}

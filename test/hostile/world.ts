@@ -8,7 +8,7 @@ import * as ServerFunction from "@weft/server/ServerFunction"
 import * as ServerQuery from "@weft/server/ServerQuery"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 
-/** It is in names, keys and values of the victims. The hostile user never sends it, and must never receive it. */
+/** A marker in the victims' names, keys and values. The hostile user never sends it, and must never receive it. */
 export const canary = "CANARY"
 
 const value = Schema.String
@@ -48,7 +48,7 @@ const membersOf = (prefix: string) => {
 
 export type Members = ReturnType<typeof membersOf>
 
-/** The hostile user shares these with its victims, and has a right to a part of each. */
+/** The hostile user shares these with its victims, and has permission for a part of each. */
 const shared = { tree: Lock.make("default"), tools: Coordination.make() }
 
 export const makeWorld = () => {

@@ -1,4 +1,7 @@
-/** Ceph under the law of `law.ts`. A small store has all its data in its head. */
+/**
+ * Runs `law.ts` on Ceph: a process must notice if its store is replaced by another one, or by an older copy. A small
+ * store has all its data in its head object, so the test copies only that.
+ */
 import { Effect } from "effect"
 import * as CephBackend from "@weft/backends/CephBackend"
 import { HeadObject } from "../../packages/backends/src/internal/ceph/Head.ts"

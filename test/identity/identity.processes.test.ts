@@ -1,4 +1,8 @@
-/** Each kind of store under the law of `law.ts`, and addresses that lead to two servers. */
+/**
+ * A process must notice if its store is replaced by another store, an empty one or an older copy. Runs `law.ts` on each
+ * kind of store, and tests addresses that lead to two servers. A `site` is a store's address (`sites.ts`), and
+ * `takeOver` puts another store there. The warning "gone back" reports lost commits.
+ */
 import { it } from "@effect/vitest"
 import { Effect, Layer, Stream } from "effect"
 import { expect } from "vitest"
@@ -25,7 +29,7 @@ const refusal = { reason: { code: "OtherStore" } }
 
 for (const kind of ["memory", "file", "raft"] as const) identityLaw(kind, Sites[kind])
 
-it.live("the identity survives a move, which is no loss", () =>
+it.live("a move preserves the store's identity, and reports no lost commits", () =>
   Effect.gen(function* () {
     const [{ open: from }, { open: to }] = [yield* Sites.file, yield* Sites.file]
     const { run, warnings } = yield* Effect.provideService(processOn(from), Move.Locations, () => Layer.orDie(to))
@@ -36,7 +40,7 @@ it.live("the identity survives a move, which is no loss", () =>
   })
 )
 
-it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the identity, and is a loss", (kind) =>
+it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the identity, and reports a loss", (kind) =>
   Effect.gen(function* () {
     const [production, staging] = yield* Effect.replicateEffect(
       Effect.flatMap(Sites[kind], ({ open }) => processOn(open)),
@@ -53,7 +57,7 @@ it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the ide
 const onServers = (kind: "postgres" | "redis") => {
   identityLaw(kind, Sites[kind])
 
-  it.live("another store is left in its epoch, and the process goes on once its address is mended", () =>
+  it.live("a process refuses another store, leaves its epoch alone, and continues once the address is fixed", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const wrong = yield* site.fresh
@@ -66,7 +70,7 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
-  it.live("a process that has gone on in an emptied store accepts its own store when that is back", () =>
+  it.live("a process that has continued in an emptied store accepts a restored copy of the original", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const { run, warnings } = yield* processOn(site.open)
@@ -79,7 +83,7 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
-  it.live("new epochs are no loss, however many, and a store that a newcomer has created counts as emptied", () =>
+  it.live("raised epochs report no loss, and a store that a new process has recreated counts as emptied", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const [idle, busy] = [yield* processOn(site.open), yield* processOn(site.open)]
@@ -147,7 +151,7 @@ withRedis("Redis", () => {
     })
   )
 
-  it.live("a partition refuses another store and an emptied one, and goes on with an older copy", () =>
+  it.live("a partition refuses another store and an emptied one, and continues with an older copy", () =>
     Effect.gen(function* () {
       const [first, site] = [yield* Sites.memory, yield* Sites.redis]
       const backend = (index: number) => Layer.orDie(index === 0 ? first.open : site.open)

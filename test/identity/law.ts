@@ -1,6 +1,6 @@
 /**
- * The law of the table in docs/operations/backups.md: whatever takes the place of a store, no process or client goes on
- * without a sign, unless it finds all that it has seen.
+ * Checks the table in docs/operations/backups.md. Whatever replaces a store, each process and client gets a sign (an
+ * error or a warning), unless the replacement has every commit that it has seen.
  */
 import { it } from "@effect/vitest"
 import { ConfigProvider, Context, Effect, Fiber, Layer, Logger, type Scope, Stream } from "effect"
@@ -20,10 +20,13 @@ import type { Opener, Replacement, Site } from "./sites.ts"
 
 type Event = "another store" | "an older copy" | "a clone" | "an older backup" | "an emptied store" | "a whole backup"
 
-/** `OtherStore` and `Closed` are errors. After `gone back` and `emptied` the process goes on, with one warning. */
+/** `OtherStore` and `Closed` are errors. After `gone back` and `emptied` the process continues, with one warning. */
 type Sign = "OtherStore" | "Closed" | "gone back" | "emptied" | "nothing"
 
-/** The sign for a process and the clients of a server that runs on, and for both kinds of client at the next server. */
+/**
+ * The expected signs: for a process and the clients of a server that keeps running, and for both kinds of client after
+ * they switch to the next server.
+ */
 type Row = readonly [event: Event, running: Sign | undefined, nextRaw: Sign, nextTyped: Sign]
 
 const onServers: ReadonlyArray<Row> = [
@@ -130,7 +133,7 @@ const expectSign = Effect.fnUntraced(function* (name: string, { others, read, wa
   expect(warnings, name).toEqual(sign === "nothing" ? [] : [sign])
 })
 
-/** Prepares what takes the place of the store. `write` lets everyone commit. */
+/** Prepares the store's replacement. `write` lets everyone commit. */
 const replacementFor = Effect.fnUntraced(function* (
   event: Event,
   site: Site,

@@ -1,4 +1,7 @@
-/** A server comes back with an older copy of its file, while its clients go on. */
+/**
+ * A server restarts with an older copy of its file, while its clients keep running. They must refuse it with
+ * `OtherStore` until its epoch is raised.
+ */
 import { copyFileSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Context, Effect, Layer, Option, References, Schema } from "effect"
@@ -45,7 +48,7 @@ it.live.each(["before", "after"])(
       between.cut()
       const refusal = { reason: { _tag: "Denied", code: "OtherStore" } }
       if (when === "before") expect(yield* Effect.flip(client(calls.read))).toMatchObject(refusal)
-      // The copy passes the lost versions.
+      // The copy's version overtakes the lost versions.
       yield* (yield* clientOf(next.port))(Effect.replicateEffect(numbers.set(1, 2), 30))
       for (const call of Object.values(calls)) expect(yield* Effect.flip(client(call))).toMatchObject(refusal)
       yield* next.backend.raiseEpoch!((yield* next.backend.read({ keys: [], ranges: [] })).version)

@@ -20,14 +20,14 @@ type Step<A> = Effect.Effect<A, unknown, Scope.Scope>
 export type Opener = Layer.Layer<Backend, unknown>
 
 export interface Replacement {
-  /** Opens it by an address of its own. */
+  /** Opens the replacement at its own address. */
   readonly open: Opener
-  /** Lets the address of the site lead here, and ends the connections to the original. */
+  /** Points the site's address at the replacement, and ends the connections to the original. */
   readonly takeOver: Step<unknown>
 }
 
 export interface Site {
-  /** Each use is another process. */
+  /** Opens the store. Each use acts as a separate process. */
   readonly open: Opener
   readonly fresh: Step<Replacement>
   /** Copies the store with the tools of its kind. */

@@ -1,6 +1,7 @@
 /**
- * A store that holds nothing, and has nothing due, has no timer and makes no call. The rows are those of two tables that
- * must be complete: each wait and stream (`outages/table.ts`), and each feature (`compose/features.ts`).
+ * An idle process, which holds no lease and has nothing due, must set no timer and make no call to its store. This is
+ * checked for each row of two tables: all operations that wait or stream (`outages/table.ts`), and all features
+ * (`compose/features.ts`). A `Stage` is a simulated store that counts calls (`outages/stage.ts`).
  */
 import { Effect, Latch, Layer, Record, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
@@ -11,12 +12,12 @@ import { features, withoutSockets } from "../compose/features.ts"
 import { Stage } from "../outages/stage.ts"
 import { numbers, type Row, table } from "../outages/table.ts"
 
-/** Long enough for a worker to rest, for its session to close, and for the last report. */
+/** Long enough for a worker to park, for its session to close, and for the last report. */
 const untilIdle = Effect.sleep("3 minutes")
 
 /** Messages, finished jobs and the like are due when they expire. No timer may be left after that. */
 const expectNoTimer = Effect.fnUntraced(function* ({ sim }: Stage) {
-  // A short period would make the long sleep below take for ever, so this looks for one first.
+  // A frequent periodic timer would make the long sleep below take forever, so this checks for one first.
   const { timersSet } = sim
   yield* Effect.sleep("1 minute")
   expect(sim.timersSet - timersSet).toBe(1)
@@ -34,7 +35,7 @@ const callsDuring = (stage: Stage, wait: Effect.Effect<void>) =>
 const keepsItsPosition = "It keeps its place among the waiters, which the session holds."
 const isPolling = "The row itself reads again and again."
 
-/** The rows that don't rest, with the reason. */
+/** The rows that never become idle, with the reason. */
 const awake: Record<string, string> = {
   "TupleSpace.take": keepsItsPosition,
   "TupleSpace.process": keepsItsPosition,
@@ -44,7 +45,7 @@ const awake: Record<string, string> = {
   "RangeReads.stream, of an index": isPolling
 }
 
-/** Gives consumers the numbers 1 and 2, each followed by a rest. They must see each at once. */
+/** Gives consumers the numbers 1 and 2, each followed by an idle period. They must see each number immediately. */
 const idleTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string, Row>, isRemote: boolean) {
   const api = Record.map(rows, ({ make }, name) => make(name))
   const forRows = (run: (row: Row, name: string) => Effect.Effect<unknown, unknown, Scope.Scope> | undefined) =>
@@ -76,13 +77,14 @@ const idle = Record.mapKeys(
   (name) => name.replaceAll(/\W+/g, "_")
 )
 
-describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
+describe("an idle wait or stream makes no call, and wakes promptly", () => {
   it.for(Object.entries(idle))("%s has no timer", ([name, row]) => {
     const stage = new Stage()
     return stage.run(Effect.andThen(idleTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })
 
-  // The connection keeps the timers that notice its silence. They make a rest costly to simulate, so all rows share one.
+  // The connection keeps the timers that notice its silence. They make an idle period costly to simulate, so all rows
+  // share one.
   it("in a client of a server", () => {
     const stage = new Stage()
     const served = Record.filter(idle, ({ isLocal }) => isLocal !== true)

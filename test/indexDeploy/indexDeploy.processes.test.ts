@@ -1,6 +1,6 @@
 /**
- * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback after `migrate`.
- * No request fails, and in the end the indexes and the total equal the data.
+ * Rolling deploys of three processes on PostgreSQL bring a new unique index, a migration of another field, and a
+ * rollback after `migrate`. No request fails, and in the end the indexes and the maintained total match the data.
  *
  * The short form has 1,500 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It also rolls back before `migrate`,
  * prints each deploy, and gives each request a limit of a second, so it needs a quiet machine.

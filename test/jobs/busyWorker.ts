@@ -1,6 +1,6 @@
 /**
- * A worker that gets stuck in its first job, and tells its parent before: `busyWorker.ts URL`. With the address of a
- * server, it is a client without a store.
+ * A worker that gets stuck in its first job, and notifies its parent just before: `busyWorker.ts URL`. With the address
+ * of a server, it is a client without a store.
  */
 import { Effect, Schema } from "effect"
 import { Backends } from "@weft/backends"

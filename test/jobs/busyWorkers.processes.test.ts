@@ -1,6 +1,7 @@
 /**
- * A process whose handler never yields loses its job, although its connections stay open. That a process which makes
- * progress keeps its jobs is a claim about time, so `packages/domain/test/data/sessions` simulates it.
+ * A process whose handler never yields loses its job, although its connections stay open. The opposite case, that a
+ * process which makes progress keeps its jobs, depends on timing. So `packages/domain/test/data/sessions` tests it in
+ * simulation.
  */
 import { fork } from "node:child_process"
 import { once } from "node:events"

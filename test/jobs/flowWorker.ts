@@ -17,7 +17,7 @@ export const parts = DJobs.make("parts", {
 export const sums = DJobs.make("sums", { value: Int })
 /** For each group, how many of its results were recorded. */
 export const positions = DMap.make("positions", { key: Int, value: Int })
-/** For each flow, what its parent has recorded, once for each time. */
+/** For each flow, the sums that its parent job has recorded. There must be exactly one. */
 export const totals = DMap.make("totals", { key: Int, value: Schema.Array(Int) })
 /** Results that were recorded twice or out of order. */
 export const faults = DMap.make("faults", { key: Schema.String, value: Int })

@@ -1,7 +1,7 @@
 /**
- * Groups and flows survive processes that are killed: each result is recorded once, in the order of its group, and each
- * parent sees all its children. The short form runs 400 jobs with 3 kills, `WEFT_SCALE=full` 100,000 jobs in 1,000 groups
- * and 1,000 flows with 40 kills.
+ * Job groups and flows (parents with child jobs) survive workers that are killed: each result is recorded once, in the
+ * order of its group, and each parent sees all its children. The short form runs 400 jobs with 3 kills,
+ * `WEFT_SCALE=full` 100,000 jobs in 1,000 groups and 1,000 flows with 40 kills.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"
@@ -47,7 +47,7 @@ const scenario = (address: string) =>
     yield* Effect.addFinalizer(() => Effect.sync(() => running.forEach((child) => child.kill("SIGKILL"))))
     yield* Effect.forEach(upTo(flows / 2), (flow) => addFlow(flow))
     running.push(...upTo(4).map(start))
-    // The second half is added to groups that run.
+    // The second half is added while the groups are already running.
     yield* Effect.forkScoped(Effect.forEach(upTo(flows / 2), (flow) => addFlow(flows / 2 + flow)))
     for (let kill = 1; kill <= kills; kill++) {
       yield* untilSummed(Math.ceil((flows * kill) / (kills + 2)))

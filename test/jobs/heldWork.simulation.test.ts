@@ -1,4 +1,7 @@
-/** Jobs, items of queues and leased tuples follow one rule: a failure or a death costs an attempt, and a planned end does not. */
+/**
+ * Jobs, items of queues and leased tuples follow one rule: a handler's failure or a crash of its process uses up an
+ * attempt, and a graceful stop does not.
+ */
 import { Deferred, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, type Store } from "@weft/domain"
@@ -77,7 +80,7 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
   it("loses no attempt when its worker stops, and one when it fails", () =>
     simulate(Effect.flatMap(new World().start("worker"), (run) => stopsAreFree(within(run, subject)))))
 
-  it("does the same over RPC", () =>
+  it("over RPC, loses no attempt when its worker stops, and one when it fails", () =>
     run(
       Effect.gen(function* () {
         const { use } = yield* (yield* twoServers(held)).client()

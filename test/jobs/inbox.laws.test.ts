@@ -1,4 +1,7 @@
-/** Jobs that SQL has added, as the person on call and the clients of a server meet them. */
+/**
+ * The inbox of jobs that SQL adds with `weft.add_job`: how the CLI and the dashboard report invalid jobs, and that
+ * workers in a server's clients receive the valid ones.
+ */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer, Schema } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
@@ -26,7 +29,7 @@ onPostgres("the inbox", ({ url }) => {
   const add = (namespace: string, queue: string, json: string) =>
     Effect.promise(() => query(url(), "select weft.add_job($1, $2, '{}', $3)", [queue, json, namespace]))
 
-  it.live("refused jobs and unknown queues are problems, until they are removed", () =>
+  it.live("invalid jobs and unknown queues are reported as problems until they are removed", () =>
     Effect.gen(function* () {
       const weft = (...args: Array<string>) => Effect.promise(() => runWeft({ WEFT_STORE: url() })(...args))
       yield* Effect.all([add("default", "mails", "1"), add("default", "mials", '"a"'), add("default", "mails", '"b"')])
@@ -55,8 +58,8 @@ onPostgres("the inbox", ({ url }) => {
     }).pipe(Effect.scoped, Effect.provide(served({}, storeAt("default"))))
   )
 
-  it.live("the workers of a server's clients relay, too", () => {
-    // Each kind of client has a queue of its own. The scheduler of one would otherwise keep the other from resting.
+  it.live("workers in typed and raw clients of a server receive jobs from SQL", () => {
+    // Each kind of client has a queue of its own. The scheduler of one would otherwise keep the other from parking.
     const [typed, raw] = [DJobs.make("typed", { value: Schema.String }), DJobs.make("raw", { value: Schema.String })]
     const [followed, relayed] = [new Set<string>(), new Set<string>()]
     const observed = (backend: Backend["Service"]): Backend["Service"] => ({

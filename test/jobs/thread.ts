@@ -1,4 +1,7 @@
-/** A thread that does what its jobs say. The tests also use the queue. */
+/**
+ * A worker thread whose handler does what each job's tag says: succeed, fail, crash and so on. The tests also use the
+ * queue.
+ */
 import { appendFileSync } from "node:fs"
 import { isMainThread, threadId } from "node:worker_threads"
 import * as NodeWorkerRunner from "@effect/platform-node/NodeWorkerRunner"

@@ -1,4 +1,4 @@
-/** Handlers in real threads. */
+/** Tests `JobThreads.handler`, which runs job handlers in real worker threads (`thread.ts`). */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { Worker } from "node:worker_threads"

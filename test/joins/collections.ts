@@ -87,7 +87,7 @@ const scores = DMap.indexed("scores", {
   indexes: { n: byValue, id: { ...byValue, unique: true } },
   totals: { sum: byValue }
 })
-// The first read builds an index, and that stays after a rollback.
+// The first read builds an index, which is preserved after a rollback.
 const indexed = {
   open: Effect.as(Effect.all([scores.by.n.get(0), scores.by.id.get(0), scores.totals.sum.get(0)]), scores),
   fill: () => scores.set(1, 1)

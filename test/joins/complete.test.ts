@@ -1,4 +1,8 @@
-/** Each value in the reports of `api/`, and each operation of a public interface, needs a row or a reason. */
+/**
+ * Checks that `law.test.ts` (how operations behave inside a transaction) covers the whole public API. Each value in the
+ * API reports of `api/`, and each operation of a public interface, needs a row in its tables, or an exemption in
+ * `others.ts`.
+ */
 import { basename } from "node:path"
 import { expect, it } from "vitest"
 import { publicModules } from "../../scripts/api/modules.ts"

@@ -1,6 +1,7 @@
 /**
- * Inside a transaction, each public operation joins it, or is refused with the cure. None hangs. That holds alone, under
- * a time limit, in a race and in a fork. `complete.test.ts` compares the rows with the API.
+ * Inside a transaction, each public operation joins it, or is refused with an error that says what to do instead. None
+ * hangs. That holds alone, under a time limit, in a race and in a fork. Each row (`rows.ts`) is one operation, whose
+ * kind is `joins`, `waits` or `isRefused`. `complete.test.ts` compares the rows with the API.
  */
 import { Effect, Fiber } from "effect"
 import { describe, expect, it } from "vitest"
@@ -55,7 +56,10 @@ describe.each([
       return [yield* row.call(handle), yield* row.read(handle)]
     })
 
-  /** It sees the earlier writes of its transaction, a rollback undoes it, and a commit does the same as it would alone. */
+  /**
+   * Checks that the operation sees the earlier writes of its transaction, a rollback undoes it, and a commit does the
+   * same as it would alone.
+   */
   const joins = async (row: Row) => {
     const expected = await withoutTransaction(row)
     await run(row, function* (handle, data) {

@@ -1,4 +1,4 @@
-/** The public names that have no row, by the reason. */
+/** The public names that `law.test.ts` does not test inside a transaction, grouped by the reason. */
 export const others: Record<string, string> = {
   "It is refused, as remote.test.ts shows.": `
     Query.live RemoteJobs.batchWorker RemoteJobs.list RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,

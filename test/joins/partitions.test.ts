@@ -1,4 +1,7 @@
-/** In a partition, each operation of a collection without keys is refused, unless the collection says where it lives. */
+/**
+ * In a partition, each operation of a collection without keys is refused, unless the collection declares its partition
+ * with `partitionBy`.
+ */
 import { assert, it } from "vitest"
 import { Cause, Effect, Exit, Layer, Schema } from "effect"
 import { DList, DQueue, DRef, DTopic, Partitions, Store } from "@weft/domain"
@@ -18,7 +21,7 @@ const fillNamesakes = Effect.all([
   DTopic.make("news", local).subscribe("reader")
 ])
 
-it("no operation passes because its handle is open in another store, or its name in this one", () =>
+it("an operation is refused even if its handle is open in another store, or its name in this one", () =>
   Effect.gen(function* () {
     yield* fillNamesakes
     const passed: Array<string> = []

@@ -1,4 +1,7 @@
-/** The form of the rows in `collections.ts` and `coordination.ts`. */
+/**
+ * The types of the rows in `collections.ts` and `coordination.ts`. A row describes one public operation, which
+ * `law.test.ts` runs inside a transaction.
+ */
 import { Effect, Stream } from "effect"
 
 export type Step = Effect.Effect<unknown, unknown, any>

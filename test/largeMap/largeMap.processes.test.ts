@@ -1,6 +1,6 @@
 /**
- * A map gets an index and a migration beside a steady writer of the old release. The build and the migration are each killed
- * once. In the end no write is lost, and each index equals the data.
+ * A map gets an index and a migration while the old release keeps writing. The index backfill and the migration are
+ * each killed once. In the end no write is lost, and each index equals the data.
  *
  * The short form has 2,000 entries. `WEFT_SCALE=full` has 500,000, or `WEFT_ENTRIES`. It also prints the time of each phase.
  * And it limits the longest write and the memory of each process, so it needs a quiet machine.
@@ -26,9 +26,10 @@ const replay = `replay: WEFT_SEED=${seed}`
 const timeoutMillis = isFullScale ? 3_600_000 : undefined
 
 /**
- * Less than 50 MB of a heap are alive. But on a machine with much memory, V8 may leave up to 150 MB of garbage beside them,
- * if it happens to allocate some literal in its old generation. The peak is then 550 MB instead of 420. With this limit it
- * collects in time, as it does in a small container. A process that keeps too much alive ends with an error.
+ * A worker's live heap is below 50 MB. But on a machine with much memory, V8 may leave up to 150 MB of garbage in
+ * addition, if it happens to allocate some literal in its old generation. The peak is then 550 MB instead of 420. With
+ * this limit it collects in time, as it does in a small container. A process that keeps too much alive ends with an
+ * error.
  */
 const heapLimit = "--max-old-space-size=128"
 
@@ -53,7 +54,10 @@ const nextMessage = <A>(child: ChildProcess) =>
     child.once("exit", (code) => resume(Effect.die(`a process ended with code ${code}; ${replay}`)))
   })
 
-/** Compares the map with the writes, and each index with the map. The release has lost its migration, so an old value fails. */
+/**
+ * Compares the map with the writes, and each index with the map. This release no longer has the migration, so reading
+ * an unmigrated value fails.
+ */
 const compare = Effect.fnUntraced(function* (writes: Report["writes"]) {
   const packages = newRelease(4)
   const revisions = new Map([...Array.from({ length: count }, (_, id) => [id, 0] as const), ...writes])
@@ -121,7 +125,7 @@ const deploy = Effect.fnUntraced(function* (address: string) {
   for (const [what, peak] of peaks) assert.isBelow(peak, 500, what)
 }, Effect.scoped)
 
-const name = `a map of ${count} entries gets an index and a migration beside a writer`
+const name = `a map of ${count} entries gets an index and a migration during writes`
 
 it.live(
   `${name}, on a file`,

@@ -10,7 +10,7 @@ export interface Task {
   readonly address: string
   readonly count: number
   readonly seed: number
-  /** A build or a migration stops after so many entries. */
+  /** A build or a migration stops after this many entries. */
   readonly stopAt?: number
 }
 

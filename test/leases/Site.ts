@@ -53,7 +53,7 @@ const releaseOf = (work: any) => ({
 
 type Release = ReturnType<typeof releaseOf>
 
-/** Cells share their handles, because compiling the Schemas of an API takes longer than most rows. */
+/** The test cases share their handles, because compiling the Schemas of an API takes longer than most rows. */
 const releases = new Map<string, Release>()
 
 const releaseFor = ({ kind, side }: Column, options: Options): Release => {
@@ -120,7 +120,7 @@ export class Site {
     return this.run(Effect.forEach(all, (value) => this.kind.put(this.work, value)))
   }
 
-  /** Lets all calls of the store wait. */
+  /** Blocks all calls to the store. */
   stall(seconds: number) {
     return Effect.sync(() => (this.stalledUntil = this.sim.elapsedMillis + 1000 * seconds))
   }

@@ -1,4 +1,7 @@
-/** Runs each row of the table of leases in each column. */
+/**
+ * Queue items, tuples and jobs must behave alike while they are leased. Runs each row of `table.ts` (a situation and
+ * its expected result) in each column of `Site.ts` (a kind of work, a way to take it, and a local or remote handle).
+ */
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
 import { type Column, columns, Site } from "./Site.ts"

@@ -1,6 +1,7 @@
 /**
  * The table of leases. A row is a situation, and says once what happens in it. A column is a kind of work, a way to
- * take it, and a side. A cell may differ from its row only for a reason. That Weft behaves so today is no reason.
+ * take it, and a side (local or remote). A column may differ from the row's result only for a stated reason. "Weft
+ * behaves like this today" is not a reason.
  */
 import { Effect, Schema, type Scope, Stream } from "effect"
 import { Archive, Backup, Catalog, Migrations, Store } from "@weft/domain"
@@ -74,7 +75,7 @@ const duringLease = (act: (site: Site) => Step): Play =>
   }
 
 /**
- * The same for an act that fences off the worker and the server. `act` returns the handle of the next release. The
+ * The same for an action that fences off the worker and the server. `act` returns the handle of the next release. The
  * worker lives on, so that the end of its session can't hide a lease that has not ended.
  */
 const duringDeploy = (act: (site: Site) => Step, end: (worker: Worker) => Handler): Play =>
@@ -291,7 +292,10 @@ const failures: Record<string, Row> = {
   }
 }
 
-/** Lets "a" die twice. Retries it the first time, and removes it the second time, with the handle that `use` provides. */
+/**
+ * Makes "a" a dead letter twice. Retries it the first time, and removes it the second time, with the handle that `use`
+ * provides.
+ */
 const mending = (use: (site: Site, worker: Worker, step: (work: unknown) => Step) => Step): Play =>
   function* (site) {
     const { deadLetters, removeDead, retryDead } = site.kind

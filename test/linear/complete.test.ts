@@ -1,4 +1,7 @@
-/** Each public operation has a row in `test/joins`, which is compared with the reports of `api/`. It needs one here, too. */
+/**
+ * Checks that the cost table (`table.ts`) has a row for each public operation of collections and tuple spaces. The list
+ * of operations comes from `test/joins`, which checks it against the API reports in `api/`.
+ */
 import { expect, it } from "vitest"
 import { collectionRows } from "../joins/collections.ts"
 import { coordinationRows } from "../joins/coordination.ts"

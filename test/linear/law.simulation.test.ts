@@ -1,6 +1,7 @@
 /**
- * No operation on a collection or a tuple space is worse than linear. The law counts its reads, its decodes and its calls of
- * user functions, on n items and on 8n. `complete.test.ts` compares the rows with the API.
+ * No operation on a collection or a tuple space has worse than linear cost. For each row of `table.ts`, the test counts
+ * the operation's reads, its decodes and its calls of user functions, on n items and on 8n. `complete.test.ts` compares
+ * the rows with the API.
  */
 import { expect, it } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -12,8 +13,8 @@ import { table } from "./table.ts"
 const n = isFullScale ? 1200 : 16
 
 /**
- * The most that 8n items may cost. With pages that double, an item may cost twice as much at one size as at another. And
- * some work begins only above a certain size.
+ * The maximum cost for 8n items, given the cost for n. With pages that double, an item may cost twice as much at one
+ * size as at another. And some work begins only above a certain size.
  */
 const allowed: Record<Row["growth"], (cost: number) => number> = {
   constant: (cost) => 1.5 * cost + 16,

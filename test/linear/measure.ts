@@ -11,8 +11,8 @@ import { counts, noCounts, type Row, type Share, type Step } from "./rows.ts"
 type Service = Backend["Service"]
 
 /**
- * Keeps no decoded form, like a value with a date or a class. An operation that runs again may find its earlier results by
- * the bytes, and call no Schema. So each look at them counts.
+ * Caches no decoded form, like a value with a date or a class. An operation that runs again may look up its earlier
+ * results by the bytes, and call no Schema. So each access to the bytes counts.
  */
 class StoredValue extends Value {
   override get bytes(): Uint8Array {

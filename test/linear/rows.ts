@@ -1,11 +1,11 @@
-/** The form of the rows in `table.ts`, and the Schemas and functions that count their calls. */
+/** The types of the rows in the cost table (`table.ts`), and the Schemas and functions that count their calls. */
 import { Effect, Schema, SchemaGetter, Stream } from "effect"
 
 export type Step = Effect.Effect<unknown, unknown, any>
 
 export const noCounts = () => ({ reads: 0, looks: 0, decodes: 0, calls: 0 })
 
-/** Of the operation that runs now. */
+/** The counts of the operation that is being measured. */
 export const counts = noCounts()
 
 /** Counts the calls of a user's function. */
@@ -31,7 +31,7 @@ const valueOf = (finish: (n: number) => Effect.Effect<number>) =>
 
 export const value = valueOf(Effect.succeed)
 
-/** An operation stops for such a Schema, and then runs again. */
+/** An asynchronous Schema. An operation is suspended for it, and then runs again. */
 export const suspendingValue = valueOf((n) => Effect.as(Effect.yieldNow, n))
 
 export type Value = typeof value

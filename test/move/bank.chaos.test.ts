@@ -1,4 +1,7 @@
-/** Four processes go on while their store moves between real servers. */
+/**
+ * Four processes of a bank (`bank.ts`) keep working while `weft move` moves their store between real servers. Each
+ * acknowledged write must be in the new store exactly once.
+ */
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"

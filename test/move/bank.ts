@@ -99,7 +99,7 @@ export const checkBooks = Effect.fnUntraced(function* (members: ReadonlyArray<Me
   expect([balances.length, Number.sumAll(balances)]).toEqual([accountCount, 100 * accountCount])
 })
 
-/** Starts the bank on a file. Its processes learn of other places only by `announce`, while they run. */
+/** Starts the bank on a file. Its processes learn of other locations only by `announce`, while they run. */
 export const openBank = Effect.gen(function* () {
   const here = yield* directory
   const [file, acknowledged, next] = [`file:${here}/bank.weft`, join(here, "acknowledged"), join(here, "next")]

@@ -1,6 +1,6 @@
 /**
- * A process of a bank with default settings: `bankWorker.ts NAME FILE`. It ends at the first error or wrong answer. Each
- * process appends a byte to `FILE` for each acknowledged transfer, so all know what a read must see.
+ * A process of a bank with default settings: `bankWorker.ts NAME FILE`. It ends at the first error or wrong result.
+ * Each process appends a byte to `FILE` for each acknowledged transfer, so all know what a read must see.
  */
 import { strict as assert } from "node:assert"
 import { appendFileSync, statSync } from "node:fs"
@@ -28,7 +28,7 @@ export const counters = {
   holds: DCounter.make("holds")
 }
 
-/** What this process has done and seen. It tells its parent again and again. */
+/** What this process has done and seen. The process reports it to its parent periodically. */
 const state = { transfers: 0, workflows: 0, holds: 0, reads: 0, messages: 0, live: 0, hasStopped: false }
 export type State = typeof state
 

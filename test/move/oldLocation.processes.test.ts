@@ -1,4 +1,4 @@
-/** What commands do with the address of a place that its store has left. */
+/** What CLI commands do when they get the old address of a store that has moved. */
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
 import { expect } from "vitest"
@@ -48,7 +48,7 @@ it.live("no command that destroys data follows a move, also through a server", (
   })
 )
 
-it.live.each(["a file", "Raft"])("a forced backup saves the data of %s after the new place is lost", (kind) =>
+it.live.each(["a file", "Raft"])("a forced backup saves the data of %s after the new location is lost", (kind) =>
   Effect.gen(function* () {
     const here = yield* directory
     const openOld =

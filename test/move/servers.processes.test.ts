@@ -1,4 +1,7 @@
-/** `weft move` beside servers and other commands. */
+/**
+ * Tests `weft move` on a store that a Weft server is serving: who may move it, and that the server, its clients and
+ * other commands follow it.
+ */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Context, Effect, Layer, Redacted } from "effect"
@@ -34,7 +37,7 @@ const servers = {
 }
 
 for (const [name, server] of Object.entries(servers)) {
-  it.live(`only an administrator moves the store of StoreServer.${name}, and its users go on`, () =>
+  it.live(`only an administrator moves the store of StoreServer.${name}, and its users continue`, () =>
     Effect.gen(function* () {
       const here = yield* directory
       const [from, to] = [`file:${here}/first`, `file:${here}/next`]
@@ -61,7 +64,7 @@ for (const [name, server] of Object.entries(servers)) {
   )
 }
 
-it.live.each(["busy", "idle"])("the %s client of a server learns the limits of the new place", (client) =>
+it.live.each(["busy", "idle"])("the %s client of a server learns the limits of the new location", (client) =>
   Effect.gen(function* () {
     const here = yield* directory
     const from = Backends.layer(`file:${here}/first`)

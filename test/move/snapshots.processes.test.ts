@@ -1,4 +1,7 @@
-/** With its default settings, Redis saves a quiet store once an hour. A crash must not undo a move meanwhile. */
+/**
+ * Tests `Move.run` from a Redis that has only RDB snapshots. By default, it saves a quiet store once an hour. A crash
+ * before the next snapshot must not undo the move.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Schedule } from "effect"
 import * as RedisBackend from "@weft/backends/RedisBackend"

@@ -1,4 +1,7 @@
-/** `add_job` and `PostgresTx` while their store moves. */
+/**
+ * Tests the SQL function `add_job` and `PostgresTx` while their store moves, or is copied into partitions by
+ * `copyFrom`. No job or commit may be lost.
+ */
 import { it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
 import { expect } from "vitest"
@@ -32,7 +35,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     return { add, file, from, sql, untilFenced }
   })
 
-  it.live("takes along the jobs of transactions that are open at the fence, and refuses later ones", () =>
+  it.live("moves with the jobs of transactions that are open at the fence, and refuses later jobs", () =>
     Effect.gen(function* () {
       const { add, file, from, sql, untilFenced } = yield* setUp
       yield* sql(add(1))
@@ -45,7 +48,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       yield* untilFenced
       expect(yield* Effect.flip(sql(add(-1)))).toContain("is being moved")
       yield* early("commit")
-      // Writers go on while the mover waits. That also gives a mover that does not wait the time to finish.
+      // Writers continue while the mover waits. That also gives a mover that does not wait the time to finish.
       yield* on(from)(Effect.replicateEffect(Effect.delay(names.set("ada", 1), 50), 40))
       yield* late(`${add(3)}; commit`)
       yield* Fiber.join(mover)
@@ -75,7 +78,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("is no source of copyFrom behind a server, which could not close it for add_job", () =>
+  it.live("is refused by copyFrom through a server, which could not close it for add_job", () =>
     Effect.gen(function* () {
       const { add, file, from, sql } = yield* setUp
       const { url: served } = yield* serveStoreHere(from, {})
@@ -113,7 +116,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       }).pipe(Effect.scoped)
     )
 
-  it.live("takes jobs again after a cancelled move, and serializable callers still don't conflict", () =>
+  it.live("accepts jobs again after a cancelled move, and serializable callers still don't conflict", () =>
     Effect.gen(function* () {
       const { add, file, from, sql, untilFenced } = yield* setUp
       const other = yield* session(url())
@@ -128,7 +131,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("finds the lost commit of a transaction with only SQL, during which the store has moved", () =>
+  it.live("resolves the unanswered COMMIT of a SQL-only transaction during which the store has moved", () =>
     Effect.gen(function* () {
       const { file, from } = yield* setUp
       const proxy = yield* startProxy(url())

@@ -19,7 +19,7 @@ export const until = async (what: string, holds: () => boolean | Promise<boolean
     if (performance.now() > end) throw new Error(`Waited in vain for ${what}`)
 }
 
-/** A program that goes on, in a process group of its own. */
+/** A long-running program, in a process group of its own. */
 export class Process {
   output = ""
   private readonly child: ChildProcess

@@ -160,7 +160,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a pool that was created again before this process first opened it is no other store", () =>
+  it.live("a pool that was created again before this process first opened it is accepted", () =>
     Effect.gen(function* () {
       const pool = "earlier"
       yield* createPool(pool)
@@ -171,7 +171,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a pool with one copy is a problem", () =>
+  it.live("`weft problems` reports a pool with only one replica", () =>
     Effect.gen(function* () {
       yield* createPool("copies")
       const url = inPool("copies")
@@ -183,7 +183,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a silent cluster is a timeout", () =>
+  it.live("an unresponsive cluster is reported as a timeout", () =>
     Effect.gen(function* () {
       const run = yield* Effect.retry(open(`${address()}&responseTimeout=1s&retries=0`), { times: 30 })
       yield* Effect.acquireRelease(
@@ -194,7 +194,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a full pool is named by commits, by a new store and in the log, which reads don't end", () => {
+  it.live("a full pool is named by commits, by opening and in the log, and reads don't end that outage", () => {
     const logs: Array<string> = []
     const setFull = Effect.fnUntraced(function* (isFull: boolean) {
       for (const name of ["nearfull", "backfillfull", "full"])

@@ -1,6 +1,7 @@
 /**
- * The person on call finds and mends the faults of a shop, in Chromium, with few clicks. Four processes open PostgreSQL
- * themselves, so the page learns of them only through the store. `WEFT_SCREENSHOTS=FOLDER` photographs each step.
+ * The person on call finds and fixes the faults of a shop (`shop.ts`) on the dashboard, in Chromium, with few clicks.
+ * Four processes open PostgreSQL themselves, so the dashboard learns of them only through the store.
+ * `WEFT_SCREENSHOTS=FOLDER` saves a screenshot of each step.
  */
 import { execFileSync, spawn } from "node:child_process"
 import { createServer } from "node:http"
@@ -97,7 +98,7 @@ const look = async (tab: Tab, name: string) => {
 const whyNot = withoutPostgres() ?? missing({ program: "chromium", packages: ["chromium"] })
 
 describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", () => {
-  it(`finds and mends each fault in at most ${maxClicks} clicks`, { timeout: 900_000 }, async () => {
+  it(`finds and fixes each fault in at most ${maxClicks} clicks`, { timeout: 900_000 }, async () => {
     // The plot of a day has steps of ten minutes.
     const night = Math.floor((Date.now() - 9 * hour) / (10 * minute)) * 10 * minute
     const { service, url } = await start(night + 1_000)
@@ -132,10 +133,10 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     await tab.keyboard.press("Enter")
     await tab.getByRole("navigation", { name: "Views" }).waitFor()
 
-    await task("finds the hot key, and the transactions that lose on it", async () => {
+    await task("finds the hot key, and the transactions that conflict on it", async () => {
       await follow("Hot keys")
       await see("Conflicts on “stock: tea”")
-      // After a few losses the processes take turns, so only one of the two may ever lose.
+      // After a few conflicts the processes take turns, so only one of the two transactions may ever have conflicts.
       const loser = row(/^(sell|restock) \d+ \d+ %/).first()
       await Promise.all([loser.waitFor(), see("DCounter")])
       await look(tab, "hot-key")
@@ -181,7 +182,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     })
     await reaches(exported, 3)
 
-    await task("sees that refunds fail, reads why, and runs them all again after the mend", async () => {
+    await task("sees that refunds fail, reads why, and runs them all again after the fix", async () => {
       await follow(/refunds: .*fail/)
       await see(`${failingRefunds} delayed (retry) jobs`)
       await see(whyRefundsFail)

@@ -1,4 +1,7 @@
-/** A store that refuses writes is a problem, although it has no report of that. Reads go on. */
+/**
+ * If a store refuses writes, `weft problems`, `/healthz` and `/metrics` must report that, although no process can write
+ * a report to the store. Reads must still work.
+ */
 import { spawnSync } from "node:child_process"
 import { mkdirSync } from "node:fs"
 import { fileURLToPath } from "node:url"
@@ -57,12 +60,12 @@ withRedis("a Redis near its maxmemory", () => {
     const used = Number(/^used_memory:(\d+)/m.exec(yield* Redis.ask(server, "INFO", "memory"))![1])
     yield* Redis.ask(server, "CONFIG", "SET", "maxmemory", Math.round(used / share))
   })
-  // Beside this, the memory of connections and scripts is small.
+  // Compared with this, the memory of connections and scripts is small.
   const addBallast = (server: RedisServer, key: string) => Redis.ask(server, "SETRANGE", key, 60_000_000, "x")
   const warning = (level: string) => expect.stringMatching(`${level} .*uses \\d+ MB of its maxmemory of \\d+ MB`)
   const isFine = { exitCode: 0, printed: expect.not.stringContaining("MB of its maxmemory") }
 
-  it.live("is a problem before it refuses writes, also for a user without CONFIG", () =>
+  it.live("is reported before it refuses writes, also for a user without CONFIG", () =>
     Effect.gen(function* () {
       const server = yield* Redis.serverOf()
       yield* Redis.ask(server, "ACL", "SETUSER", "weft", "on", ">secret", "~*", "&*", "+@all", "-config")
@@ -87,7 +90,7 @@ withRedis("a Redis near its maxmemory", () => {
     })
   )
 
-  it.live("counts in a cluster if it is the node that has the store", () =>
+  it.live("is reported in a cluster only if it is the node that has the store", () =>
     Effect.gen(function* () {
       const cluster = yield* Effect.acquireRelease(
         Effect.promise(() => startCluster(2)),
@@ -114,7 +117,7 @@ withRedis("a Redis that refuses writes", () => {
     )
   )
 
-  it.live("can't write to its disk", () =>
+  it.live("is reported if it can't write to its disk", () =>
     Effect.gen(function* () {
       const server = yield* Redis.serverOf()
       // A folder is in the way of the snapshot. Redis minds that failure only while `save` is set.
@@ -136,7 +139,7 @@ withPostgres("a PostgreSQL that refuses writes", () => {
       Postgres.untilRow(server, `select where current_setting('transaction_read_only')::boolean = ${isOn}`)
     ])
 
-  it.live("has turned read-only", () =>
+  it.live("is reported if it has turned read-only", () =>
     Effect.flatMap(Postgres.serverOf(), (server) =>
       isAProblem(`${server.url}?outageTimeout=500ms`, "is read-only", (isOn) => setReadOnly(server, isOn))
     )
@@ -174,7 +177,7 @@ describeUnless(
   onSmallDisk("/tmp", "true").status === 0 ? undefined : "this user may not mount a file system",
   "a file",
   () =>
-    it.live("has a disk that is too full to open it", () =>
+    it.live("is reported if its disk is too full to open it", () =>
       Effect.map(directory, (here) => {
         const program = fileURLToPath(new URL("../../packages/server/src/weft.ts", import.meta.url))
         const weft = (line: string) => `'${process.execPath}' '${program}' ${line} --store file:${here}/store`

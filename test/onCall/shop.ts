@@ -20,7 +20,7 @@ const refund = Effect.flatMap(isProviderUp.get, (isUp) =>
   isUp ? Effect.orDie(refunded.add(1)) : Effect.die(new Error(whyRefundsFail))
 )
 
-/** It takes its time between the read and the commit, so the processes lose to each other. */
+/** A sale pauses between its read and its commit, so the processes conflict. */
 const changeStock = (name: string, by: number) =>
   Tx.fn(name, { escalate: false, retry: Schedule.forever })(function* () {
     yield* stock.modify("tea", (left) => left + by)

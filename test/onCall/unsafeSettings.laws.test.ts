@@ -4,7 +4,7 @@ import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 
 onRedis("a Redis that does not sync", ({ address, server }) => {
-  it("is one problem, and no line in other commands", async () => {
+  it("gives one warning in `weft problems`, and none in other commands", async () => {
     await server().ask("CONFIG", "SET", "appendfsync", "no")
     const weft = runWeft({ WEFT_STORE: address() })
     expect(await weft("set", "--create", "stock", "tea", "1")).toEqual({ printed: "", errors: "", exitCode: 0 })

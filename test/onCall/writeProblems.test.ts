@@ -1,4 +1,7 @@
-/** How often a server tries a write, and how long it lets a request wait for that. */
+/**
+ * Tests `watchWrites`, the probe by which a server checks that its store accepts writes: how often it probes, and how
+ * long a request waits for the result.
+ */
 import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "@weft/domain/Backend"
@@ -6,7 +9,7 @@ import { denied } from "@weft/domain/internal/errors"
 import { simulate, World } from "../../packages/domain/test/admin/move/World.ts"
 import { watchWrites, writeProblemsOf } from "../../packages/server/src/admin/writeProblems.ts"
 
-it("a server shares one probe, notices commits that hang, and sees their end", () =>
+it("a server shares one probe, reports commits that hang, and notices the recovery", () =>
   simulate(
     Effect.gen(function* () {
       const world = new World()

@@ -1,4 +1,7 @@
-/** An outage begins just before an acknowledgement. Its caller is told of a success only if the item is gone. */
+/**
+ * An outage begins just before a consumer acknowledges an item, a tuple or a job. The consumer may see a success only
+ * if the work is removed from the store. `stage.ts` has the simulated store and its faults.
+ */
 import { Effect, Fiber, Latch, Layer, Record, Schedule, Schema } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { describe, expect, it } from "vitest"
@@ -68,7 +71,7 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
     for (const [length, count] of Object.entries(seconds))
       if (isFullScale || way === "locally" || arrives || (name === "is refused" && count === 20))
         it(
-          `${name} for ${length} counts at most once, and its worker goes on`,
+          `${name} for ${length} counts at most once, and its worker continues`,
           onStage(function* (stage) {
             const { gate, other, rivals, told } = yield* setUp(stage)
             yield* stage.outage(fault, Effect.andThen(gate.open, Effect.sleep(count * 1_000)))
@@ -89,7 +92,7 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
         )
 
   it(
-    "is interrupted in an outage goes on in the background",
+    "is interrupted in an outage completes in the background",
     onStage(function* (stage) {
       const { gate, other, told, workers } = yield* setUp(stage)
       const interrupt = Effect.forkScoped(Effect.delay(Fiber.interruptAll(workers), 500))

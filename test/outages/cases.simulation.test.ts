@@ -1,4 +1,8 @@
-/** What the table of the law can't show: limits, bounds, interruptions, and work of many steps. */
+/**
+ * Behavior in outages that `law.simulation.test.ts` does not cover: limits, timeouts, interruptions, the outage log,
+ * and operations with many steps. `stage.ts` has the simulated store and its faults: `away` is `Unavailable`, `busy` is
+ * `Overloaded`, and `unknown` is `CommitUnknown`.
+ */
 import { Array, Effect, Exit, Fiber, Latch, Layer, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, DJobs, DMap, DQueue, Lock, Migrations, Partitions, Store, type StoreError, Tx } from "@weft/domain"
@@ -91,7 +95,7 @@ for (const isRemote of [false, true])
   )
 
 it(
-  "a call that has not waited, or has a bound, fails in an outage",
+  "a call that has not waited, or has a timeout, fails in an outage",
   onStage(function* (stage) {
     const process = yield* stage.local
     const calls: ReadonlyArray<Effect.Effect<unknown, StoreError | Lock.LockError, any>> = [
@@ -113,7 +117,7 @@ it(
     yield* process.run(Effect.all([queue.offerAll([1, 2, 3]), space.out([1])]))
     for (const fault of [everywhere(away), noResponse]) {
       const start = Effect.replicateEffect(Effect.all([process.fork(queue.take), process.fork(space.take([any]))]), 3)
-      // The last ones first, for which another fiber takes.
+      // Interrupts the last fibers first: another fiber is taking items on their behalf.
       const interruptLater = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
         Effect.delay(Effect.forEach(fibers.toReversed(), Fiber.interrupt), "12 seconds")
       yield* stage.outage(
@@ -164,7 +168,7 @@ for (const [name, take] of Object.entries<Effect.Effect<unknown, StoreError, Sto
   "take from a space and a queue": Tx.transact(Effect.all([takePair, queue.take]))
 }))
   it(
-    `a tuple comes back once, also for a new index, after the timeout of a committed ${name}`,
+    `a tuple is restored once, also for a new index, after the timeout of a committed ${name}`,
     onStage(function* (stage) {
       const [process, other] = [yield* stage.local, yield* stage.healthy]
       // The take also removes an expired tuple.
@@ -200,7 +204,7 @@ for (const isMoved of [false, true])
   )
 
 it(
-  "a remote done learns its outcome even if its session ends before the response",
+  "a remote `done` learns its outcome even if its session ends before the response",
   onStage(function* (stage) {
     const [client, other] = [yield* stage.client(shop), yield* stage.healthy]
     yield* other.run(outAll([1, 2]))
@@ -317,7 +321,7 @@ it(
 
 for (const code of ["Contended", "Resetting"] as const)
   it(
-    `a client does not go from server to server after ${code}`,
+    `a client does not fail over to another server after ${code}`,
     onStage(function* (stage) {
       const client = yield* stage.client(shop, {}, ["first", "second"])
       const call = Effect.timeout(client.run(reasonOf(remote.queue.offer(1))), "5 seconds")
@@ -338,7 +342,7 @@ it(
 )
 
 it(
-  "the backoff begins anew after the store was back",
+  "the backoff is reset once the store has recovered",
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
     const take = yield* stage.outage(everywhere(away), Effect.tap(process.fork(queue.take), Effect.sleep("1 minute")))
@@ -369,7 +373,7 @@ for (const [name, fault] of Object.entries({
   CommitUnknown: noResponse
 })) {
   it(
-    `migrate and a scan go on where they were, after ${name}`,
+    `migrate and a scan resume where they were, after ${name}`,
     onStage(function* (stage) {
       const process = yield* open(Store.layer(stage.faulty, { commitGracePeriod: 0 }))
       const before = DMap.make("prices", { key: value, value: Schema.String })
@@ -416,7 +420,7 @@ for (const [name, fault] of Object.entries({
 
 for (const isRemote of [false, true])
   it(
-    `a worker goes on after the reset of a long queue ${isRemote ? "over RPC" : "locally"}`,
+    `a worker continues after the reset of a long queue ${isRemote ? "over RPC" : "locally"}`,
     onStage(function* (stage) {
       const [process, other] = [yield* isRemote ? stage.client(shop) : stage.local, yield* stage.healthy]
       let last = 0
@@ -437,7 +441,7 @@ for (const isRemote of [false, true])
   )
 
 it(
-  "a take of a tuple goes on after its own process has dropped the space",
+  "a take of a tuple keeps waiting after its own process has dropped the space",
   onStage(function* () {
     const process = yield* open(Store.layerMemory)
     yield* process.run(Effect.all([space.out([1]), space.take([any])]))
@@ -459,7 +463,7 @@ it(
   })
 )
 
-it("the limit of a step grows again after large items", () => {
+it("the batch size of inSmallSteps grows again after large items", () => {
   let max = 1
   const step = inSmallSteps(100, (actual) =>
     actual > max

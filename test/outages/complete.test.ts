@@ -1,4 +1,7 @@
-/** A new operation that waits or streams needs a row in `table.ts`. The law itself checks the tables of RPC. */
+/**
+ * Each public operation that waits or streams needs a row in `table.ts`, so that `law.simulation.test.ts` tests it in
+ * outages. That test itself checks that all such RPC operations are covered.
+ */
 import { expect, it } from "vitest"
 import { waitingOperations } from "../../scripts/docs/docstrings.ts"
 import { sources } from "../../scripts/files.ts"

@@ -1,4 +1,7 @@
-/** The rarer cases of work that commits with its acknowledgement. `test/leases` has the common ones. */
+/**
+ * Edge cases of handlers that acknowledge a leased item, tuple or job in the same transaction as their writes, by
+ * `done` or `complete`. `test/leases` has the common cases, and `stage.ts` the simulated store.
+ */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DQueue, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
@@ -116,7 +119,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
     )
 
     it(
-      "loses a lock together with its lease, and process takes again",
+      "loses a lock together with its lease, and `process` takes the work again",
       onStage(function* (stage) {
         const { other, outcome, worker } = yield* setUp(stage, kind)
         const losing = process((commit, delivery) =>
@@ -128,7 +131,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
     )
 
     it(
-      "is interrupted when an outage outlasts its lease, and process takes again",
+      "is interrupted when an outage outlasts its lease, and `process` takes the work again",
       onStage(function* (stage) {
         const { outcome, worker } = yield* setUp(stage, kind)
         const running = yield* worker.fork(process((commit, delivery) => (delivery === 1 ? Effect.never : commit)))
@@ -139,13 +142,13 @@ describe.each(Object.keys(processes))("%s", (way) => {
     )
   })
 
-  describe.each(["item", "tuple"] as const)("the done of a leased %s", (kind) => {
+  describe.each(["item", "tuple"] as const)("`done` of a leased %s", (kind) => {
     const take: Effect.Effect<{ readonly done: Step }, unknown, any> =
       kind === "item" ? h.item.takeLeased : h.tuple.takeLeased([any])
     const withDone = (use: (done: Step) => Step) => Effect.scoped(Effect.flatMap(take, ({ done }) => use(done)))
 
     it(
-      "is Unavailable after a lost lease",
+      "fails with Unavailable after a lost lease",
       onStage(function* (stage) {
         const { other, outcome, worker } = yield* setUp(stage, kind)
         const late = withDone((done) => Effect.andThen(other.run(endSessions), done))
@@ -190,7 +193,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
         onStage(function* (stage) {
           const { other, worker } = yield* setUp(stage, kind)
           yield* other.run(Effect.replicateEffect(put[kind], 600).pipe(Tx.transact))
-          // The process of a drop that has not ended can't even open the collection.
+          // While a drop is unfinished, the process that began it can't even open the collection.
           const beginDrop = Effect.flip(Migrations.drop(kind, { onProgress: () => Effect.fail("stop") }))
           const refused = processes[way]![kind]((commit) => Effect.andThen(beginDrop, reasonOf(commit)))
           expect(yield* worker.run(refused)).toMatchObject({ code: "Dropped" })
@@ -211,7 +214,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
   })
 
   it(
-    "a tuple's scope that closes without done has failed, and repeated interruptions cause a backoff",
+    "closing a tuple's scope without `done` counts as a failure, and repeated interruptions cause a backoff",
     onStage(function* (stage) {
       const { other, outcome, worker } = yield* setUp(stage, "tuple")
       const hold = Effect.scoped(Effect.andThen(h.tuple.takeLeased([any]), Effect.never))

@@ -1,4 +1,8 @@
-/** Time limits in an outage, with the default settings. The law has them for each row of the table. */
+/**
+ * Timeouts, interruptions and closing must end within the grace period even if the store does not respond (is
+ * `silent`), with the default settings. These are the special cases: `law.simulation.test.ts` checks the rule for each
+ * operation.
+ */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Coordination, DCounter, DJobs, DQueue, Lock, Tx } from "@weft/domain"
@@ -61,7 +65,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
     "a permit": tools.semaphore("one", { permits: 1 }).take(1, { timeout: 200 }).withLock(Effect.void)
   }
   for (const [name, request] of Object.entries(requests))
-    test(`the timeout of a request for ${name} holds on a silent store, and it leaves nothing`, function* (stage) {
+    test(`the timeout of a request for ${name} holds on a silent store, and leaves no request`, function* (stage) {
       const [process, other] = [yield* openOn(stage), yield* stage.healthy]
       // The first request has no session yet.
       for (const fault of [silent, silent, noResponse]) {
@@ -113,7 +117,7 @@ test("the releases of an interrupted caller share one grace period on a slow sto
   expect(yield* stage.outage({ commit: 2_000 }, millisOf(Fiber.interrupt(holder)))).toBeLessThan(5_500)
 })
 
-test("once the store has answered, an interrupted caller waits for its commit again", function* (stage) {
+test("once the store has responded, an interrupted caller waits for its commit again", function* (stage) {
   const process = yield* stage.local
   const visit = process.run(Tx.transactWith(visits.increment, { timeout: 200 }))
   yield* visit
@@ -136,7 +140,7 @@ test("the timeout of a lock counts from the call, and a free lock needs no time"
 })
 
 describe("the body of a server function", () => {
-  test("has a limit, which timeout replaces, so later mutations go on", function* (stage) {
+  test("has a time limit, which `timeout` overrides, so later mutations are not blocked", function* (stage) {
     const page = yield* stage.client(shop)
     const { live } = yield* page.run(Collections.Remote)
     const hung = yield* page.fork(Effect.flip(live.mutate(remote.sleep({ millis: 3_600_000 }))))

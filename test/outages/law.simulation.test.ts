@@ -1,4 +1,8 @@
-/** Whatever waits or streams outlives each passing failure, and never hangs. All rows of the table run side by side. */
+/**
+ * Each operation that waits or streams must survive transient failures of the store, and never hang. The operations are
+ * the rows of `table.ts`, and all run concurrently on a simulated store (`stage.ts`). Each consumes the numbers 1, 2
+ * and 3. The state "123 waits" means that it has seen all three, and is still waiting.
+ */
 import { Cause, Effect, Exit, Fiber, Latch, Predicate, Record } from "effect"
 import { describe, expect, it } from "vitest"
 import { Catalog, Migrations } from "@weft/domain"
@@ -238,7 +242,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
           {}
         )
 
-  law("goes on after a reset, unless what it waits for is gone", function* (_, { other, produce, start, unlike }) {
+  law("continues after a reset, unless what it waits for is gone", function* (_, { other, produce, start, unlike }) {
     yield* Effect.all([start(), calm, produce(1), other.run(Migrations.reset()), calm, produce(2), produce(3)])
     // The reset has made room for one more offer.
     expect(unlike(/^123 waits$/)).toEqual({
@@ -248,7 +252,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     })
   })
 
-  law("goes on after a drop, or fails by type", function* (_, { other, produce, start, unlike }) {
+  law("continues after a drop, or fails with a typed error", function* (_, { other, produce, start, unlike }) {
     yield* Effect.all([start(), calm, produce(1)])
     const dropAll = Effect.flatMap(
       Catalog.list,
@@ -273,7 +277,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
 const unsentWaits = (sent: ReadonlySet<string>): ReadonlyArray<string> => {
   const all = planOf(served).served.flatMap(([tag, member]) =>
     Object.entries(member.table)
-      // The twin of a read only splits its result.
+      // The chunked variant of a read only splits its result.
       .filter(([name, { mode }]) => waits(mode) && !name.startsWith(inChunks("")))
       // The first operations of a table tell its kind.
       .map(([name]) => ({ call: `${tag}.${name}`, operation: [...Object.keys(member.table).slice(0, 5), name].join() }))

@@ -91,11 +91,11 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   const rows = Record.filter(kinds, ({ isLocal }) => !(isRemote && isLocal))
   const seen = Record.map(rows, (): Array<number> => [])
   const problems: Array<string> = []
-  /** Otherwise no consumer is interrupted, and no lease ends. */
+  /** Whether consumers are interrupted, and outages may outlast a lease. */
   const isRough = prng.chance(0.7)
   const hasRival = prng.chance(0.5)
   let interrupts = isRough
-  /** Consumers that are started anew don't rest. */
+  /** The round without interruptions, in which consumers can become idle. Those that are restarted never do. */
   const restRound = prng.below(4)
   // The probes of a server make a long pause costly to simulate.
   const idleTimes = [prng.between(10_000, 25_000), ...(isRemote && !isFullScale ? [] : [prng.between(60_000, 95_000)])]
@@ -128,7 +128,8 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   })
   for (let round = 0; round < 4; round++) {
     interrupts = isRough && round !== restRound
-    // Sessions close after 10 to 15 seconds without use, and busy workers rest after 10. The outage may meet either edge.
+    // Sessions close after 10 to 15 seconds without use, and busy workers park after 10. The outage may coincide with
+    // either.
     yield* Effect.sleep(round === restRound ? prng.pick(idleTimes) : 3000)
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))

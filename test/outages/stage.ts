@@ -19,8 +19,8 @@ import { Network } from "../../packages/server/test/client/simulation/Network.ts
 import { World } from "../../packages/server/test/client/simulation/World.ts"
 
 /**
- * The error of each kind of call. `response`: a commit takes effect, and then fails. With `silence`, the call goes on when
- * the outage ends. With a number, it goes on after so many milliseconds.
+ * The error of each kind of call. `response`: a commit takes effect, and then fails. With `silence`, the call hangs
+ * until the outage ends. With a number, it is delayed by this many milliseconds.
  */
 export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome", StoreError | "silence" | number>> & {
   readonly changes?: StoreError
@@ -49,7 +49,9 @@ export class Stage {
   private broken = Deferred.makeUnsafe<never, StoreError>()
   private readonly options: StoreOptions
 
-  /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
+  /**
+   * Batches without a response wait for each other. With a short grace period, each of them ends in `CommitUnknown`.
+   */
   constructor(options: StoreOptions = { commitGracePeriod: 300 }) {
     this.options = options
   }
@@ -78,7 +80,7 @@ export class Stage {
           this.unless("response", () => Effect.void)
         )
       },
-      // On most stores, the question for an outcome is a commit with the same id.
+      // On most stores, asking for an outcome is a commit with the same id.
       outcome: (id) =>
         Effect.mapError(
           this.unless("outcome", () => this.store.outcome(id)),

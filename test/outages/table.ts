@@ -2,7 +2,7 @@
  * Each public operation that waits or streams, as a row. A healthy process produces the numbers 1, 2 and 3, and the
  * operation under test must see each exactly once. `complete.test.ts` compares the names of the rows with the API.
  *
- * The law of time limits also runs `prepare` and `produce` in an outage, so it covers the writes of each kind.
+ * The test of time limits also runs `prepare` and `produce` in an outage, so it covers the writes of each kind.
  */
 import { Effect, Layer, Option, Schema, Stream, SubscriptionRef } from "effect"
 import { PersistedQueue } from "effect/persistence"
@@ -142,7 +142,7 @@ const topic = subject((name) => DTopic.make(name, { value }), {
   produce: (h, n) => h.publish(n)
 })
 const jobs = subject((name) => DJobs.make(name, { value }), { produce: (h, n) => h.add(n, { id: `${n}` }) })
-/** Makes the scheduler of a queue begin a tick at once, by the job 0, which is soon due. */
+/** Makes the scheduler of a queue begin a tick immediately, by adding the job 0, which is soon due. */
 const nudge = (name: string) => DJobs.make(name, { value }).add(0, { delay: 100 })
 /** This store has no SQL, so a commit writes the rows that `add_job` would. The scheduler's ticks find them. */
 const jobsBySql = subject((name) => DJobs.make(name, { value }), {
@@ -190,7 +190,7 @@ const workflow = subject((name) => Workflow.make(name, { payload: { n: value }, 
   isLocal: true
 })
 
-/** A name is that of the operation, and after a comma what is special. */
+/** A row's name is the operation's name, followed by a comma and the variant if there is one. */
 export const table: Readonly<Record<string, Row>> = {
   "DQueue.take": repeating(queue, (h, see) => Effect.flatMap(h.take, see)),
   "DQueue.take, in a transaction": repeating({ ...queue, isLocal: true }, (h, see) =>

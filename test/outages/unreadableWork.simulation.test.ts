@@ -1,4 +1,7 @@
-/** A leased take skips work of a newer release, and leaves it to others: items, tuples and jobs, locally and in a client. */
+/**
+ * A consumer skips work that it can't decode, such as that of a newer release, and leaves it to other consumers. Tested
+ * for items, tuples and jobs, locally and over RPC.
+ */
 import { Effect, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, Sessions } from "@weft/domain"
@@ -14,7 +17,7 @@ const releaseOf = (value: Schema.Codec<string>) => ({
   job: DJobs.make("job", { value })
 })
 const release = (...targets: Array<string>) => releaseOf(Schema.Literals(targets))
-/** Like a Schema that decrypts, that of this release throws for a value whose key it lacks. */
+/** A release whose Schema throws for one value, like a decrypting Schema that lacks the key. */
 const lacking = (unknown: string) => {
   const decode = SchemaGetter.transformEffect((target: string) =>
     Effect.flatMap(Effect.yieldNow, () =>
@@ -26,7 +29,7 @@ const lacking = (unknown: string) => {
 type Release = ReturnType<typeof release>
 type Handler = (target: string, delivery: number) => Step
 
-/** `many` is more than one search of that kind reads. */
+/** `many` is more items than one search for work reads. */
 const kinds: Record<
   string,
   { many: number; put(h: Release, target: string): Step; process(h: Release, handler: Handler): Step }
@@ -85,12 +88,12 @@ describe.each(Object.entries(kinds))("%s", (_, kind) =>
     })
 
     it(
-      "an old worker handles what is behind much new work, and a new worker gets that as a first delivery",
+      "an old worker skips much new work to reach its own, and a new worker gets the rest as first deliveries",
       onStage(function* (stage) {
         const { newest, put, start } = yield* setUp(stage)
         const old = yield* start(release("js"))
         yield* put(...Array(kind.many).fill("wasm"), "js", "js")
-        // By then an idle taker has rested, and a process has forgotten what it has passed.
+        // By then an idle taker has parked, and a process no longer remembers what it has skipped.
         yield* Effect.sleep("35 seconds")
         yield* put("js")
         expect(old.handled).toEqual(Array(3).fill("js 1"))
@@ -102,7 +105,7 @@ describe.each(Object.entries(kinds))("%s", (_, kind) =>
     )
 
     it(
-      "old workers that have waited longer keep nothing from a new one",
+      "old workers that have waited longer don't block a new worker",
       onStage(function* (stage) {
         const { newest, put, start } = yield* setUp(stage)
         yield* start(release("js"), 4)
@@ -126,12 +129,12 @@ describe.each(Object.entries(kinds))("%s", (_, kind) =>
     )
 
     it(
-      "a worker gets the work that it could not decode only for a while",
+      "a worker retries work that it temporarily could not decode",
       onStage(function* (stage) {
         const { put, start } = yield* setUp(stage)
         let isDown = true
         const api = releaseOf(Schema.Literals(["js"]).check(Schema.makeFilter(() => !isDown)))
-        // With a short lease, the taker is resting when it must try again.
+        // With a short lease, the taker is parked when it must try again.
         const { handled } = yield* Effect.provideService(start(api), Sessions.Lease, "3 seconds")
         yield* put("js", "js")
         expect(handled).toEqual([])

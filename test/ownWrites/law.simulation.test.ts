@@ -1,7 +1,7 @@
 /**
- * Operations mean the same in one transaction as one after the other, or are refused with the cure. Each generated
- * program runs both ways, and must give the same results and leave the same data. `complete.test.ts` compares the
- * operations with the API.
+ * Read-your-writes: a sequence of operations behaves the same in one transaction as with a commit after each. Otherwise
+ * an operation must be refused with an error that says what to do. Each generated program runs both ways, and must give
+ * the same results and leave the same data. `complete.test.ts` compares the operations with the API.
  */
 import { isDeepStrictEqual } from "node:util"
 import { expect, it } from "vitest"
@@ -39,7 +39,7 @@ const differenceOf = async (program: Program, reached?: Set<string>): Promise<st
   return [program.isRemote ? "On a remote store:" : "In memory:", ...lines].join("\n")
 }
 
-/** Leaves out the steps without which the runs still differ. */
+/** Shrinks a failing program: removes each step that is not needed for the runs to differ. */
 const shrink = async (failing: Program): Promise<Program> => {
   let program = failing
   for (const part of parts.toReversed()) {
@@ -52,7 +52,7 @@ const shrink = async (failing: Program): Promise<Program> => {
 }
 
 for (const subject of [...collections, ...work]) {
-  it(`operations on ${subject.name} mean the same in one transaction, or are refused`, async () => {
+  it(`operations on ${subject.name} behave the same in one transaction, or are refused`, async () => {
     const random = new Prng(chooseSeed())
     const reached = new Set<string>()
     for (const operation of operationsOf(subject)) {

@@ -1,4 +1,7 @@
-/** Draws programs, and runs them on new stores. The simulated time stands still, except in the step `sleep`. */
+/**
+ * Generates random sequences of operations for the read-your-writes test, and runs them on new stores. The simulated
+ * time stands still, except in the step `sleep`.
+ */
 import { Effect, Predicate, References } from "effect"
 import { Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -16,7 +19,7 @@ interface Operation {
 export interface Instruction extends Operation {
   /** Determines the arguments. */
   readonly seed: number
-  /** Whether it has a nested transaction, if it runs in the common one. */
+  /** Whether the step gets its own nested transaction when the body runs as one transaction. */
   readonly isNested?: boolean
 }
 

@@ -1,4 +1,7 @@
-/** The form of the subjects in `collections.ts` and `work.ts`. */
+/**
+ * The types of the subjects in `collections.ts` and `work.ts`. A subject is a kind of collection, with generators of
+ * random calls for the read-your-writes test.
+ */
 import type { Schema } from "effect"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
 import type { Step } from "../joins/rows.ts"
@@ -36,7 +39,7 @@ export const operationsOf = ({ rows }: Subject) =>
     Object.entries(calls).map(([member, call]) => ({ name: `${owner}.${member}`, member, call }))
   )
 
-/** There are few keys and values, so that operations meet. */
+/** There are few keys and values, so that operations often touch the same data. */
 export const small = (random: Prng): number => random.below(4)
 
 export const several = (random: Prng): Array<number> => Array.from({ length: small(random) }, () => small(random))

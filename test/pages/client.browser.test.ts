@@ -1,4 +1,7 @@
-/** A page in Chromium that uses two servers of one store over WebSockets. */
+/**
+ * Tests the browser client in Chromium: live queries, locks and leases, with up to two servers of one store over
+ * WebSockets.
+ */
 import { execFileSync } from "node:child_process"
 import { once } from "node:events"
 import { createServer } from "node:http"
@@ -111,7 +114,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     expect(await first.run("countMoves()")).toBe(0)
   })
 
-  it("is told that its token is wrong, and does not try for ever", async () => {
+  it("fails with Denied if its token is wrong, and does not retry forever", async () => {
     const { url } = await serveGame(MemoryBackend.make())
     await (await open([url], "wrong")).shows("Denied")
   })

@@ -1,4 +1,6 @@
-/** Asks a store many questions in one process, which has a time zone of its own. Prints the results as JSON. */
+/**
+ * Runs `weft query` for many SQL queries in one process, which has a time zone of its own. Prints the results as JSON.
+ */
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 
 const [address, ...questions] = process.argv.slice(2)

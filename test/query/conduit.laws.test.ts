@@ -1,4 +1,7 @@
-/** Ten questions on the data of Conduit get the same answers from `weft query` as from a program that reads the maps. */
+/**
+ * Ten SQL queries on the data of the example app Conduit get the same results from `weft query` as from code that reads
+ * the maps.
+ */
 import { rmSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "@effect/vitest"
@@ -84,7 +87,7 @@ const countsOf = (names: ReadonlyArray<string>): Rows =>
 const topOf = (counts: Rows, limit: number): Rows =>
   counts.toSorted(([, a], [, b]) => Number(b) - Number(a)).slice(0, limit)
 
-/** Each query with the answer of a program. */
+/** Each query with its expected result, computed from the maps. */
 const questionsOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<readonly [string, Rows]> => {
   const { articles, comments, favorites, follows, logins, users } = maps
   const nameOf = (id: string) => users.find((user) => user.id === id)!.username
@@ -199,9 +202,9 @@ it.live("on a file", ({ onTestFinished }) => {
   return askAll(`file:${join(directory, "conduit.weft")}`)
 })
 
-onPostgres("on PostgreSQL", ({ address }) => void it.live("the answers are right", () => askAll(address())))
+onPostgres("on PostgreSQL", ({ address }) => void it.live("the results are right", () => askAll(address())))
 
-it.live("through a server, with only the right to read", () =>
+it.live("through a server, with only read permission", () =>
   Effect.gen(function* () {
     const users = { eve: Redacted.make("eve"), bob: Redacted.make("bob") }
     const port = yield* serve({ token: Redacted.make("admin"), users })

@@ -1,5 +1,6 @@
 /**
- * `weft query` in a process of its own: it reads one version beside a writer, and leaves no file when it is stopped.
+ * `weft query` in a process of its own: it reads one consistent version while another process writes, and leaves no
+ * file when it is stopped.
  *
  * The short form has 10,000 entries. `WEFT_SCALE=full` has a million. It also prints its figures, and limits the memory of
  * the command and the longest write, so it needs a quiet machine.
@@ -74,7 +75,7 @@ const besideWriter = async (address: string, name: string) => {
   expect(longestMillis).toBeLessThan(1000)
 }
 
-const subject = `groups ${count} entries of one version beside a writer`
+const subject = `groups ${count} entries of one version during writes`
 
 it(`${subject}, on a file`, { timeout }, () => besideWriter(`file:${join(directory, "large.weft")}`, "file"))
 

@@ -1,4 +1,7 @@
-/** `weft query` answers as PostgreSQL does, or refuses. Both get the same generated records and the same words. */
+/**
+ * A differential test: `weft query` must return the same result as PostgreSQL, or refuse the query. Both get the same
+ * generated records and the same SQL.
+ */
 import { execFile } from "node:child_process"
 import { rmSync } from "node:fs"
 import { join } from "node:path"
@@ -186,7 +189,7 @@ const comparable = (value: unknown): unknown => {
   return typeof text === "string" && /^-?\d{1,15}(\.\d+)?$/.test(text) ? Number(text).toPrecision(12) : text
 }
 
-/** Gives both systems the same records. Returns a function that compares their answers, and returns the refusals. */
+/** Gives both systems the same records. Returns a function that compares their results, and returns the refusals. */
 const bothWithOrders = async (url: string) => {
   const directory = temporaryDirectory("query", true)
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
@@ -227,8 +230,8 @@ const bothWithOrders = async (url: string) => {
   }
 }
 
-onPostgres("beside PostgreSQL", ({ url }) => {
-  it("each answer is the same, or is refused, in two time zones", { timeout: 600_000 }, async () => {
+onPostgres("compared with PostgreSQL", ({ url }) => {
+  it("each result is the same, or is refused, in two time zones", { timeout: 600_000 }, async () => {
     const compare = await bothWithOrders(url())
     for (const zone of ["America/New_York", "Asia/Kolkata"]) {
       const refusals = await compare(questions, zone, comparable)
@@ -236,7 +239,7 @@ onPostgres("beside PostgreSQL", ({ url }) => {
     }
   })
 
-  it("a compared quotient gives the same rows, or a refusal whose advice works", { timeout: 600_000 }, async () => {
+  it("comparing a quotient gives the same rows, or a refusal whose advice works", { timeout: 600_000 }, async () => {
     const compare = await bothWithOrders(url())
     const wrong = [
       // `queryGuards.test.ts` has the other refusals.

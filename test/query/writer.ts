@@ -1,6 +1,6 @@
 /**
- * The writer of `large.processes.test.ts`. It fills the map, sends a message, and moves cents between orders until it gets one.
- * Then it sends its `Report`. Its arguments are the address of the store and the number of orders.
+ * The writer of `large.processes.test.ts`. It fills the map, sends a message, and moves cents between orders until it
+ * receives a message. Then it sends its `Report`. Its arguments are the address of the store and the number of orders.
  */
 import { Effect, Option } from "effect"
 import * as Backends from "@weft/backends/Backends"

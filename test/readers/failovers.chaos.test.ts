@@ -1,4 +1,8 @@
-/** The law of readers through failovers of real servers. Those of Redis and PostgreSQL lose commits that reports have read. */
+/**
+ * Long read-only transactions must see one consistent version, also through failovers of real servers. The failovers of
+ * Redis and PostgreSQL lose commits that the readers have already seen. `throughFault` and `throughLoss` return the
+ * kinds of readers that have failed.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
@@ -18,7 +22,7 @@ import { ask, serverOf as redisServerOf } from "../../packages/backends/test/red
 import { proxy } from "../../packages/server/test/support/connection.ts"
 
 withRedis("Redis", () => {
-  it.live("readers are right when a replica that is behind takes over", () =>
+  it.live("readers stay consistent when a lagging replica takes over", () =>
     Effect.gen(function* () {
       const [primary, replica] = [yield* redisServerOf(), yield* redisServerOf()]
       let target = primary
@@ -49,7 +53,7 @@ withRedis("Redis", () => {
 
 withPostgres("PostgreSQL", () => {
   it.live(
-    "readers keep their snapshots through a restart, and are right when a standby that is behind takes over",
+    "readers keep their snapshots through a restart, and stay consistent when a lagging standby takes over",
     () =>
       Effect.gen(function* () {
         const primary = yield* serverOf()

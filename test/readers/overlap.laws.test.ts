@@ -1,4 +1,7 @@
-/** `CollectionSuite` runs this law on one connection. Here each process has its own, and so its own read cache. */
+/**
+ * Runs `overlapLaw` on each real store: a transaction consults its retry Schedule only after a real conflict.
+ * `CollectionSuite` runs it on one connection. Here each process has its own, and so its own read cache.
+ */
 import { rmSync } from "node:fs"
 import { join } from "node:path"
 import { describe, it } from "@effect/vitest"

@@ -1,4 +1,7 @@
-/** What reads cost on each store, with its default settings. The memory store and a Raft node have all data in memory. */
+/**
+ * Reading a page must cost about as many bytes as it returns, on each store with its default settings. The memory store
+ * and Raft are left out, because they have all data in memory.
+ */
 import { rmSync } from "node:fs"
 import { join } from "node:path"
 import { it } from "@effect/vitest"

@@ -1,4 +1,7 @@
-/** `CollectionSuite` runs this law on one connection. Here each process has its own, and so its own read cache. */
+/**
+ * Runs `readModelLaw`, which compares reads with a model, on each real store. `CollectionSuite` runs it on one
+ * connection. Here each process has its own, and so its own read cache.
+ */
 import { rmSync } from "node:fs"
 import { join } from "node:path"
 import { describe, it } from "@effect/vitest"

@@ -1,4 +1,7 @@
-/** The law of readers behind a server: as server queries, and for a user whose permissions are narrow, or change midway. */
+/**
+ * Long read-only transactions must see one consistent version, and block no writer (see `ReaderSuite`). This checks
+ * that behind a server: in server queries, and for a user whose permissions are narrow, or change midway.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -53,7 +56,7 @@ describe.each([
   )
 })
 
-/** Reading an index that is behind may need the right to write. */
+/** Reading an index that is behind may need write permission. */
 const readable = subjects.filter(({ name }) => name !== "behind")
 const [some, others] = [readable.filter((_, i) => i % 2 === 0), readable.filter((_, i) => i % 2 === 1)]
 

@@ -1,4 +1,4 @@
-/** The law of readers on Ceph. */
+/** Runs `ReaderSuite` on Ceph: long read-only transactions must see one consistent version, and block no writer. */
 import { Effect } from "effect"
 import * as CephBackend from "@weft/backends/CephBackend"
 import * as ReaderSuite from "@weft/domain/test/ReaderSuite"

@@ -1,4 +1,7 @@
-/** The law of readers on real stores. Each process has a connection of its own, and so its own read cache. */
+/**
+ * Runs `ReaderSuite` on real stores: long read-only transactions must see one consistent version, and block no writer.
+ * Each process has a connection of its own, and so its own read cache.
+ */
 import { Context, Effect, Layer } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"

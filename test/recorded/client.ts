@@ -59,7 +59,7 @@ export const replayClient = Effect.fnUntraced(function* (recorded: Buffer) {
   socket.on("data", (bytes: Buffer) => (responses += bytes.toString("latin1")))
   const steps: ReadonlyArray<Step> = JSON.parse(recorded.toString())
   for (const [i, [before, hex]] of steps.entries()) {
-    // The first two steps are the handshake. The server answers each with a line.
+    // The first two steps are the handshake. The server responds to each with a line.
     const isReady = () => version() >= before && responses.split("\n", 3).length > Math.min(i, 2)
     yield* Effect.sync(isReady).pipe(
       Effect.repeat({ until: (ready) => ready, schedule: Schedule.spaced(1) }),

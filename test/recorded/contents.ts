@@ -104,7 +104,7 @@ const checkJobs = Effect.gen(function* () {
   )
 })
 
-/** Fails unless the collections have what `fill` wrote, and new writes fit in. */
+/** Fails unless the collections have what `fill` wrote, and accept new writes. */
 export const checkCollections = Effect.gen(function* () {
   yield* has(ref.get, 2n ** 70n)
   yield* has(counter.addAndGet(1), -6)

@@ -1,4 +1,7 @@
-/** This version reads what each release has written to Ceph. */
+/**
+ * Backward compatibility: this version must read the data that each release has written to Ceph. `record.ts` makes the
+ * recordings.
+ */
 import { it } from "vitest"
 import { withoutCeph } from "../../packages/backends/test/services/ceph.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"

@@ -1,4 +1,7 @@
-/** This version reads what each release has written, and serves its client. `record.ts` makes the recordings. */
+/**
+ * Backward compatibility: this version must read the data that each release has written, and serve that release's
+ * client. `record.ts` makes the recordings.
+ */
 import { describe, it } from "vitest"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"

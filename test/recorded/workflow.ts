@@ -26,7 +26,7 @@ export const startWorkflow = Effect.gen(function* () {
   yield* Effect.repeat(Order.poll(id), { until: Option.isSome, schedule: Schedule.spaced(10) })
 }).pipe(Effect.provide(workerWith("recorded")))
 
-/** Fails unless the execution goes on without repeating its step. */
+/** Fails unless the execution continues without repeating its step. */
 export const checkWorkflow = Effect.gen(function* () {
   const token = yield* DurableDeferred.tokenFromPayload(Paid, { workflow: Order, payload })
   yield* DurableDeferred.succeed(Paid, { token, value: 12 })

@@ -1,4 +1,4 @@
-/** Only macOS acts on `PRAGMA fullfsync`, so the tests of power cuts on Linux would not miss it. */
+/** Only macOS acts on `PRAGMA fullfsync`, so the tests of power cuts on Linux would not notice if it were missing. */
 import { expect, it } from "vitest"
 import { connect } from "../../packages/backends/src/internal/file/sqlite.ts"
 import { nodePorts } from "../../packages/raft/src/storage/sqlitePorts.ts"

@@ -1,6 +1,8 @@
 /**
- * After a burst, a pause of the store or the death of a holder, the backlog drains and the times return to normal, while
- * requests keep arriving at half of the rate that Weft can bear. Callers in a loop can't show that: they stop arriving in a jam.
+ * Hot keys must not cause a metastable failure. After a burst, a pause of the store, or the death of a process that
+ * holds a turn or a priority, the backlog must drain and latency must return to normal. Meanwhile requests keep
+ * arriving at half of the rate that Weft must sustain. The load is open-loop, because a closed loop would slow down
+ * during congestion.
  */
 import { Array } from "effect"
 import { afterAll, expect, it } from "vitest"
@@ -78,7 +80,8 @@ const usual = {
   hasRefusals: false
 } as const
 
-// The first two have the highest rates, at which a jam feeds itself most easily. The others need turns to reach their rules.
+// The first two have the highest rates, at which congestion most easily sustains itself. The others cover rules that
+// apply only with turns.
 it.for<Plan>([
   { ...usual, row: "one key", disturbance: "pause" },
   { ...usual, row: "the first free seat", disturbance: "burst" },

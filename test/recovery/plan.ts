@@ -1,4 +1,7 @@
-/** What happens in one history, and by when its times must be normal again. Pure. All times are in milliseconds. */
+/**
+ * Plans one history of the recovery test: its load, its disturbance, and by when latency must be normal again. Pure.
+ * All times are in milliseconds.
+ */
 import { Array } from "effect"
 import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -33,7 +36,7 @@ export interface Plan {
 
 const rows = Object.keys(table) as ReadonlyArray<Plan["row"]>
 
-/** Seeds in a row have each pair of a row and a disturbance. */
+/** Consecutive seeds cover each pair of a row and a disturbance. */
 export const planOf = (seed: number): Plan => {
   const random = new Prng(seed)
   const row = rows[seed % rows.length]!
@@ -52,8 +55,9 @@ export const planOf = (seed: number): Plan => {
 }
 
 /**
- * The mean time between two requests at the rate that Weft must bear. That rate is not measured, because a slower Weft
- * would then get an easier test. A row lock bears a request for each body and round trip.
+ * The mean time between two requests at the rate that Weft must sustain. That rate is not measured, because a slower
+ * Weft would then get an easier test. The baseline is a row lock, which serves one request in the time of a body and a
+ * round trip.
  */
 const serviceMillisOf = ({ body, hasTurns, processes, row }: Plan): number => {
   const { rare, usual } = bodies[body]
@@ -78,9 +82,9 @@ export const timesOf = (plan: Plan) => {
 }
 
 /**
- * The time that a slow body among fast ones may spend on lost attempts, even without a backlog. Only losses earn it
- * protection, and the two kinds count separately: `fewLosses` within its process for local priority, and two to other
- * processes for a turn.
+ * The time that a slow body among fast ones may spend on attempts that conflict, even without a backlog. Only conflicts
+ * earn it protection, and the two kinds count separately: `fewLosses` within its process for local priority, and two to
+ * other processes for a turn.
  */
 export const lostMillisOf = ({ body }: Plan, bodyMillis: number = bodies[body].rare): number =>
   bodyMillis > bodies[body].usual ? (fewConflicts + 2) * bodyMillis : 0
@@ -90,7 +94,7 @@ export const arrivalsOf = (plan: Plan, random: Prng) => {
   const { backlog, disturbedAt, endAt, gap } = timesOf(plan)
   const { rare, usual } = bodies[plan.body]
   const steady = Array.makeBy(endAt / gap, () => endAt * random.unit())
-  // A process holds something only if requests meet, so a few come together before its death.
+  // A process holds something only if requests contend, so a few arrive together before its death.
   const extra = { burst: backlog / gap, pause: 1, "dead holder": 12 }[plan.disturbance]
   return [...steady, ...Array.makeBy(extra, () => disturbedAt + 20 * random.unit())]
     .toSorted((a, b) => a - b)

@@ -36,8 +36,8 @@ export interface Outcome {
 }
 
 /**
- * After a history, one process makes so many requests alone for each hot key, because a key cools by its own needless
- * turns. The process must need no turn for their second half.
+ * After a history, one process makes this many requests alone for each hot key, because a key stops being hot only
+ * after uncontended turns on it. The process must need no turn for their second half.
  */
 const loneRequestsPerKey = 40
 

@@ -1,4 +1,4 @@
-/** A row for each way in which requests meet on hot data. No two requests may get the same number. */
+/** A row for each way in which requests contend for hot data. No two requests may get the same number. */
 import { Array, Effect, Option, Schema } from "effect"
 import { DJobs, DMap, DQueue, Tx } from "@weft/domain"
 import { Collections, ServerFunction } from "@weft/server"
@@ -16,13 +16,18 @@ export interface Row {
   readonly call: (request: Request) => Step
   /** Runs in each process. A request then lasts until a consumer has reported its number. */
   readonly consume?: (report: (id: number, number: number) => void) => Step
-  /** Runs in one process, beside the requests. */
+  /** Runs in one process, concurrently with the requests. */
   readonly background?: Step
   /** Each process is a server of this API, and its typed client makes the calls. */
   readonly served?: {}
-  /** Round trips for which each request needs the hot data, beside its body. 0: it can run on the writes of the one before. */
+  /**
+   * Round trips for which each request needs the hot data, in addition to its body. 0 means that it can read the
+   * previous request's writes speculatively.
+   */
   readonly roundTrips: number
-  /** A wait of each body before it reads the hot data. The members of a turn share it, but each turn takes so long. */
+  /**
+   * A wait of each body before it reads the hot data. The members of a turn share it, but each turn takes this long.
+   */
   readonly leadMillis?: number
   /** The share of the requests that use each hot key, if there are several. */
   readonly keyShare?: number

@@ -1,7 +1,7 @@
 /**
- * An operation that runs again means the same as one that runs once. It runs again after a fetch, after a codec that
- * waits, and after a conflict. Each row of `test/ownWrites` races against a rival. The results and the data must be
- * those of a serial order with a plain Schema.
+ * An operation that the engine runs again must behave like one that runs once. It runs again after a fetch, after a
+ * codec that waits, and after a conflict. Each operation of `test/ownWrites` races against a rival, which is an
+ * operation in another process. The results and the data must be those of a serial order with a plain Schema.
  */
 import { isDeepStrictEqual } from "node:util"
 import { Effect, Schema, SchemaGetter } from "effect"
@@ -48,7 +48,7 @@ type Row = ReturnType<typeof operationsOf>[number]
 const drawRace = (subject: Subject, row: Row, random: Prng): Race => {
   const { before, body, seed } = draw(subject, row, random)
   const operation = body.at(-1)!
-  // Equal seeds give equal keys. So the entry exists, and the rival meets the operation there.
+  // Equal seeds give equal keys. So the entry exists, and the rival touches the same one as the operation.
   const fill = { ...operationsOf(subject).find(({ member }) => member === subject.fills[0])!, seed: operation.seed }
   const rival = { ...random.pick([fill, random.pick(body)]), seed: operation.seed }
   const atRead = random.pick([1, 2, Infinity, Infinity])
@@ -78,7 +78,7 @@ const check = async (race: Race, forms: ReadonlyArray<Form>, seed: number): Prom
 }
 
 for (const subject of [...collections, ...work]) {
-  it(`an operation on ${subject.name} that loses against a rival means the same as one that runs after it`, async () => {
+  it(`an operation on ${subject.name} that conflicts with a rival gives the results of a serial order`, async () => {
     const random = new Prng(chooseSeed())
     let conflicts = 0
     // Races without a conflict prove little, so a subject that has had none gets further rounds.

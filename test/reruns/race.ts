@@ -34,7 +34,7 @@ const forms = {
 
 export type Form = keyof typeof forms
 
-/** A number means no race: the calls run one after the other, and so many of them precede the rival. */
+/** A number means no race: the calls run one after the other, and this many of them precede the rival. */
 export type Order = Form | number
 
 export interface Outcome {

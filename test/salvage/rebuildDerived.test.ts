@@ -1,4 +1,7 @@
-/** A salvage computes the same derived cells as the operations of the collections do, with and without their Schemas. */
+/**
+ * Tests `rebuildDerived`, by which a salvage of a corrupt store recomputes sizes, counts and indexes. It must produce
+ * the same cells as the collections' own operations, even if their Schemas are lost.
+ */
 import { Effect, Layer, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, Migrations, Store } from "@weft/domain"

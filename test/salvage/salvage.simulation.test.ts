@@ -1,4 +1,7 @@
-/** Whichever block a file store loses, the sizes, totals and indexes of its salvaged copy equal the entries. */
+/**
+ * Tests `salvage` of a corrupt file store. Whichever block is lost, the sizes, totals and indexes of the salvaged copy
+ * must match its entries.
+ */
 import * as fs from "node:fs"
 import { DatabaseSync } from "node:sqlite"
 import { assert, it } from "@effect/vitest"
@@ -126,7 +129,7 @@ it.live("sizes, totals and indexes equal the entries after the loss of any block
   }).pipe(Effect.scoped)
 )
 
-it.live("a file that lacks its end is salvaged like one that has zeros there", () =>
+it.live("a truncated file is salvaged like one whose end is zeroed", () =>
   Effect.gen(function* () {
     const sound = yield* filled
     const cellsOf = (content: Uint8Array) => {

@@ -32,7 +32,7 @@ const valuesOf = async (subject: Subject | Part, seconds = 0.05): Promise<Readon
   }
 }
 
-/** The most reads and batches of commits for a request. The read cache may answer a read. */
+/** The maximum number of reads and commit batches for a request. The read cache may serve a read. */
 const calls: Readonly<Record<Request, readonly [reads: number, batches: number]>> = {
   session: [1, 0],
   counter: [0, 1],

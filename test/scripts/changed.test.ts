@@ -1,4 +1,7 @@
-/** Which slow tests run for a change, and which run again with a seed that has failed. */
+/**
+ * Tests how the scripts select the slow tests for a changed file, and that their lists of test files are up to date. A
+ * mutant is a deliberate bug that names the tests which must catch it.
+ */
 import { existsSync, readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { describe, expect, it } from "vitest"

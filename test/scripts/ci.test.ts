@@ -1,4 +1,7 @@
-/** The last lines of a CI run and of a test run. */
+/**
+ * Tests the CI script: the summary that it prints (counts, failures, slowest files, skipped suites), and that its steps
+ * cover all test files.
+ */
 import { readFileSync } from "node:fs"
 import { join, matchesGlob } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
@@ -52,9 +55,9 @@ describe("the count of a CI run", () => {
       { exit: 1, report: report({ testResults: [unloadable] }) },
       "11 passed, 1 failed"
     ],
-    ["something failed beside the tests", 0, { exit: 1, report: report() }, "11 passed, 1 failed"],
+    ["something failed outside the tests", 0, { exit: 1, report: report() }, "11 passed, 1 failed"],
     ["vitest died", 1, { exit: 1, report: undefined }, "5 passed, 2 failed"],
-    ["vitest said nothing and was content", 0, { exit: 0, report: undefined }, "6 passed, 1 failed"]
+    ["vitest exited with 0 but wrote no report", 0, { exit: 0, report: undefined }, "6 passed, 1 failed"]
   ]
   for (const [name, checkExit, run, want] of rows) {
     it(name, () => {
@@ -80,7 +83,7 @@ it("the end of a CI run names the 20 slowest files of all steps", () => {
   assert.deepStrictEqual([lines[0], lines.at(-1)], ["   28.5 s  29.test.ts", "    9.5 s  10.test.ts"])
 })
 
-it("GitHub has a job for each project of a change, and of a night", () => {
+it("GitHub has a job for each test project, both per change and nightly", () => {
   const workflow = readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8")
   for (const names of [projectsOfCi, projects.map(({ name }) => name)])
     assert.include(workflow, JSON.stringify(["check", ...names]))

@@ -28,7 +28,7 @@ it("a link to a missing page, section or image is broken, and no other", () => {
 const pages = pagesOfRepository()
 const contents = contentsOf(pages)
 
-it("the navigation has every page of the guide and the manual, and a new one is missed", () => {
+it("the navigation has every page of the guide and the manual, and an unlisted page is reported", () => {
   const added = ["guide/new.md", "operations/new.md"].map((path) => ({ path, text: "# New" }))
   expect(unlistedPages(contents, [...pages, ...added])).toEqual([
     "docs/guide/new.md is in no list of docs/guide/README.md",

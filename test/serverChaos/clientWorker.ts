@@ -79,7 +79,7 @@ const placeOrder = Effect.fnUntraced(function* ({ kind, place }: Application, cl
 
 /**
  * Measures one fault. For each kind of client, it opens an *old* client before the fault, which holds a lock, and a
- * *new* client after the fault. Each then places one order. The effect `fault` is run once the old clients hold their
+ * *new* client after the fault. Each then places one order. The effect `fault` runs once the old clients hold their
  * locks. It must end when the fault has happened.
  */
 const visit = Effect.fnUntraced(function* (url: string, fault: Effect.Effect<unknown>) {

@@ -31,7 +31,7 @@ const kill = async (_: Cluster, victim: Member) => {
 export const faults = {
   kill,
   pause: (_, victim) => victim.suspend(),
-  /** The process ends, and nobody hears that its connections close. Its disk keeps what was not synced. */
+  /** The process ends, and no peer is notified that its connections close. Its disk keeps what was not synced. */
   powerCut: async (cluster, victim) => {
     partition(cluster, victim)
     silence(cluster, victim)

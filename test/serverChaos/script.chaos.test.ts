@@ -1,4 +1,7 @@
-/** Runs the cluster runs of `npm run chaos` for a moment, and tests the checks of `servers`. */
+/**
+ * Briefly runs the scenarios `servers` and `raft` of `npm run chaos`, and tests that the checks of `servers`
+ * (`ledger.ts`) detect wrong results.
+ */
 import { execFile } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -20,8 +23,8 @@ const chaos = async (...args: ReadonlyArray<string>) => {
   return JSON.parse(stdout)
 }
 
-it("servers: old and new clients go on during each kind of fault", { timeout: 600_000 }, async () => {
-  // Beside other tests, a failover may outlast the default lease.
+it("servers: old and new clients keep working during each kind of fault", { timeout: 600_000 }, async () => {
+  // While other tests load the machine, a failover may outlast the default lease.
   const { operations, stalls, wrong } = await chaos("servers", "--faults=1", "--lease=120000")
   expect(wrong).toEqual([])
   expect(stalls).toMatchObject(

@@ -1,8 +1,8 @@
 /**
  * Runs a Raft cluster of servers and some client processes with default settings, while one server after the other
  * fails (`npm run chaos -- servers`). Checks that nothing is lost or doubled, that no call fails and no lock is lost,
- * and that clients go on during each fault, whether they have connected before it (old) or after it (new). Half of the
- * clients use the whole store, and half typed handles.
+ * and that clients keep working during each fault, whether they have connected before it (old) or after it (new). Half
+ * of the clients use the whole store, and half typed handles.
  */
 import * as Struct from "effect/Struct"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -19,7 +19,9 @@ export interface Options {
   readonly seed: number
   readonly nodes: number
   readonly directory: string
-  /** Ends the run after so many faults of each kind, or after this time in milliseconds. There is at least one fault. */
+  /**
+   * Ends the run after this many faults of each kind, or after this time in milliseconds. There is at least one fault.
+   */
   readonly faultsPerKind: number
   readonly millis: number
   /** The lease of the clients' sessions, in milliseconds. `undefined` uses the default. */

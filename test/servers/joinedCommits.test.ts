@@ -1,6 +1,6 @@
 /**
- * A server joins the batches of its clients. The law: each batch has the replies and the effect that it would have had alone,
- * and only its own errors.
+ * Tests `withJoinedCommits`, a server's group commit: it joins the batches of its clients into one call to the store.
+ * Each batch must have the replies and the effect that it would have had alone, and only its own errors.
  */
 import { Array, Clock, Context, Effect, Exit, Fiber, Layer, Redacted, type Scope } from "effect"
 import { expect, it } from "vitest"
@@ -61,7 +61,7 @@ const setUp = Effect.fnUntraced(function* (...options: Parameters<typeof slowSto
   return { calls, clients, joined, occupy, start }
 })
 
-test("random batches get the replies that the reference store gives to one after the other", function* () {
+test("random batches get the same replies as from a reference store that commits them one by one", function* () {
   const random = new Prng(chooseSeed())
   let saved = 0
   for (let history = 0; history < (isFullScale ? 3000 : 60); history++) {
@@ -82,7 +82,7 @@ test("random batches get the replies that the reference store gives to one after
   expect(saved).toBeGreaterThan(500)
 })
 
-test("with lost calls and responses, a commit counts once in any company, and a refused one never", function* () {
+test("with lost calls and responses, a joined commit is applied once, and a refused one never", function* () {
   const random = new Prng(chooseSeed())
   const { clients, joined } = yield* setUp((call) =>
     random.pick([call, call, lost, Effect.andThen(call, lost), Effect.fail(unavailable("away"))])
@@ -112,7 +112,7 @@ for (const [durability, perSync] of [
     expect((16 * 40) / calls.length).toBeGreaterThanOrEqual(perSync)
   })
 
-test("the batches of a lone client are sent at once, and so is a large one", function* () {
+test("the batches of a lone client are sent immediately, and so is a large one", function* () {
   const { calls, occupy, start } = yield* setUp()
   yield* occupy
   yield* start(1)
@@ -166,13 +166,13 @@ test("on a disk, batches wait for a joined call, however small", function* () {
   expect(calls.map(({ length }) => length)).toEqual([1, 1, 1, 1, 2, 2])
 })
 
-test("batches pass calls that hang", function* () {
+test("a batch does not wait for calls that hang", function* () {
   const { occupy, start } = yield* setUp((call, requests) => (writes(requests, "busy") ? Effect.never : call))
   yield* occupy
   yield* Effect.timeout(Fiber.join(yield* start(1)), 300)
 })
 
-it("users of a server share calls, and keep their own rights", () =>
+it("users of a server share calls, and keep their own permissions", () =>
   run(
     Effect.gen(function* () {
       const names = Array.makeBy(8, (i) => `user${i}`)

@@ -1,6 +1,6 @@
 /**
- * Programs that share a served store, by the suites of the domain: locks, and with `WEFT_SCALE=full` also collections,
- * sessions and coordination.
+ * Runs the conformance suites of `domain` on a `RemoteStore` that a server serves: locks, and with `WEFT_SCALE=full`
+ * also collections, sessions and coordination.
  */
 import { Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"

@@ -1,4 +1,7 @@
-/** `test/ownWrites` has a row for each public operation of collections, jobs and tuple spaces. Each needs one here, too. */
+/**
+ * Checks that the model of the swarm, the randomized test in this folder, has a row in `kinds/` for each public
+ * operation of collections, jobs and tuple spaces. The list of operations comes from `test/ownWrites`.
+ */
 import { expect, it } from "vitest"
 import { collections } from "../ownWrites/collections.ts"
 import { operationsOf } from "../ownWrites/subject.ts"

@@ -1,4 +1,7 @@
-/** Runs `npm run swarm` with fixed seeds. It needs a process of its own, because it changes constants of the sources. */
+/**
+ * Runs `npm run swarm` with fixed seeds. The swarm runs random operations and faults in several simulated processes,
+ * and checks each history against a model. It needs a process of its own, because it changes constants of the sources.
+ */
 import { execFile } from "node:child_process"
 import { join } from "node:path"
 import { expect, it } from "vitest"
@@ -56,6 +59,6 @@ it("all data operations of several processes are strictly serializable", async (
   expect(report.situations["a typed client sends a batch"]).toBeGreaterThan(report.situations["link typed"]! / 2)
 })
 
-it("a seed repeats its history", async ({ signal }) => {
+it("the same seed gives the same history", async ({ signal }) => {
   await expectToPass(signal, 6, "--twice")
 })

@@ -1,4 +1,7 @@
-/** What it costs to open and close a tenant that exists, and that tenants share nothing but what they are built from. */
+/**
+ * Opening and closing an existing tenant must take few calls to its store. Tenants may share definitions such as
+ * handles, but no data.
+ */
 import { Effect, Layer, Option, Schema, Stream } from "effect"
 import { HttpRouter } from "effect/http"
 import { Activity, DurableClock, Workflow, WorkflowEngine } from "effect/workflow"
@@ -82,7 +85,7 @@ it("a tenant opens and closes with few reads, and without a commit", async () =>
   expect(calls.inboxes).toEqual(["mails"])
 })
 
-it("tenants share the handles of the workflow engine, and run the same execution apart", async () => {
+it("tenants share the handles of the workflow engine, and run the same execution id independently", async () => {
   const { Orgs } = makeTenants()
   const run = Effect.fnUntraced(function* (item: string) {
     yield* orders.set("1", item)

@@ -1,4 +1,7 @@
-/** Each step of the backup and the restore of all tenants, with a failure or another call at that step. */
+/**
+ * Tests the backup and the restore of all tenants. `stores.before(call, tenant, effect)` injects a failure or a
+ * concurrent call at one of their steps.
+ */
 import { copyFileSync, readdirSync, statSync } from "node:fs"
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
 import { Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
@@ -65,7 +68,7 @@ test("each tenant has a file of its own in a private folder", function* ({ folde
   if (process.platform !== "win32") expect(statSync(folder).mode & 0o777).toBe(0o700)
 })
 
-test("a backup notes who is created or removed meanwhile", function* (tools) {
+test("a backup records the tenants that are being created or removed meanwhile", function* (tools) {
   const { load, save, script, states, stores, tenants, write } = tools
   yield* write("removed", "monday")
   stores.before("open", "unfinished", down)
@@ -87,7 +90,7 @@ test("a backup that lacks a tenant fails, and can't be restored", function* ({ l
   expect((yield* Effect.flip(load())).message).toContain("no readable tenants.json")
 })
 
-test("a directory of another backup is refused", function* ({ folder, save, script, tenants, write }) {
+test("verify rejects a directory.backup from another backup", function* ({ folder, save, script, tenants, write }) {
   yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), script(backUp(tenants, `${folder}2`))])
   copyFileSync(`${folder}2/directory.backup`, `${folder}/directory.backup`)
   expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from a different backup")
@@ -133,7 +136,7 @@ test("a restore stops if it can't read the directory", function* ({ load, notes,
   expect(yield* notes).toEqual(["monday", "tuesday"])
 })
 
-test("a restore that stops in a tenant lists none, and can be run again", function* (tools) {
+test("a restore that fails in a tenant's store lists no tenant, and can be run again", function* (tools) {
   const { load, notes, save, states, stores, write } = tools
   yield* Effect.all([write("a", "monday"), save])
   stores.servers.clear()
@@ -144,7 +147,7 @@ test("a restore that stops in a tenant lists none, and can be run again", functi
   expect(yield* notes).toEqual(["monday"])
 })
 
-test("a restore replaces a namesake, and the directory's other data", function* (tools) {
+test("a restore replaces a tenant of the same name, and the data in the shared store", function* (tools) {
   const { load, notes, save, script, stores, write } = tools
   yield* Effect.all([write("a", "production"), script(plan.set("production")), save])
   stores.servers.clear()

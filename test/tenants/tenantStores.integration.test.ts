@@ -1,4 +1,4 @@
-/** The life cycle of a tenant on real stores, and what a removal means for SQL and for an open page. */
+/** The life cycle of a tenant on real stores, and what a removal means for SQL and for a connected browser client. */
 import { mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:http"
 import { tmpdir } from "node:os"
@@ -34,7 +34,7 @@ import {
 const test = (name: string, body: () => Parameters<typeof withShared>[0]) =>
   it(name, () => Effect.runPromise(withShared(body())), 60_000)
 
-/** Commits once for each of so many new clients, as the openings of a tenant do. */
+/** Commits once for each of `count` new clients, as the openings of a tenant do. */
 const commitAsOthers = Effect.fnUntraced(function* (store: Backend["Service"], count: number) {
   for (let from = 0; from < count; from += 100) {
     const { version: base } = yield* store.read({ keys: ["other"], ranges: [] })
@@ -81,7 +81,7 @@ onRedis("tenants on Redis", (on) => {
     return (name) => Backends.layer({ _tag: "redis", url, namespace: `${namespace} ${name}` })
   })
 
-  test("a tenant's client records take at most 300 kB, and a commit that comes again after its own is gone counts once", () =>
+  test("a tenant's client records take at most 300 kB, and a commit retried after their eviction applies once", () =>
     Effect.gen(function* () {
       const redis = Backends.layer({ _tag: "redis", url: on.server().url, namespace: "records" })
       const visits = DCounter.make("visits")
@@ -146,7 +146,7 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
       expect(yield* keysIn(backend("sql"))).toEqual([])
     }))
 
-  test("a process that has missed the removal and drop_store can't write to the store that it begins anew", () =>
+  test("a process that has missed the removal and drop_store can't write to the store that it recreates", () =>
     Effect.gen(function* () {
       yield* classOn(backend).create("dropped")
       yield* Effect.scoped(
@@ -163,7 +163,7 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
       expect((yield* keysIn(backend("dropped"))).filter((key) => !key.includes("report"))).toEqual([])
     }))
 
-  test("a process that has seen the removal does not begin a store after drop_store", () =>
+  test("a process that has seen the removal does not recreate the store after drop_store", () =>
     Effect.gen(function* () {
       yield* classOn(backend).create("seen")
       yield* Effect.scoped(
@@ -180,7 +180,7 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
     }))
 })
 
-test("the open page of a removed tenant gets a final error, and its server writes nothing more", () => {
+test("a browser client of a removed tenant gets a final error, and its server writes nothing more", () => {
   const api = {
     open: Api.fn("open", { payload: { text: Schema.String }, success: Schema.Void }),
     list: Api.query("list", { payload: {}, success: Schema.Array(Schema.String) })
@@ -225,7 +225,7 @@ test("the open page of a removed tenant gets a final error, and its server write
     const rpc = `http://127.0.0.1:${port}/acme/dashboard/rpc`
     const status = Effect.promise(async () => (await fetch(rpc, { method: "POST" })).status)
     yield* Orgs.create("acme")
-    // The page of the tenant answers, and wants a login.
+    // The tenant's dashboard responds, and requires a login.
     expect(yield* status).toBe(401)
     yield* Effect.provide(page, BrowserClient.layer(api, `ws://127.0.0.1:${port}/acme/weft`))
     expect(yield* status).toBe(404)

@@ -25,7 +25,7 @@ const secret = "known only to this test"
 /** The guide's times, and those of the test. At full size, only the workflow's sleep differs. */
 const shortened = { '"1 day"': '"5 seconds"', ...(!isFullScale && { '"2 minutes"': '"2 seconds"' }) }
 
-/** Takes the place of the guide's last block: creates the tenants that it is given, and tells its port. */
+/** Replaces the guide's last block: creates the given tenants, and sends its port to the parent. */
 const main = `
 await Effect.gen(function* () {
   yield* Effect.forEach(process.argv.slice(2), Orgs.create, { concurrency: 4 })
@@ -59,7 +59,7 @@ const start = Effect.fnUntraced(function* (program: string, url: string, signUps
   return { host: `127.0.0.1:${port}`, kill }
 })
 
-// What a page and an operator know of the application.
+// What a browser client and an operator know of the application.
 const Order = Schema.Struct({ item: Schema.String, isConfirmed: Schema.Boolean, isShipped: Schema.Boolean })
 const orders = DMap.make("orders", { key: Schema.String, value: Order })
 const confirmations = DJobs.make("confirmations", { value: Schema.String })
@@ -69,7 +69,7 @@ const api = {
 }
 const shop = Api.remote(api)
 
-/** A page at the path of `tenant`, whose user belongs to `own`. All tenants have a user of the same name. */
+/** A browser client at the path of `tenant`, whose user belongs to `own`. All tenants have a user of the same name. */
 const page = (hosts: ReadonlyArray<string>, tenant: string, own = tenant) => {
   const token = new SignJWT().setProtectedHeader({ alg: "HS256" }).setAudience(own).setSubject("ada")
   const credentials = Effect.promise(() => token.setExpirationTime("1h").sign(new TextEncoder().encode(secret)))
@@ -141,7 +141,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
         const stores = yield* Effect.promise(() => query(url(), "select name from weft.stores"))
         assert.deepStrictEqual([status, stores.length], [404, names.length + 1])
 
-        // The process dies while it has calls, jobs and workflows. Pages go on in the other one.
+        // The process dies while it has calls, jobs and workflows. Browser clients continue in the other one.
         yield* forAll((tenant, index) =>
           page(
             [doomed.host, survivor.host],
@@ -149,7 +149,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
           )(Effect.andThen(place(tenant, "2"), index === names.length / 2 ? doomed.kill : Effect.void))
         )
 
-        // No page connects from here on. This process has no workers, and its job is due after the workflows.
+        // No browser client connects from here on. This process has no workers, and its job is due after the workflows.
         const late = { item: "late", isConfirmed: false, isShipped: true }
         const addLate = Tx.transact(
           Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "8 seconds" }))

@@ -1,6 +1,6 @@
 /**
- * `maxTuples` with four processes on one file. The log of the store shows that there were never more tuples than
- * allowed. `WEFT_SEED=n` runs one seed.
+ * Tests the limit `maxTuples` of a tuple space, with four processes on one file. The log of the store shows that there
+ * were never more tuples than allowed. `WEFT_SEED=n` runs one seed.
  */
 import { execFile } from "node:child_process"
 import * as fs from "node:fs"
@@ -27,7 +27,7 @@ const directory = Effect.acquireRelease(
   (dir) => Effect.sync(() => fs.rmSync(dir, { recursive: true, force: true }))
 )
 
-/** The most tuples that were kept after any commit, how many are, and what the counters say. */
+/** Replays the store's log. Returns the peak number of tuples, their final number, and that number by the counters. */
 const audit = Effect.gen(function* () {
   const backend = yield* Backend
   const keys = new SpaceKeys(new Collection({ name: space.name, kind: "TupleSpace" }))
@@ -62,7 +62,7 @@ const audit = Effect.gen(function* () {
 })
 
 describe("a bounded space in a file", () => {
-  it.live(`never holds more than it may, whoever puts out (replay: WEFT_SEED=${seed})`, () =>
+  it.live(`never exceeds maxTuples with concurrent producers (replay: WEFT_SEED=${seed})`, () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* directory, "desk.weft")

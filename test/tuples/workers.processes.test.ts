@@ -1,4 +1,7 @@
-/** Workers in threads and in processes: their suite, and those that fail, crash or are stopped. Each failure becomes a tuple. */
+/**
+ * Tests the `Workers` of a tuple space in threads and in processes. Runs their suite, and workers that fail, crash or
+ * are stopped (`failingWorker.ts`). Each failure must become a `failed` tuple.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
@@ -46,7 +49,7 @@ const isAlive = (pid: number): boolean => {
 
 for (const kind of ["threads", "processes"] as const) {
   describe(`workers in ${kind}`, () => {
-    test("an error it declares, one it does not, an exit: each is a tuple of its class", kind, (workers) =>
+    test("a declared error, a defect and an exit each become a `failed` tuple", kind, (workers) =>
       Effect.gen(function* () {
         assert.isFalse(yield* (yield* workers.start(dies, "fails")).ended)
         const [, , name, error] = yield* space.take(["failed", "DiskFull", any, any])
@@ -68,7 +71,7 @@ for (const kind of ["threads", "processes"] as const) {
       })
     )
 
-    test("too many, and an input of another shape, are refused; who was stopped leaves no tuple", kind, (workers) =>
+    test("start refuses excess or unknown workers and invalid input, and a stop is no failure", kind, (workers) =>
       Effect.gen(function* () {
         const first = yield* workers.start(dies, "waits")
         yield* workers.start(dies, "waits")
@@ -91,7 +94,7 @@ for (const kind of ["threads", "processes"] as const) {
 }
 
 describe("workers in processes", () => {
-  test("death by a signal is a tuple, and the job that it held comes back", "processes", (workers) =>
+  test("a killed worker becomes a `WorkerDied` tuple, and its leased tuple is requeued", "processes", (workers) =>
     Effect.gen(function* () {
       yield* workers.start(dies, "is killed")
       const [, , , error] = yield* space.take(["failed", "WorkerDied", any, any])
@@ -108,7 +111,7 @@ describe("workers in processes", () => {
     })
   )
 
-  it.live("the end of the supervisor's scope ends them", () =>
+  it.live("closing the supervisor's scope ends the worker processes", () =>
     Effect.gen(function* () {
       const file = newFile()
       const runtime = WorkerRuntimes.processes(new URL("./failingWorker.ts", import.meta.url), { argv: [file] })

@@ -1,4 +1,7 @@
-/** Five real processes take turns on one key, while holders hang and die, and the store fails over. `WEFT_SEED=n` replays. */
+/**
+ * Five real processes take turns on one key, while the holders of turns are paused and killed, and the store fails
+ * over. `WEFT_SEED=n` replays.
+ */
 import { fork } from "node:child_process"
 import { once } from "node:events"
 import { existsSync, readFileSync } from "node:fs"

@@ -1,4 +1,7 @@
-/** What turns and values cost and show on each store that is reached over a network. */
+/**
+ * Tests hot keys on each store that is reached over a network. Processes must take turns, and receive changed values
+ * for their read caches without a fetch. A server must grant both only within a user's permissions.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Array, Context, Effect, Layer, Option, Redacted, Schema, type Scope } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
@@ -41,7 +44,7 @@ const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns 
       const open = yield* location
       const [ada, bob] = [yield* openProcess(open()), yield* openProcess(open())]
       yield* ada.run(numbers.setMany([0, 1, 2].map((key) => [key, 0])))
-      // The response to each commit of key 2 brings the news of the other two.
+      // The response to each commit of key 2 also brings the new values of the other two keys.
       const round = Effect.all([
         bob.run(increment(0)),
         bob.run(increment(1)),

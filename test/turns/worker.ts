@@ -1,6 +1,6 @@
 /**
- * A process that changes one hot key without a pause: `worker.ts URL INDEX SEED FILE`. It answers each `Order` with its
- * `Counts`, and writes its history to the file before it ends.
+ * A process that changes one hot key without a pause: `worker.ts URL INDEX SEED FILE`. It responds to each `Order` with
+ * its `Counts`, and writes its history to the file before it ends.
  */
 import { writeFileSync } from "node:fs"
 import { Effect, Layer, Logger } from "effect"

@@ -25,7 +25,7 @@ export const Order = Workflow.make("Order", {
   idempotencyKey: ({ order }) => `${order}`
 })
 
-/** Its step tells the parent that it has begun, and ends only in a process that has not been the first to begin it. */
+/** Its step tells the parent that it has begun, and hangs in the first process that runs it. */
 export const Victim = Workflow.make("Victim", { payload: {}, idempotencyKey: () => "" })
 
 const count = (order: number, name: string) =>

@@ -1,5 +1,5 @@
 /**
- * A process that runs generated programs: `programWorker.ts URL LEDGER STEPS`. It dies soon after so many steps have
+ * A process that runs generated programs: `programWorker.ts URL LEDGER STEPS`. It dies soon after STEPS steps have
  * begun.
  */
 import { randomUUID } from "node:crypto"

@@ -1,6 +1,7 @@
 /**
- * The random programs of `programs.simulation.test.ts` keep the laws in real processes on PostgreSQL, which are killed. The
- * short form runs 8 programs with one kill, `WEFT_SCALE=full` 200 with up to 20.
+ * Runs the randomly generated workflows of `programs.simulation.test.ts` in real processes on PostgreSQL, which are
+ * killed. Their recorded events must satisfy the same invariants (`faultsOf`). The short form runs 8 programs with one
+ * kill, `WEFT_SCALE=full` 200 with up to 20.
  */
 import { fork } from "node:child_process"
 import { readFileSync, rmSync } from "node:fs"
@@ -68,7 +69,7 @@ const check = Effect.fnUntraced(function* (address: string, file: string) {
 
 describeUnless(withoutPostgres(), "on PostgreSQL", () =>
   it.live(
-    `${programs} random programs keep the laws while their workers are killed (WEFT_SEED=${seed})`,
+    `${programs} random workflows keep their invariants while their workers are killed (WEFT_SEED=${seed})`,
     () =>
       Effect.gen(function* () {
         const directory = temporaryDirectory("programs")

@@ -1,4 +1,8 @@
-/** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
+/**
+ * Even short-lived processes, such as nightly scripts, must clean up after dead sessions and remove expired data, and
+ * that must cost other processes nothing. Runs in simulated time (`World.ts`): `world.once` runs a short-lived process
+ * on a new machine, and `die` kills it.
+ */
 import { Array, Effect, Fiber, identity, Logger, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Store, Tx } from "@weft/domain"
@@ -68,7 +72,7 @@ describe("a dead holder", () => {
     expect(holder.pollUnsafe()).toBeUndefined()
   })
 
-  scenario("is watched for a whole lease, however many watch it at once", function* (world) {
+  scenario("is watched for a whole lease, however many processes watch it concurrently", function* (world) {
     yield* world.once(({ die }) => lock.withLock(die))
     yield* world.skip(11_000)
     for (let second = 0; second < 10; second++) {
@@ -79,7 +83,7 @@ describe("a dead holder", () => {
     expect(cellsWith(world, '"lock"')).toEqual([])
   })
 
-  scenario("of an item gives it back to processes that only poll", function* (world) {
+  scenario("of an item has it requeued, even by processes that only poll", function* (world) {
     const queue = DQueue.make("mails", { value })
     yield* world.once(({ die }) =>
       Effect.andThen(
@@ -95,7 +99,7 @@ describe("a dead holder", () => {
   })
 })
 
-describe("what has expired", () => {
+describe("expired data", () => {
   for (const [kind, { emptyCells, run }] of Object.entries(uses)) {
     if (emptyCells === undefined) continue
     scenario(`is removed by another application, although its writer was killed: ${kind}`, function* (world) {
@@ -119,7 +123,7 @@ describe("what has expired", () => {
     expect(cellsWith(world, '"due"')).toHaveLength(1)
   })
 
-  scenario("goes in bounded steps, with its index cells, and leaves the rest", function* (world) {
+  scenario("is removed in bounded steps with its index cells, and live entries are preserved", function* (world) {
     const map = DMap.indexed("map", { key, value, indexes: { same: { key, of: (n) => [n] } } })
     yield* world.once(() => Effect.andThen(map.setMany(entriesUpTo(600), { timeToLive: "1 hour" }), map.set(300, 7)))
     yield* Effect.andThen(world.skip(dayMillis), stranger(world))
@@ -129,7 +133,7 @@ describe("what has expired", () => {
     expect(yield* world.once(() => Effect.all([map.size, map.entries()]))).toEqual([1, [[300, 7]]])
   })
 
-  scenario("leaves a total, although the remover does not know it", function* (world) {
+  scenario("is subtracted from a total, although the removing process does not know the total", function* (world) {
     const map = DMap.indexed("codes", { key, value, totals: { all: { key, of: () => [0] } } })
     const count = world.once(() => Effect.map(map.totals.all.get(0), (total) => total.count))
     yield* world.once(() => map.setMany(entriesUpTo(2)))
@@ -147,7 +151,7 @@ describe("what has expired", () => {
     expect(cellsWith(world, '"due"')).toHaveLength(1)
   })
 
-  scenario("is not looked for in a successor of another kind", function* (world) {
+  scenario("of a dropped map does not affect a queue that reuses its name", function* (world) {
     const queue = DQueue.make("codes", { value })
     yield* world.once(() => Effect.all([codes.set(1, 1), Migrations.drop(codes), queue.offer(1, { delay: 1 })]))
     yield* Effect.andThen(world.skip(dayMillis), stranger(world))
@@ -232,7 +236,7 @@ describe("a store that closes", () => {
     })
   }
 
-  scenario("stops watching a suspect when the store falls silent", function* (world) {
+  scenario("stops watching a possibly dead session when the store stops responding", function* (world) {
     yield* world.once(({ die }) => lock.withLock(die))
     yield* world.skip(dayMillis)
     yield* Effect.forkChild(Effect.map(Effect.sleep(500), () => (world.latencyMillis = dayMillis)))
@@ -244,7 +248,7 @@ describe("a store that closes", () => {
   })
 })
 
-describe("a lasting process", () => {
+describe("a long-lived process", () => {
   scenario("ends the background work of a collection that it drops", function* (world) {
     const { close, engine, run } = yield* world.start()
     const rooms = Array.makeBy(20, (n) => DTopic.make(`room ${n}`, { value }))
@@ -267,7 +271,7 @@ describe("a lasting process", () => {
     yield* close
   })
 
-  scenario("rests, although a user has written a cell that always looks due", function* (world) {
+  scenario("stays idle, although a user has written a cell that always looks due", function* (world) {
     yield* world.once(() => codes.set(1, 1))
     const forge = Operation.make(Store, "forge", (tx) => tx.set(encode(["codes", false, "0"]), fromCounter(0)))
     yield* world.once(() => forge)

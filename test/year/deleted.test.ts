@@ -1,4 +1,9 @@
-/** What is deleted leaves the store, whoever has deleted it, and that costs the writers no round trip and no conflict. */
+/**
+ * Deleted keys and values must vanish from the store, also from the cells of indexes and totals, whichever process has
+ * deleted them. This must cost writers no round trip and no conflict. Runs in simulated time (`World.ts`). A note is a
+ * `totalCheck` cell, which says that a total's counter may be empty. A duplicate is an entry that violates a unique
+ * index.
+ */
 import { Array, Effect, Layer, Logger, Option, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DMap, Lock, Migrations, Store } from "@weft/domain"
@@ -28,8 +33,8 @@ const strangerAfter = (world: World, millis: number) =>
     world.once(() => Lock.write("/other").withLock(Effect.sleep("1 second")))
   )
 
-scenario("no kind keeps a deleted key or value, although its process is killed at once", function* (world) {
-  // Only a process that runs workflows removes old executions. The year has that case.
+scenario("no kind keeps a deleted key or value, although its process is killed immediately", function* (world) {
+  // Only a process that runs workflows removes old executions. `year.simulation.test.ts` has that case.
   const all = deletions.filter(({ kind }) => kind !== "workflow")
   for (const [i, { run }] of all.entries()) yield* world.once(({ die }) => Effect.andThen(run(`secret${i}.`), die))
   expect(world.tracesOf("secret")).not.toEqual([])
@@ -38,7 +43,7 @@ scenario("no kind keeps a deleted key or value, although its process is killed a
   expect(world.cells().filter((cell) => /"(due|search|totalCheck)"/.test(cell))).toEqual([])
 })
 
-scenario("the empty counters of a total go within minutes, the others stay, and the store rests", function* (world) {
+scenario("only the empty counters of a total are removed, within minutes, and then all is idle", function* (world) {
   const { close, engine, run } = yield* world.start()
   yield* run(orders.setMany([...customers(300), [-1, "0@example.org"]]))
   yield* run(orders.removeRange({ from: 0, until: 299 }))
@@ -86,7 +91,7 @@ scenario("a store in memory removes empty counters, too", function* (world) {
   expect(world.tracesOf("ada")).toEqual([])
 })
 
-scenario("a counter stays if its key gets an entry at any step of the cleanup", function* (world) {
+scenario("a counter is preserved if its key gets an entry at any step of the cleanup", function* (world) {
   const [cleaner, writer] = [yield* world.start(), yield* world.start()]
   for (let millis = -6; millis < 24; millis += 2) {
     yield* cleaner.run(Effect.andThen(orders.set(1, "ada"), orders.remove(1)))
@@ -130,7 +135,7 @@ scenario("an interrupted take requeues its entry, although it has set a reminder
   yield* close
 })
 
-scenario("a duplicate stays one if another is removed, or if its own take is interrupted", function* (world) {
+scenario("a duplicate is still flagged after another is removed, or its take is interrupted", function* (world) {
   const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
   const { close, run } = yield* world.start()
   const duplicates = old.setMany([2, 3].map((id) => [id, "ada"] as const))
@@ -143,7 +148,7 @@ scenario("a duplicate stays one if another is removed, or if its own take is int
   yield* close
 })
 
-scenario("the index cells that an old release leaves go in one search, and the others stay", function* (world) {
+scenario("one search removes the index cells that an old release has orphaned, and no others", function* (world) {
   yield* world.once(() => indexed.setMany(customers(300)))
   yield* world.once(({ die }) => Effect.andThen(old.removeRange({ from: 2 }), die))
   yield* Effect.replicateEffect(strangerAfter(world, 2 * dayMillis), 3)
@@ -156,7 +161,7 @@ scenario("the index cells that an old release leaves go in one search, and the o
   expect(yield* world.once(() => indexed.by.customer.keys())).toEqual([0])
 })
 
-scenario("a duplicate stays one if it is written again", function* (world) {
+scenario("a duplicate is still flagged after it is written again", function* (world) {
   const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
   const steps = [
     unique.set(1, "ada"),
@@ -169,7 +174,7 @@ scenario("a duplicate stays one if it is written again", function* (world) {
   expect(error?.reason._tag).toBe("NotUnique")
 })
 
-scenario("the index cells of an entry go, although the release that removes it can't read it", function* (world) {
+scenario("an entry's index cells are removed, even if the deleting release can't read it", function* (world) {
   const releaseWith = (state: Schema.Codec<string>) =>
     DMap.indexed("orders", {
       key: Schema.Int,

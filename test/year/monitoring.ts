@@ -1,4 +1,4 @@
-/** Bounds what one look of the monitoring costs, however many names a store has had. */
+/** Bounds what one poll of the monitoring costs, however many names a store has had. */
 import { Effect } from "effect"
 import { expect } from "vitest"
 import { scrape } from "../../packages/server/test/support/scrape.ts"

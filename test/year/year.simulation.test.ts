@@ -1,6 +1,8 @@
 /**
- * A year in which nobody looks. In each period, processes use new names of every kind, drop some old ones, and share a
- * lock, a queue, a job queue and a workflow. They also store new keys, and delete them. Some are killed at a random call. The rest of the period is skipped.
+ * A soak test: a simulated year without an operator must block no work, and leak neither cells nor memory. In each
+ * period, processes create collections (here called names) of every kind, drop some old ones, and share a lock, a
+ * queue, a job queue and a workflow. They also store new keys, and delete them. Some are killed at a random call. The
+ * rest of the period is skipped.
  */
 import { Effect, Layer, Logger, Option, Schema } from "effect"
 import { Workflow } from "effect/workflow"
@@ -24,7 +26,7 @@ const namesPerPeriod = 6
 const deletionsPerPeriod = 2
 const kinds = Object.keys(uses)
 
-/** After so many periods, all work is done, and nothing of a name is alive. Elections last longest. */
+/** After this many periods, all work is done, and nothing of a name is alive. Elections last longest. */
 const periodsToFinish = 6
 const periodsToExpire = 4 + Math.ceil((60 * dayMillis) / periodMillis)
 
@@ -153,7 +155,7 @@ class Year {
     )
     const inHeap: Array<string> = []
     for (const [name, { base, fate, kind, period: since }] of names) {
-      // A chore lets go of its handle long before it is due, unless the kind has indexes.
+      // A cleanup task releases its handle long before it is due, unless the kind has indexes.
       const periodsInHeap = ["indexed", "tuples"].includes(kind) ? periodsToExpire : 2
       if (period - since >= periodsInHeap && base?.deref() !== undefined) inHeap.push(name)
       if (period - since < periodsToExpire) continue
@@ -206,7 +208,7 @@ class Year {
 }
 
 it.for([
-  ["lasting processes", 3],
+  ["long-lived processes", 3],
   ["only short processes on new machines", 0]
 ] as const)(
   "a year with %s blocks no work, and leaves only what is alive",

@@ -128,7 +128,7 @@ it.effect("an invoice is charged and booked once, although somebody retries its 
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
-it.effect("a removed customer stops neither the reminders of others nor its own page", () =>
+it.effect("after a customer is removed, its account page and the reminders of others still work", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
     yield* signUp(bob)
@@ -160,7 +160,7 @@ it.effect("a customer sees and pays only its own invoices", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("the leader reminds once a week, and the next one goes on where it has stopped", () =>
+it.effect("the leader reminds once a week, and the next leader continues where it stopped", () =>
   Effect.gen(function* () {
     const reminders = Effect.map(subjects, (all) => all.filter((subject) => subject.endsWith("overdue")))
     yield* signUp(ada)
@@ -180,7 +180,7 @@ it.effect("the leader reminds once a week, and the next one goes on where it has
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
-it.live("an invoice of the first version gets its first reminder when it is due", () =>
+it.live("an invoice stored without remindAt gets its first reminder when it is due", () =>
   Effect.gen(function* () {
     const before = DMap.make("invoices", { key: Schema.Int, value: Invoice.mapFields(Struct.omit(["remindAt"])) })
     const dueAt = DateTime.makeUnsafe("2026-03-01")
@@ -191,7 +191,7 @@ it.live("an invoice of the first version gets its first reminder when it is due"
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("the seed's dead mails have stacks", () =>
+it.effect("seed adds customers, invoices and dead mails with stack traces", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
     yield* seed({ customers: 3, invoices: 6, deadMails: 2 })

@@ -1,7 +1,7 @@
 /**
- * Builds the concordance of small folders. It must be complete, and the same for any number of workers, for runs
- * interrupted at random, and for directories that move meanwhile. Replay a failure with `WEFT_SEED=<seed> npx vitest
- * run apps/demo/test/build.simulation.test.ts`.
+ * Builds the demo's concordance (a word index) of small folders. It must be complete, and the same for any number of
+ * workers, for runs interrupted at random, and for directories that move meanwhile. Replay a failure with
+ * `WEFT_SEED=<seed> npx vitest run apps/demo/test/build.simulation.test.ts`.
  */
 import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
@@ -337,7 +337,7 @@ describe("the concordance", () => {
     )
   )
 
-  it.live("returns places in order, from the indexed text", () =>
+  it.live("search returns the matching lines in order, from the indexed text", () =>
     onNewStore(
       Effect.gen(function* () {
         yield* add("b.txt", "nothing\nthe Needle\n")

@@ -1,4 +1,4 @@
-/** Runs the program from the command line. */
+/** Runs the demo (`src/main.ts`) from the command line. */
 import { spawnSync } from "node:child_process"
 import { existsSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"

@@ -27,7 +27,7 @@ afterAll(() => Fs.rmSync(root, { recursive: true, force: true }))
 describe("corpus", () => {
   it.effect("reading and listing give the same stamp, unless the file has just changed", () =>
     Effect.gen(function* () {
-      // The clock stands still, so a change stays recent however slow the test is.
+      // The clock is frozen, so a change stays recent however slow the test is.
       yield* TestClock.setTime(Date.now())
       const stampInList = Effect.map(Corpus.list(root, ["a.md"]), ({ files }) => files[0]!.stamp)
       Fs.utimesSync(join(root, "a.md"), 1000, 1000)
@@ -56,7 +56,7 @@ describe("corpus", () => {
       })
     )
 
-    it.effect("reports a start that does not exist, and accepts a single file", () =>
+    it.effect("reports a start path that does not exist, and accepts a single file", () =>
       Effect.gen(function* () {
         const { files, skipped } = yield* Corpus.list(root, ["a.md", "nowhere", "a.md"])
         assert.deepStrictEqual(

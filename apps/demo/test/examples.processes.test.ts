@@ -102,7 +102,10 @@ const untilTree = (client: Client, pattern: RegExp) =>
     )
   )
 
-/** An address that nothing uses now. For a minute after a connection, Linux gives its port to nobody who asks for any. */
+/**
+ * An address that nothing uses now. For a minute after a connection, Linux won't assign its port to a listener on port
+ * 0.
+ */
 const freeAddress = () =>
   new Promise<string>((resolve) => {
     const server = createServer((socket) => socket.end()).listen(0, "127.0.0.1", () => {

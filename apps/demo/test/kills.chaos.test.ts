@@ -1,5 +1,5 @@
 /**
- * Runs the program with real processes that are killed: `kill -9` of its workers, `kill -9` and Ctrl-C of the program
+ * Runs the demo with real processes that are killed: `kill -9` of its workers, `kill -9` and Ctrl-C of the program
  * itself. The index must always equal that of an undisturbed run. Full size: `npm start -- --full --processes 4
  * --kill`.
  */
@@ -104,7 +104,7 @@ describe("processes on one file", () => {
   )
 
   it.skipIf(!isFullScale)(
-    `the same with kills and moves in separate runs (full size; seed ${seed})`,
+    `give the expected digest with kills and moves in separate runs (full size; seed ${seed})`,
     async () => {
       const killed = await json(...args, ...kill)
       assert.deepStrictEqual([killed.kills, killed.digest], [KILLS, quiet.digest])

@@ -71,7 +71,7 @@ describe("lines", () => {
     assert.strictEqual(written(true), "\rone\u001b[K\ntoo \u001b[K\u001b[J\r\u001b[1Atwo\u001b[K\nb\u001b[K\u001b[J\n")
   })
 
-  it("are written once and complete elsewhere", () => {
+  it("are written once and in full if the output is not a terminal", () => {
     assert.strictEqual(written(false), "two\nb\nno room\n")
   })
 })

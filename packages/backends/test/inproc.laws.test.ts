@@ -1,5 +1,6 @@
 /**
- * Runs the contract's suite on the store in memory: with the default limits, and with small ones that make it forget.
+ * Runs the conformance suite on the store in memory: with the default limits, and with small ones that make it evict
+ * old commits and outcomes.
  */
 import * as Layer from "effect/Layer"
 import { Backend } from "@weft/domain/Backend"

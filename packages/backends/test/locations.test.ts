@@ -1,4 +1,7 @@
-/** The name that a moved store keeps of its new place, and the address that a process finds for it. */
+/**
+ * A moved store records its new location as a name: a URL without secrets. Tests how that name is made, and how a
+ * process finds the full URL for it in `WEFT_STORE` and `WEFT_NEXT_STORE`.
+ */
 import { resolve } from "node:path"
 import { ConfigProvider, Effect } from "effect"
 import { expect, it } from "vitest"
@@ -34,7 +37,7 @@ it.each([
   ["redis://two?namespace=b", undefined],
   ["redis://three", undefined],
   ["postgres://db/shop?host=elsewhere", undefined]
-])("a process finds for %s the address %s", async (name, address) => {
+])("urlOfLocation resolves %s to %s", async (name, address) => {
   expect(await Effect.runPromise(Effect.provide(urlOfLocation(name), settings))).toBe(address)
 })
 
@@ -45,6 +48,6 @@ it.each([
   ["postgres://ada:2@db/shop", undefined],
   ["postgres://db/shop?sslmode=disable", undefined],
   ["redis://three", undefined]
-])("the mover completes %s to %s", async (given, address) => {
+])("completeUrl completes %s to %s", async (given, address) => {
   expect(await Effect.runPromise(Effect.provide(completeUrl(given), settings))).toBe(address ?? given)
 })

@@ -1,4 +1,7 @@
-/** Web projects run all their tests under jsdom, also those that open a store. */
+/**
+ * Stores must work if the global `Uint8Array` is of another JavaScript realm. That happens under jsdom, where web
+ * projects run all their tests, also those that open a store.
+ */
 import { spawnSync } from "node:child_process"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"

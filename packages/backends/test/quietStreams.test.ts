@@ -1,4 +1,4 @@
-/** A change stream with ranges sleeps while nobody writes there. But now and then it reports how far it has come. */
+/** A change stream with ranges sleeps while nobody writes there. But now and then it reports its progress. */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Stream } from "effect"
@@ -12,7 +12,10 @@ import { client, directory, value } from "./file/support.ts"
 const file = Layer.unwrap(Effect.map(directory, (dir) => FileBackend.layer({ path: path.join(dir, "desk.weft") })))
 const streams = 20
 
-/** Lets the streams that woke go back to sleep. Beside a commit in each iteration, they would report each one. */
+/**
+ * Lets the streams that woke go back to sleep. If each iteration of the event loop had a commit, they would report
+ * every commit.
+ */
 const settle = Effect.replicateEffect(Effect.yieldNow, 20, { discard: true })
 
 describe.each([
@@ -20,7 +23,7 @@ describe.each([
   { name: "on a file", layer: file },
   { name: "on a Raft node", layer: raft.layer({ nodes: 1 }) }
 ])("streams of keys that nobody writes, $name", ({ layer }) => {
-  it.live("wake for their own keys, and once in very many commits", () =>
+  it.live("wake only for their own keys, and to report progress after many other commits", () =>
     Effect.gen(function* () {
       const backend = yield* Backend
       const { commit } = client(backend)

@@ -1,4 +1,4 @@
-/** Opens stores by name and by settings. */
+/** `Backends.layer` and the registry of plugins: stores open by name, URL or settings, and errors show no secrets. */
 import { assert, describe, it } from "@effect/vitest"
 import { Config, ConfigProvider, Effect, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
@@ -29,13 +29,13 @@ const absent: Plugin<{}> = {
   name: "absent",
   summary: "a store whose package is not installed",
   settings: Schema.Struct({}),
-  // A name that no package has: what the import says is what a missing peer says.
+  // No package has this name, so the import fails like that of a missing peer dependency.
   open: () => import("no-such-package-of-weft" as string),
   install: "npm install no-such-package-of-weft"
 }
 
 describe("Backends", () => {
-  it.effect("opens a store by its name, by its second name, and by its settings", () =>
+  it.effect("opens a store by its name, by its alias, and by its settings", () =>
     Effect.gen(function* () {
       for (const store of ["memory", "inproc", { _tag: "memory" }] as const) {
         assert.strictEqual(yield* nameOf(Backends.layer(store)), "inproc")
@@ -69,7 +69,7 @@ describe("Backends", () => {
     "postgres://host/shop?options=-c%20search_path=shop%20-c%20jit=off&namespace=a",
     "postgres://host/shop?listenUrl=postgres://direct/shop%3Fsslmode=require",
     "file:why?not.weft?journal=wal"
-  ])("takes other question marks and equal signs: %s", (address) => decodeUrl(address, Schema.Unknown, {}))
+  ])("accepts question marks and equal signs within values: %s", (address) => decodeUrl(address, Schema.Unknown, {}))
 
   it.effect("lists every built-in store", () =>
     Effect.sync(() =>
@@ -216,7 +216,7 @@ describe("Backends", () => {
     assert.strictEqual(Backends.withoutPassword("file:desk.weft"), "file:desk.weft")
   })
 
-  it.effect("each call makes a store, and one Layer is one store", () =>
+  it.effect("each call of Backends.layer makes a new store, and a reused Layer is the same store", () =>
     Effect.gen(function* () {
       const one = Backends.layer("memory")
       const id = Effect.map(Backend, (backend) => backend)

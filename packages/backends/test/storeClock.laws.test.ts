@@ -1,4 +1,6 @@
-/** Processes with a wrong clock use that of Redis, of PostgreSQL, or of the leader of a Raft cluster. */
+/**
+ * Processes with a wrong clock use the store's clock: that of Redis, of PostgreSQL, or of the leader of a Raft cluster.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
@@ -20,7 +22,7 @@ const law = (address: () => string) =>
 onRedis("on Redis", ({ address }) => law(address))
 onBothWays("on PostgreSQL", law)
 
-it.live("a Raft node that never reads from its leader has the time of each new leader", () =>
+it.live("a Raft node adopts the clock of each new leader, even if it never reads from it", () =>
   Effect.gen(function* () {
     const hoursOf: Record<string, number> = { a: 0, b: 2, c: 3 }
     const network = new LocalNetwork()

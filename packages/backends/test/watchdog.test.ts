@@ -1,4 +1,7 @@
-/** When the watchdog asks for a probe. `test/connections` has its laws on real servers. */
+/**
+ * `Watchdog` probes a silent connection to find out whether it is dead, and adapts to a slow server. `test/connections`
+ * has its laws on real servers.
+ */
 import { expect, it } from "vitest"
 import { Watchdog } from "../src/internal/shared/Watchdog.ts"
 
@@ -10,7 +13,7 @@ it("after a slow response, an equally slow one needs no probe, and a much slower
   // The watchdog must not forget the first response, however long this machine takes.
   Object.assign(watchdog.timeouts, { leaseMillis: 600_000 })
 
-  /** Answers a call after so many checks, each of which asks for the bytes. Returns whether it had a probe. */
+  /** Completes a call after this many checks of the watchdog (calls of `bytesRead`). Returns whether it was probed. */
   const isProbed = async (checks: number) => {
     const { promise, resolve } = Promise.withResolvers<void>()
     const bytesRead = () => {

@@ -1,4 +1,7 @@
-/** Checks that a store has what `sampleStore.ts` has written, and that what its process held comes back. */
+/**
+ * Checks that a store has what `sampleStore.ts` has written, and that the locks and items held by its dead process are
+ * released.
+ */
 import { assert } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -33,7 +36,7 @@ const checkDeadLetter = Effect.gen(function* () {
   assert.deepEqual(yield* Sample.letters.poll, Option.some("hello"))
 })
 
-/** Waits for everything that the process had. */
+/** Waits until everything that the dead process held is released. */
 const checkReleased = Effect.gen(function* () {
   for (const lock of [Sample.reports, Sample.nightly, Sample.calls]) yield* lock.withLock(Effect.void)
   assert.deepEqual(yield* Sample.orders.takeN(3), [1, 2, 3])

@@ -1,4 +1,7 @@
-/** A tuple whose lease has failed backs off, and then returns to its position. All in simulated time. */
+/**
+ * A tuple whose lease has failed backs off, and then returns to its position. Promotion moves a tuple whose backoff has
+ * ended (a due tuple) back into the indexes. All in simulated time.
+ */
 import { Clock, Effect, Fiber, Layer, Option, References, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backup, Migrations, Move, Store, Tx } from "@weft/domain"

@@ -52,7 +52,7 @@ it.live("a listener that falls behind learns how many tuples it has missed, even
   Effect.gen(function* () {
     const space = LocalTupleSpace.make("jobs", { tuple, listenerBuffer: 2 })
     const heard = yield* space.notify(["job", any]).pipe(
-      // It hears the first tuple, and then the others are all there.
+      // While the listener handles the first tuple, all the others arrive.
       Stream.tap((notice) =>
         notice._tag === "Out" && notice.tuple[1] === 0
           ? Effect.forEach([1, 2, 3, 4, 5], (n) => space.out(["job", n]))

@@ -19,7 +19,7 @@ const later = () =>
 
 for (const [name, backend] of [
   ["the store in memory", MemoryBackend.layer],
-  ["a store that answers later", later]
+  ["an asynchronous store", later]
 ] as const) {
   TupleSpaceSuite.suite(`a tuple space in ${name}`, {
     backend,
@@ -58,7 +58,7 @@ const smallStore = () =>
 const large = "x".repeat(900)
 const tuple = Schema.Tuple([Schema.Int, Schema.String])
 
-it.live("large tuples are found and removed, also if the store gives short answers", () =>
+it.live("large tuples are found and removed, even if the store truncates its responses", () =>
   Effect.gen(function* () {
     const space = StoreTupleSpace.make("large", { tuple })
     for (let i = 0; i < 100; i++) yield* space.out([i, large])

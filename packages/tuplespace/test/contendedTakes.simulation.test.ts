@@ -1,4 +1,8 @@
-/** Takers in several processes empty one bag of tasks. The store is 1 ms away, in simulated time. */
+/**
+ * Takers in several processes empty one tuple space (`bag`), and each task must be taken once. Under contention they
+ * use two-phase takes: append a ticket, then take the tuple at that ticket's position (step 19 of TUPLES.md). The store
+ * is 1 ms away, in simulated time.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -100,7 +104,7 @@ it.each([
   ["take", take],
   ["takeLeased", lease],
   ["takeIfPresent", poll]
-])("%s: one process needs no allotment, and more processes do more, in order", async (_, consume) => {
+])("%s: one process needs no two-phase take, and more processes are faster and keep the order", async (_, consume) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
   expect(one.twoPhaseTakes).toBe(0)
   expect(four.millis).toBeLessThan(one.millis / 2)
@@ -110,20 +114,20 @@ it.each([
   for (const own of many.got) expect(own).toEqual(own.toSorted((a, b) => a - b))
 })
 
-it("a taker that waits for other tuples doesn't slow the allotments down", async () => {
+it("a taker that waits for other tuples doesn't slow two-phase takes down", async () => {
   const { conflicts, callsPerTask } = await drain(4, take, { beside: bag.take([any, -1]) })
   expect(conflicts).toBeLessThan(tasks.length / 10)
   expect(callsPerTask).toBeLessThan(6)
 })
 
-it("allotments leave a tuple to an earlier taker with another template, until its session ends", async () => {
+it("two-phase takes leave a tuple to an earlier taker with another template, until its session ends", async () => {
   const arrived: Array<number> = []
   const consume: Consume = (got) => Effect.map(bag.take(task), ([, n]) => arrived.push(n) + got.push(n))
   await drain(4, consume, { rival: bag.take([any, 100]) })
   expect(arrived.at(-1)).toBe(100)
 })
 
-it("allotments give the tuples whose backoff has ended their old positions", async () => {
+it("two-phase takes find tuples whose backoff has ended at their old positions", async () => {
   const failing = StoreTupleSpace.make("bag", {
     tuple: Schema.Tuple([Schema.String, Schema.Int]),
     redeliverAfter: 2_000
@@ -134,13 +138,13 @@ it("allotments give the tuples whose backoff has ended their old positions", asy
   for (const own of got) expect(own).toEqual(own.toSorted((a, b) => a - b))
 })
 
-it("allotments skip expired tuples", async () => {
+it("two-phase takes skip expired tuples", async () => {
   const expiring = bag.out(["task", -1], { timeToLive: 1 })
   const fill = Effect.forEach(tasks, (i) => Effect.andThen(i % 40 === 9 ? expiring : Effect.void, bag.out(["task", i])))
   expect((await drain(4, take, { fill })).callsPerTask).toBeLessThan(7)
 })
 
-it("allotments leave the tuples that only share an index entry with their template", async () => {
+it("two-phase takes skip the tuples that only share an index entry with their template", async () => {
   // An index has the same entry for `undefined` and for all objects.
   const Note = Schema.UndefinedOr(Schema.Struct({ text: Schema.String }))
   const notes = StoreTupleSpace.make("notes", { tuple: Schema.Tuple([Note, Schema.Int]) })
@@ -152,14 +156,14 @@ it("allotments leave the tuples that only share an index entry with their templa
   expect(twoPhaseTakes).toBeGreaterThan(20)
 })
 
-it("takers that have waited go on with allotments, and don't hold up the producer", async () => {
+it("takers that have waited continue with two-phase takes, and don't delay the producer", async () => {
   const produce = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: 8 })
   const { callsPerTask, priorities } = await drain(16, take, { beside: Effect.delay(produce, 200), fill: Effect.void })
   expect(priorities).toBe(0)
   expect(callsPerTask).toBeLessThan(15)
 })
 
-it("takeIfPresent and takeAll find the tasks behind those that are allotted", async () => {
+it("takeIfPresent and takeAll find the tasks behind those that two-phase takes have reserved", async () => {
   const mixed: Consume = (got, process) => {
     if (process > 0) return take(got, process)
     const rest = Effect.map(bag.takeAll(task), (all) => got.push(...all.map(([, n]) => n)))
@@ -219,7 +223,7 @@ it("a taker whose session ends between its ticket and its take gets no task unde
   situations.assertAllReached()
 })
 
-it("an allotment leaves no ticket behind if the store refuses to read its position", async () => {
+it("a two-phase take leaves no ticket behind if the store refuses to read its position", async () => {
   const tooLarge = makeError(new LimitExceeded({ message: "Too large", limit: "answerBytes", max: 0, actual: 1 }))
   let refusals = 0
   const wrap: Options["wrap"] = (backend) => {
@@ -243,11 +247,11 @@ it("an allotment leaves no ticket behind if the store refuses to read its positi
   expect(refusals).toBeGreaterThan(3)
 })
 
-it("the task that was allotted to a dead process goes to another", async () => {
+it("a task that was reserved for a dead process goes to another", async () => {
   expect((await drain(4, take, { dying: 2 })).millis).toBeGreaterThan(5_000)
 })
 
-it("a waiting taker with a wider template holds back only the tuple that it is due", () =>
+it("a waiting taker with a wider template holds back only the tuple that it is owed", () =>
   Effect.gen(function* () {
     const { open } = FarStore.make(addsTicket)
     // This process stops when it has written its ticket, so it takes nothing.

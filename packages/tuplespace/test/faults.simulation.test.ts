@@ -30,14 +30,14 @@ const twoProcesses = (isSync: boolean) => {
   return Effect.all([Layer.build(Store.layer(backend())), Layer.build(Store.layer(backend()))])
 }
 
-/** As an observer does that saw no sign of life for a lease. */
+/** Removes the session, as another process would after a lease without a heartbeat. */
 const removeSession = Effect.gen(function* () {
   const { id } = yield* Sessions.current(Store)
   for (let heartbeat = 0; heartbeat < 4; heartbeat++) if (yield* Sessions.remove(Store, id, heartbeat)) return
 })
 
 for (const isSync of [true, false]) {
-  describe(`takers in two processes, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`, () => {
+  describe(`takers in two processes, ${isSync ? "on the synchronous methods" : "on an asynchronous store"}`, () => {
     it(
       `each of ${tuples} tuples is consumed once (replay: WEFT_SEED=${seed})`,
       () =>

@@ -1,4 +1,7 @@
-/** One tuple goes round among processes that wait for it. The store and its change feed are 1 ms away, in simulated time. */
+/**
+ * Processes that wait pass one tuple around. Tests the cost of a hand-over, and that a stuck taker blocks at most one
+ * tuple. The store and its change feed are 1 ms away, in simulated time.
+ */
 import { Clock, Effect, Fiber, Latch, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import type { Backend } from "@weft/domain/Backend"
@@ -22,7 +25,7 @@ const take = space.take(["token", any])
 const makeCluster = () => {
   const server = MemoryBackend.make()
   const counts = { reads: 0, commits: 0, conflicts: 0 }
-  // Heartbeats and reports are no part of a hand-over.
+  // Heartbeats and reports are not part of a hand-over.
   const isOfSpace = (key: string) => key.startsWith(makeCells().keys.tuples.slice(0, -1))
   const counting: Backend["Service"] = {
     ...server,
@@ -130,7 +133,7 @@ it("a ticket that no session would remove holds back a tuple only briefly", () =
     })
   ))
 
-it("a made-up ticket with the stamp of a take in another space holds back a tuple only briefly", () =>
+it("a forged ticket with the stamp of a take in another space holds back a tuple only briefly", () =>
   simulate(
     Effect.gen(function* () {
       const { run } = yield* makeCluster().start()

@@ -11,5 +11,5 @@ const leasedTuple: HistorySuite.Holder = {
   hold: (work) => Effect.scoped(Effect.flatMap(space.takeLeased(["task"]), ({ done }) => Effect.tap(work, done)))
 }
 
-describe("a changed history", () =>
+describe("after a store has lost commits or been restored", () =>
   HistorySuite.holderSuite("leased tuple", leasedTuple, { layer: () => MemoryBackend.layer() }))

@@ -7,7 +7,7 @@ import { Store } from "@weft/domain/Store"
 import { idleMillis } from "../src/internal/SpaceWatcher.ts"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
-it.effect("a space that nobody waits for any more does not follow its store", () => {
+it.effect("a space stops its change feed when nothing waits, and restarts it for the next wait", () => {
   let following = 0
   const layer = Layer.sync(Backend, () => {
     const { sync: _, ...backend } = MemoryBackend.make()

@@ -1,6 +1,6 @@
 /**
- * A store matches takers and tuples later and in steps. The result must equal that of Linda's rule. `WEFT_SCALE=full`
- * compares 200,000 random orders.
+ * A store matches takers and tuples later and in steps. The result must equal that of Linda's rule, by which a tuple
+ * goes immediately to the first waiting taker that matches. `WEFT_SCALE=full` compares 200,000 random orders.
  */
 import { assert, it } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"

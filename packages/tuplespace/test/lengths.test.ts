@@ -40,7 +40,7 @@ for (const [name, tuple] of Object.entries(schemas)) {
   )
 }
 
-it.live("such a union keeps its checks, and can be migrated", () =>
+it.live("a union without tags keeps its checks, and can be migrated", () =>
   Effect.gen(function* () {
     const checked = untagged.check(Schema.makeFilter(([kind]) => kind !== ""))
     const old = StoreTupleSpace.make("s", { tuple: checked })

@@ -6,7 +6,7 @@ import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
 const tuple = Schema.Tuple([Schema.String])
 
-it("a limit that is no whole number throws", () => {
+it("make throws a RangeError for a limit that is not a whole number", () => {
   for (const make of [LocalTupleSpace.make, StoreTupleSpace.make]) {
     for (const limit of ["maxDeliveries", "maxWaiters", "maxTuples", "listenerBuffer"]) {
       assert.throws(

@@ -12,7 +12,7 @@ import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
 const takers = 200
 
-it("many takers that are interrupted at once do not each search for their ticket among all", async () => {
+it("many takers that are interrupted together do not each scan all tickets for their own", async () => {
   let rangesChecked = 0
   const layer = Layer.effect(
     Backend,

@@ -121,7 +121,7 @@ it.live("a tuple that its migration can't convert can be removed, and the other 
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("takes, reads and listeners that wait hear of a new tuple that they can't read", () =>
+it.live("takes, reads and listeners that wait are notified of a new tuple that they can't read", () =>
   Effect.gen(function* () {
     const [older, newer] = [paying(["card"]), paying(["card", "voucher"])]
     const listener = yield* Effect.forkChild(Stream.runHead(older.notify([any, any])))

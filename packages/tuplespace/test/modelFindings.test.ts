@@ -1,6 +1,6 @@
 /**
- * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.simulation.test.ts`) don't cover
- * them.
+ * Regression tests for design flaws that model checking found, as far as the models (`TupleModels.simulation.test.ts`)
+ * don't cover them. Most call the operations on the stored cells directly.
  */
 import { Operation, type TxView } from "@weft/domain/unstable"
 import { sessionOps } from "@weft/domain/internal"
@@ -22,7 +22,7 @@ import * as Schema from "effect/Schema"
 const cells = makeCells()
 const sessionOf = (id: string) => ({ id, existsKey: existsKey(id) })
 
-/** A space with what is done to it, one after the other. */
+/** A space in a model store. `commit` applies an operation, and `dryRun` only returns its result. */
 class Town {
   store = new ModelStore()
   readonly templates: Templates
@@ -50,14 +50,14 @@ class Town {
     this.commit((tx) => cells.addTicket(tx, sessionOf("p"), compiled, ticketContent("p", nonce, template)))
   }
 
-  /** Who is first in line for a tuple. */
+  /** Returns the nonce of the first waiting take that matches a tuple. */
   first(tuple: Tuple): string | undefined {
     return this.look((tx) => cells.firstWaiter(tx, tuple, this.templates, new Set())?.content.nonce)
   }
 }
 
 describe("known flaws of tuple space designs", () => {
-  it("2: to put out is no conflict for others who do, nor for who begins to wait", () => {
+  it("an out conflicts neither with another out nor with a take that begins to wait", () => {
     const town = new Town()
     const { request } = runOperation(town.store, (tx) => cells.addTuple(tx, ["job", 1], undefined))
     const changes = [
@@ -72,10 +72,10 @@ describe("known flaws of tuple space designs", () => {
     }
   })
 
-  it("2: a paused or dead taker holds back one tuple, until its session ends", () =>
+  it("a paused or dead taker holds back one tuple, until its session ends", () =>
     Effect.gen(function* () {
       const space = StoreTupleSpace.make("s", { tuple: Schema.Tuple([Schema.String, Schema.Number]) })
-      // The store has a first in line behind which there is no process.
+      // The first ticket in the store belongs to no living process.
       const cleanupOfGhost = yield* Operation.make(Store, "ghost", (tx) => {
         sessionOps.open(tx, "ghost")
         const template = [any, any]
@@ -101,7 +101,7 @@ describe("known flaws of tuple space designs", () => {
       assert.deepStrictEqual(yield* Fiber.join(next), ["job", 1])
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("5: a take whose session has ended gets no tuple, although it was offered one", () => {
+  it("a take whose session has ended gets no tuple, although it was offered one", () => {
     const town = new Town()
     town.wait("a", [any, any])
     town.out("job", 1)
@@ -113,7 +113,7 @@ describe("known flaws of tuple space designs", () => {
     assert.isUndefined(town.look(redeem))
   })
 
-  it("7: a predicate that throws fits nothing and harms nobody else in line; its owner is told", () => {
+  it("a predicate that throws matches nothing, blocks no later taker, and fails its own take", () => {
     const predicates = {
       boom: (): boolean => {
         throw new Error("boom")
@@ -130,7 +130,7 @@ describe("known flaws of tuple space designs", () => {
     )
   })
 
-  it("7: a template that only its own process can decide is passed by the others", () => {
+  it("other processes skip a ticket whose template only its own process can match", () => {
     const town = new Town()
     const own = [any, is(Schema.Number.check(Schema.isLessThan(10)))]
     town.wait("private", own)
@@ -140,7 +140,7 @@ describe("known flaws of tuple space designs", () => {
     assert.strictEqual(town.first(["job", 1]), "private")
   })
 
-  it("8: a look costs no more for tuples that differ in one of its literals", () => {
+  it("an indexed search does not read the tuples that differ in one of the template's literals", () => {
     const town = new Town()
     const template = compile(["job", 7], {})
     town.commit((tx) => cells.register(tx, template))
@@ -159,7 +159,7 @@ describe("known flaws of tuple space designs", () => {
     assert.isAtMost(looked, 10)
   })
 
-  it("8: a tuple that comes back while an index is built is in it, also below what was indexed already", () => {
+  it("a tuple that is requeued during an index build is indexed, even behind the build's position", () => {
     const town = new Town()
     town.out("job", 1)
     town.out("job", 2)
@@ -183,7 +183,7 @@ describe("known flaws of tuple space designs", () => {
     assert.deepStrictEqual(ids, [1, 2])
   })
 
-  it("9: a tuple for which a taker waits is there to be read until it is taken, and there for nobody else to take", () => {
+  it("a tuple that is owed to a waiting taker can still be read, but not taken by others", () => {
     const town = new Town()
     town.wait("a", [any, any])
     town.out("job", 1)

@@ -1,4 +1,4 @@
-/** Tuples that a take has removed or set aside, although its caller does not get them. They go back to the space. */
+/** If a take has removed or reserved a tuple, but is interrupted or fails, the tuple is requeued. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
@@ -16,14 +16,14 @@ import { any } from "../src/TupleSpace.ts"
 const space = StoreTupleSpace.make("given back", { tuple: Schema.Tuple([Schema.Literal("a"), Schema.String]) })
 const count = space.count(["a", any])
 
-/** They may go back in the background. */
+/** Tuples may be requeued in the background. */
 const waitForCount = (expected: number) =>
   Effect.gen(function* () {
     while ((yield* count) < expected) yield* Effect.sleep(1)
     assert.strictEqual(yield* count, expected)
   })
 
-it.live("an interrupted takeAll returns tuples that are too large for one commit", () => {
+it.live("an interrupted takeAll requeues tuples that are too large for one commit", () => {
   const { sync: _, ...later } = MemoryBackend.make({ limits: { requestBytes: 5_000 } })
   return Effect.gen(function* () {
     for (let i = 0; i < 10; i++) yield* space.out(["a", "x".repeat(1_000)])
@@ -38,7 +38,7 @@ it.live("an interrupted takeAll returns tuples that are too large for one commit
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, Backend.of(later)))))
 })
 
-it("an interrupted take returns its tuple, although it has also removed an expired one", () => {
+it("an interrupted take requeues its tuple, although it has also removed an expired one", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   let onCommit = (): void => undefined
   const commit: typeof memory.commit = (requests) =>
@@ -57,7 +57,7 @@ it("an interrupted take returns its tuple, although it has also removed an expir
   )
 })
 
-it("a lease whose request arrives late is held by nobody", () => {
+it("if the commit of takeLeased arrives after its timeout, the tuple is requeued", () => {
   const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelay: 5, maxLateDelay: 200 })
   faults.heal()
   return Effect.gen(function* () {
@@ -75,7 +75,7 @@ it("a lease whose request arrives late is held by nobody", () => {
   )
 })
 
-it("a tuple that was due to a take which then fails is free again", () => {
+it("a tuple that was owed to a take which then fails is free again", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   let isRefusing = true
   const backend = Backend.of({

@@ -1,4 +1,4 @@
-/** The laws of tuple spaces, with classes and with codecs that wait. */
+/** Runs the tuple space suite with class Schemas and with asynchronous codecs. */
 import { Effect, Layer, Schema } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"

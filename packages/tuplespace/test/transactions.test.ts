@@ -33,7 +33,7 @@ const later = () => {
 
 for (const [name, backend] of [
   ["in memory", MemoryBackend.layer],
-  ["that answers later", later]
+  ["that is asynchronous", later]
 ] as const) {
   const test = (title: string, body: Effect.Effect<void, unknown, Store>) =>
     it.live(title, () =>
@@ -73,7 +73,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "what fails requeues its tuple; what succeeds is one step with the map",
+      "a take and a write to a map commit together, and a failed transaction leaves the tuple",
       Effect.gen(function* () {
         yield* jobs.out(["job", 1])
         const work = (fails: boolean) =>
@@ -111,7 +111,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "an index that was first asked for in a transaction, which makes none, is made by the next who asks",
+      "a read in a transaction builds no index, and the next read outside of one does",
       Effect.gen(function* () {
         const masks = Effect.map(allKeys, (keys) => keys.filter((key) => key.includes("mask")).length)
         yield* jobs.out(["job", 1])
@@ -142,7 +142,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "while somebody waits, tuples whose time is over are removed, others are not",
+      "while a take waits, expired tuples are removed, and the others stay",
       Effect.gen(function* () {
         const cells = Effect.map(allKeys, ({ length }) => length)
         const waiting = yield* Effect.forkChild(jobs.take(["job", -1]))
@@ -189,7 +189,7 @@ for (const [name, backend] of [
               assert.strictEqual(yield* jobs.count(["job", any]), 40)
               assert.strictEqual(yield* other.count(["job", any]), 0)
             }
-            // In parts that fit, each of which is whole.
+            // Smaller batches succeed, each of them atomically.
             for (let left = 40; left > 0; left -= 20) {
               const part = yield* Tx.transact(
                 Effect.forEach(Array.from({ length: 20 }), () => jobs.takeIfPresent(["job", any]))
@@ -223,7 +223,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "the tuple of a leased take comes back when its session is taken for dead, and is a dead letter in the end",
+      "the tuple of a leased take comes back when its session is removed, and is a dead letter after maxDeliveries",
       Effect.gen(function* () {
         yield* jobs.out(["job", 1])
         for (const returns of [0, 1]) {

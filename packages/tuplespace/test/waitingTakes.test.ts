@@ -1,6 +1,8 @@
 /**
- * Processes decide by their change feeds which take is due which tuple. In random histories, feeds lag, looks and commits
- * arrive late, and takers give up. Each offer must follow Linda's rule, and no take may wait for a tuple that it is due.
+ * `WaitingTakes`: a process decides which waiting take is owed which tuple, from its change feed or from a read of the
+ * store (a look), and then offers it that tuple. In random histories, feeds lag, looks and commits arrive late, and
+ * takers give up. Each offer must follow Linda's rule: takes in order of arrival, each its oldest match. No take may
+ * wait for a tuple that it is owed.
  */
 import type { Entry, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -204,7 +206,7 @@ it("a take gets the second tuple if the first comes and goes during its look", (
 
 const seed = Prng.chooseSeed()
 
-it(`offers follow Linda's rule, and every take gets the tuple that it is due (WEFT_SEED=${seed})`, () => {
+it(`offers follow Linda's rule, and every take gets the tuple that it is owed (WEFT_SEED=${seed})`, () => {
   const random = new Prng.Prng(seed)
   for (let history = 0; history < (isFullScale ? 100_000 : 500); history++) runHistory(random)
   situations.assertAllReached()

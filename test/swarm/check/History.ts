@@ -3,7 +3,7 @@ import type { CommitRecord } from "../../../packages/domain/src/core/commits/Com
 import type { KindName } from "../kinds/kinds.ts"
 import type { Steps } from "../plan/Plan.ts"
 
-/** Ticks order calls and returns. The milliseconds are for expiry. */
+/** A tick is a logical time, which orders calls and returns. The milliseconds are for expiry. */
 export interface Instant {
   readonly tick: number
   readonly millis: number
@@ -72,7 +72,7 @@ export class History {
   readonly commits: Array<{ readonly record: CommitRecord; readonly millis: number; readonly isCopy?: boolean }> = []
   hasAllCommits = false
   readonly unknownTakes = new Map<KindName, number>()
-  /** Those that need no model. */
+  /** The failures that were found without the model. */
   readonly failures: Array<Failure> = []
   /** Events, errors and log messages, for the reader of a failure. */
   readonly notes: Array<{ readonly at: Instant; readonly text: string }> = []

@@ -120,7 +120,7 @@ class Replay {
     return this.state
   }
 
-  /** Forgets the entries that are gone. They would keep equal states apart, and the search would try each again. */
+  /** Removes the entries that are gone. They would keep equal states apart, and the search would try each again. */
   private updateExpired(on: KindName): void {
     const { expired, json, taken } = this.state[on]!
     const all = [...expired, ...this.foundExpired.filter(([name]) => name === on).map(([, entry]) => entry)]

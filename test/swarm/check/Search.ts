@@ -7,7 +7,7 @@ import { kindsIn, mayWrite, operationsOf } from "../plan/Plan.ts"
 import { type Failure, mayTakeEffect, type Observation } from "./History.ts"
 import { type Contents, emptyContents, replays, type Setting, type State } from "./Replay.ts"
 
-/** After so many replays and visits, the search gives up. That usually means that there is no order. */
+/** After this many replays and visits, the search gives up. That usually means that there is no order. */
 const maxSearchSteps = 300_000
 
 /** The last tick of a call that may take effect at any later time. */
@@ -63,7 +63,7 @@ export class Search {
   private steps = 0
   /** How many calls with unknown outcomes an order must leave out. */
   private minSkipped = 0
-  /** Why the longest order that was found can't go on. */
+  /** Why the longest order that was found can't be extended. */
   private deadEnd = { left: Infinity, reason: "" }
 
   constructor(setting: Setting) {
@@ -101,7 +101,7 @@ export class Search {
         version === lowestVersion &&
         (follows === undefined || left.every(({ observation }) => observation !== follows))
     )
-    // A reader that fits changes nothing, so no other choice can be better.
+    // A reader whose results match changes nothing, so no other choice can be better.
     const readers = ready.filter((node) => node.isReader && this.outcomesOf(node, state).states.length > 0)
     if (readers.length > 0)
       return this.canOrder(

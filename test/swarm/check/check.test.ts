@@ -1,4 +1,7 @@
-/** The checker accepts right histories, and rejects wrong ones. */
+/**
+ * Tests the swarm's checker of strict serializability (`check.ts`) with handwritten histories. It must accept the valid
+ * ones, and reject those with anomalies.
+ */
 import { expect, it } from "vitest"
 import type { CommitRecord } from "../../../packages/domain/src/core/commits/Commit.ts"
 import { drawPlan } from "../plan/drawPlan.ts"
@@ -69,7 +72,7 @@ it.each(
     "a call that waits for nothing": [{ ...unknown, outcome: "waits" }],
     "a watcher that goes back": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
     "a removal that is reversed": returningAfter(["map", "DMap.remove", 1]),
-    "the requeue of a take beside an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
+    "the requeue of a take that committed with an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
     "an early expiry": [expiring, get(3, 4, "")],
     "a late expiry": [expiring, get(13, 14, "a")]
   })

@@ -39,7 +39,7 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
     if (!mayWrite(steps)) return outcome === "done" ? [observation] : []
     const values = valuesIn(JSON.stringify(steps))
     const [commit] = values.flatMap((value) => first.get(value) ?? [])
-    // A value that expires at once may be evicted before its commit, but the model keeps it.
+    // A value that expires immediately may be evicted before its commit, but the model keeps it.
     const mustBeLogged = history.hasAllCommits && !JSON.stringify(steps).includes('"timeToLive":0')
     const unwritten = mustBeLogged ? values.filter((value) => !first.has(value)) : []
     const latest = outcome === "unknown" && !arePrompt ? { tick: never, millis: end.millis + maxLateMillis } : end
@@ -66,8 +66,8 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
 }
 
 /**
- * Fails if the log shows that an entry of a map has returned, and no take that has missed its caller can have removed it.
- * The search notices a reversed removal only if a call has read the key between the two commits.
+ * Fails if the log shows that an entry of a map has returned, and no take whose caller got no result can have removed
+ * it. The search notices a reversed removal only if a call has read the key between the two commits.
  */
 const checkReturns = (history: History): void => {
   const ofMaps = history.observations
@@ -116,8 +116,8 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
     mayRequeue:
       hasOutages(plan) ||
       plan.calls.some(({ steps }) => operationsOf(steps).some((operation) => rowOf(operation).requeues)) ||
-      // An allotment returns its items if the codec waits there for the first time (see modelling-in-depth.md).
-      // No process can know that beforehand, and without allotments, competing takers are 2.5 times slower.
+      // A two-phase take returns its items if the codec waits there for the first time (see modelling-in-depth.md).
+      // No process can know that beforehand, and without two-phase takes, competing takers are 2.5 times slower.
       plan.schemas.value === "sometimesWaits" ||
       hasEvent(plan, "deploy", "drop") ||
       plan.calls.some(

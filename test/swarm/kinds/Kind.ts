@@ -1,6 +1,7 @@
 /**
- * The form of the tables in this folder. Each kind of collection has a row for each operation. A row says how to draw
- * the arguments, how to call Weft, and what the model does. The model's data is plain JSON, and uses no code of Weft.
+ * The types of the tables in this folder, which define the swarm's reference model. Each kind of collection has a row
+ * for each operation. A row says how to draw the arguments, how to call Weft, and what the model does. The model's data
+ * is plain JSON, and uses no code of Weft.
  */
 import type { Effect, Stream } from "effect"
 import type { Changes } from "@weft/domain"
@@ -78,7 +79,7 @@ export interface Traits {
   readonly needsStore?: boolean
   /** It may have to wait until the lock of a dead process is free. */
   readonly needsLock?: boolean
-  /** The model tells versions by their values, so a plan with `null` values leaves the operation out. */
+  /** The model identifies versions by their values, so a plan with `null` values leaves the operation out. */
   readonly needsUniqueValues?: boolean
   /** Set for a consumer: the most items that it takes, and whether an interruption is sure to requeue them. */
   readonly takes?: { readonly max: number; readonly isUndone: boolean }

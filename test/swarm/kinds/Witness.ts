@@ -1,6 +1,6 @@
 /**
- * Sees all processes of a run at once. Rows use it for what the model can't judge, because it happens during a call or
- * in an attempt that is discarded: who holds a lock, or when a handler gets an item.
+ * An observer that all processes of a swarm run share. Rows use it for what the model can't check, because it happens
+ * during a call or in an attempt that is discarded: who holds a lock, or when a handler gets an item.
  */
 import { Context, Effect } from "effect"
 import { type Model, waits, type Work } from "./Kind.ts"

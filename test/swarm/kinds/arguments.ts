@@ -10,7 +10,7 @@ import { type Key, type Schemas, textOf, type Value } from "./schemas.ts"
 
 /** The random numbers of one plan. */
 export class Dice extends Prng {
-  /** With few keys, operations meet. With many, they reach limits. */
+  /** With few keys, operations collide. With many, they reach limits. */
   readonly keys = this.pick([2, 4, 4, 8, 24])
   readonly hasExpiry = this.chance(0.4)
   /** Whether the Schema of the values has `null`. That value is not unique. */

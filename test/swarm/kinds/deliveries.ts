@@ -49,7 +49,7 @@ const maxDeliveries = 3
 const redeliverAfter = (deliveries: number) => [0, 80][deliveries - 1] ?? 0
 const clockErrorMillis = 20
 
-/** So many deliveries of an item fail. */
+/** This many deliveries of an item fail. */
 const failuresOf = (text: string) => checksum(text) % (maxDeliveries + 1)
 
 const makeLedger = () => ({ items: new Map<string, Progress>(), idleConsumers: 0 })

@@ -1,6 +1,7 @@
 /**
- * Fields of many types, which a value can have beside its text. Their contents follow from the text, so each result can
- * be checked. They lie on both sides of the sizes at which a codec changes its format. Some can be changed in place.
+ * Fields of many types, which a value can have in addition to its text. Their contents follow from the text, so each
+ * result can be checked. They lie on both sides of the sizes at which a codec changes its format. Some can be changed
+ * in place.
  */
 import { BigDecimal, DateTime, Option, Schema } from "effect"
 

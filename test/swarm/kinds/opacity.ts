@@ -1,5 +1,5 @@
 /**
- * Invariants that each attempt checks by itself. The model can't judge an attempt that may have read writes of its
+ * Invariants that each attempt checks by itself. The model can't check an attempt that may have read writes of its
  * process that were never committed, but even such an attempt must see one state.
  */
 import { Array, Effect, Request, RequestResolver, Schema } from "effect"

@@ -39,8 +39,8 @@ export type Steps = ReadonlyArray<Step>
 export const forms = ["alone", "transact", "fn", "versioned", "runLocked", "explain"] as const
 
 /**
- * `tripled` makes three equal calls at once. They differ only in the values that they write. `burst` makes
- * a call of each step at once, so that a typed client sends a batch.
+ * `tripled` makes three equal calls concurrently. They differ only in the values that they write. `burst` makes
+ * a call of each step concurrently, so that a typed client sends a batch.
  */
 export const modifiers = [
   "label",
@@ -75,7 +75,7 @@ export interface Watcher {
   readonly delayMillis: number
   /** How long it takes to handle what it receives. */
   readonly lagMillis: number
-  /** For `changes`: after so many, it starts a new stream from the last position. */
+  /** For `changes`: after this many, it starts a new stream from the last position. */
   readonly resumesAfter?: number
   readonly steps: ReadonlyArray<Operation>
 }
@@ -127,7 +127,7 @@ export interface Plan {
   readonly isShuffled: boolean
   readonly hasReports: boolean
   readonly hasTracer: boolean
-  /** After so many steps, the scheduler pauses a fiber. */
+  /** After this many steps, the scheduler pauses a fiber. */
   readonly maxOpsBeforeYield: number
   /** Only for the links `file` and `uncached`. */
   readonly hasGroupCommit: boolean
@@ -186,7 +186,10 @@ const expires = (operation: Operation) =>
 export const hasExpiry = ({ calls, setup }: Plan): boolean =>
   operationsOf([...setup, ...calls.flatMap(({ steps }) => steps)]).some(expires)
 
-/** Whether expired items may outlast the run. Their writer removes them at once, but other processes only much later. */
+/**
+ * Whether expired items may outlast the run. Their writer removes them immediately, but other processes only much
+ * later.
+ */
 export const mayKeepExpired = (plan: Plan): boolean =>
   hasOutages(plan) || hasEvent(plan, "deploy", "drop", "migrate") ? hasExpiry(plan) : plan.setup.some(expires)
 

@@ -70,7 +70,7 @@ export const untilItSucceeds = (actor: Actor, program: Work): Work =>
     return Effect.delay(untilItSucceeds(actor, program), 200)
   })
 
-/** Completes once the run has failed, so that it need not go on. */
+/** Completes once the run has failed, so that it need not continue. */
 export const untilFailure = Effect.fnUntraced(function* (history: History, inspect: () => void) {
   for (let millis = 100; history.failures.length === 0; millis *= 1.2) {
     yield* Effect.sleep(millis)

@@ -1,4 +1,7 @@
-/** Runs a plan on a stage: starts its processes, lets its events happen, waits for calm, and audits what is left. */
+/**
+ * Runs a plan on a stage: starts its processes, lets its events happen, waits until all is idle, and audits what is
+ * left.
+ */
 import { Cause, Effect, Fiber, Latch, type Layer, Logger, Semaphore, Stream } from "effect"
 import { Archive, DMap, Migrations, type Store } from "@weft/domain"
 import type { History } from "../check/History.ts"

@@ -51,7 +51,7 @@ export class RunningCall {
   private readonly actor: Actor
   /** All calls that the process has begun. */
   private readonly siblings: ReadonlyArray<RunningCall>
-  /** When the call has got its lock, if it needs one. It can't take effect earlier. */
+  /** When the call has acquired its lock, if it needs one. It can't take effect earlier. */
   private admitted: Instant
   private attempt: Attempt
   private mayHaveCommitted = false
@@ -177,7 +177,7 @@ export class RunningCall {
         yield* application.perform([step], attempt.results)
         attempt.finished++
       }
-      // The public API tells neither of these, but they spare the checker most of its search.
+      // The public API exposes neither of these, but they save the checker most of its search.
       const { journal, transaction } = attemptOf(yield* Effect.fiber)!
       attempt.hasWrites = journal.hasWrites
       this.mayHaveCommitted ||= attempt.hasWrites

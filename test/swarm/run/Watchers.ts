@@ -22,7 +22,7 @@ interface Watched {
 /** How long a new stream of changes may need for its first one. */
 const maxResumeMillis = 200
 
-/** A consumer is slow only so often, so that it catches up before the run ends. */
+/** A consumer is slow only this many times, so that it catches up before the run ends. */
 const maxLags = 50
 
 const consume = <A>(

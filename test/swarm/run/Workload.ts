@@ -8,7 +8,7 @@ import { viewName } from "./Application.ts"
 import { RunningCall } from "./RunningCall.ts"
 import { Watchers } from "./Watchers.ts"
 
-/** A call may wait for ever. After this time, it continues in the background, and its fiber makes the next one. */
+/** A call may wait forever. After this time, it continues in the background, and its fiber makes the next one. */
 const maxAwaitMillis = 150
 
 /** Returns equal steps with values of their own. */

@@ -13,7 +13,7 @@ import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { SpaceKeys, stampOf } from "../../../packages/tuplespace/src/internal/SpaceKeys.ts"
 
-/** Stamps that are there, in order. */
+/** A sorted set of stamps. */
 class Line {
   readonly stamps: Array<Key> = []
 
@@ -27,7 +27,7 @@ class Line {
     return this.stamps.filter((each) => each < stamp).length
   }
 
-  /** Whether it was there. */
+  /** Returns whether the stamp was present. */
   remove(stamp: Key): boolean {
     const at = this.stamps.indexOf(stamp)
     if (at !== -1) this.stamps.splice(at, 1)
@@ -66,7 +66,7 @@ export class Audit {
     this.ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
   }
 
-  /** Tuples kept, handed out and not received, and takes in line. */
+  /** The stored tuples, the tuples that were handed out and not received, and the waiting takes. */
   get present(): { readonly tuples: number; readonly inFlight: number; readonly tickets: number } {
     const tuples = this.tuples.stamps.length + this.delayed.stamps.length
     return { tuples, inFlight: this.inFlight.size, tickets: this.tickets.stamps.length }

@@ -1,9 +1,10 @@
 /**
- * Takers in several processes on one file store, cancelled at random, leases dropped, processes killed with SIGKILL: every
- * tuple is consumed once, by the ledger and the diaries; and in order, by the log (`Audit.ts`).
+ * Runs takers of tuples in several processes on one file store. At random, takes are cancelled, leases are dropped, and
+ * processes are killed with SIGKILL. Every tuple must be consumed once, which the ledger (a map) and the diaries (a
+ * file for each process) show. The store's log must show that they were taken in order (`Audit.ts`).
  *
- * A plain take ends in the memory of its process. One that was received in the instant of a kill, before its taker could say
- * so, is known only by its absence: such are at most as many as takers were killed, and are counted.
+ * A plain take delivers its tuple only to the memory of its process. If the process is killed before it writes its
+ * diary, that tuple is missing. The test counts such tuples, and allows one for each killed taker.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import * as fs from "node:fs"
@@ -46,21 +47,21 @@ export interface Report {
   readonly wrong: ReadonlyArray<string>
 }
 
-/** Tuples kept before the producer waits in times of plenty, when takers find what they want. */
+/** The number of stored tuples at which the producer pauses in a phase of plenty, when takers need not wait. */
 const maxBacklog = 24
 const maxBatch = 16
 
-/** Tuples of one time, lean or of plenty; most are lean: takers stand in line and are handed what comes. */
+/** The number of tuples in one phase. Most phases are lean: takers wait in the queue, and are handed each new tuple. */
 const seasonTuples = 100
 const leanSeasons = 0.8
 
-/** Looks at the line, a millisecond apart, before a lean producer no longer waits for it to be as long as it likes. */
+/** In a lean phase, the producer waits for a long wait queue. It gives up after this many polls, 1 ms apart. */
 const maxLineLooks = 30
 
 class Crew {
   readonly workers: Array<ChildProcess> = []
   readonly failures: Array<string> = []
-  /** What each process told last. */
+  /** The last report of each process. */
   private readonly counts = new Map<string, { readonly cancelled: number; readonly dropped: number }>()
   private names = 0
   private readonly options: Options
@@ -103,7 +104,7 @@ class Crew {
     })
   }
 
-  /** Another one is started; nobody waits for it, for who is left works on. */
+  /** A replacement is started. Nothing waits for it, because the remaining processes continue. */
   async kill(random: Prng): Promise<void> {
     const [victim] = this.workers.splice(random.below(this.workers.length), 1)
     const gone = new Promise((go) => victim!.once("exit", go))
@@ -226,7 +227,7 @@ const run = (options: Options, file: string) =>
     return report
   })
 
-/** Ends when the log is followed. */
+/** Completes once the audit has subscribed to the log. */
 const follow = (audit: Audit) =>
   Effect.gen(function* () {
     const { engine } = yield* Store

@@ -27,7 +27,7 @@ const once = Effect.suspend(() => {
   return Effect.map(consume(way, isDropped, note), () => void (isDropped ? counts.dropped++ : counts[way]++))
 })
 
-/** Rounds of the takers between two words to the parent, so that who is killed has told of most. */
+/** Rounds of the takers between two reports to the parent, so that a killed process has reported most of its work. */
 const tellEvery = 20
 let rounds = 0
 
@@ -37,7 +37,7 @@ const taker = Effect.gen(function* () {
     const fiber = yield* Effect.forkChild(once)
     if (random.below(5) > 0) {
       yield* Effect.raceFirst(Effect.exit(Fiber.join(fiber)), stopped)
-      // A lease that was lost meanwhile is no consumption: its tuple comes again.
+      // A lease that was lost meanwhile does not count as consumed: its tuple is delivered again.
       if (fiber.pollUnsafe()?._tag === "Failure") counts.lost++
     } else {
       yield* random.below(2) === 0 ? Effect.yieldNow : Effect.sleep(random.below(4))

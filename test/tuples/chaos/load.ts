@@ -20,7 +20,10 @@ const enter = (n: number) =>
 
 export type Way = "take" | "lease" | "join"
 
-/** Consumes one tuple: `note` outlives the process. A lease is done, and a joined take made, in one step with the ledger. */
+/**
+ * Consumes one tuple. A plain take calls `note`, whose record outlives the process. The `done` of a lease, or a take
+ * inside a transaction, commits together with the ledger.
+ */
 export const consume = (way: Way, isDropped: boolean, note: (n: number) => void) => {
   switch (way) {
     case "take":

@@ -1,4 +1,7 @@
-/** Kills processes that take tuples. `npm run chaos -- tuples` is the full size. */
+/**
+ * Kills processes that take tuples (`chaos.ts`). Each tuple must be consumed once, and in order.
+ * `npm run chaos -- tuples` runs the full size.
+ */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"

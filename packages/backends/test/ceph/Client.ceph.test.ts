@@ -1,4 +1,4 @@
-/** The client that the stores of a process share: its threads, its reconnections and its end. */
+/** The librados client that the Ceph stores of a process share: its threads, its reconnections and its shutdown. */
 import { readdirSync, readFileSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Array, Effect, Exit, Fiber, Layer, Schema, Scope } from "effect"
@@ -23,7 +23,7 @@ const open = Effect.fnUntraced(function* (options: CephBackend.Options) {
 
 const threads = () => readdirSync("/proc/self/task")
 
-/** Waits until this process has so many connections. Each has one thread of this name. */
+/** Waits until this process has this many connections. Each has one thread of this name. */
 const untilConnections = (count: number) =>
   untilTrue(
     `${count} connections`,
@@ -117,7 +117,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     })
   )
 
-  it.live("a stuck pool holds up no other, with more in flight than the default limits of librados", () =>
+  it.live("a stuck pool blocks no other pool, even with more writes in flight than librados allows by default", () =>
     Effect.gen(function* () {
       const responseTimeout = "1 minute"
       const healthy = yield* open({ ...fresh(), responseTimeout })
@@ -128,7 +128,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
       )
       const set = (name: string, val: string) => ask({ prefix: "osd pool set", pool: "stuck", var: name, val })
       yield* Effect.all([set("size", "2"), set("min_size", "2")])
-      // This fetches the map in which the pool lacks a copy.
+      // This fetches the map in which the pool lacks a replica.
       yield* createPool("newer")
       yield* objects({ ...fresh(), pool: "newer", responseTimeout })
       const put = [["x", new Uint8Array(90_000)]] as const

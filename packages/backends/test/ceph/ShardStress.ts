@@ -2,8 +2,8 @@
  * A random history of processes that fill and empty key ranges of one Ceph store, so that its shards keep being split
  * and dropped. The processes pause, die and lose responses at their calls to Ceph. Pauses are counted in commits.
  *
- * The law: each read returns exactly the commits up to its version, among them all that were acknowledged before it.
- * After the faults, the flushes go on, each header counts its cells, and no shard stays too large or empty.
+ * The invariant: each read returns exactly the commits up to its version, among them all that were acknowledged before
+ * it. After the faults, the flushes continue, each header counts its cells, and no shard stays too large or empty.
  *
  * The seed chooses the requests and the faults. The order of Ceph's responses differs from run to run.
  */
@@ -22,7 +22,7 @@ import { countCells, flushOf, ignoreLease, keyAt, openStore, readOf } from "./su
 const processCount = 4
 const shardCells = 3
 
-/** Commits within which the shards must be in order after the faults. A flush looks at one idle shard by chance. */
+/** Commits within which the shards must be in order after the faults. A flush checks one random idle shard. */
 const maxCommitsToSettle = 1000
 
 interface Process {
@@ -34,7 +34,7 @@ interface Process {
 }
 
 export class ShardStress {
-  /** What has happened, to show that the history was worth its time. */
+  /** Counts of events, which show what the history has covered. */
   readonly counts = { commits: 0, reads: 0, shards: 0, pauses: 0, lostResponses: 0, deaths: 0 }
   private readonly random: Prng
   private readonly options: CephBackend.Options
@@ -128,8 +128,8 @@ export class ShardStress {
   }
 
   /**
-   * Waits until the process before has done its work, or is paused. If all worked at once, they would mostly spoil each
-   * other's flushes, and a shard would hardly come and go within a pause.
+   * Waits until the previous process has done its work, or is paused. If all worked concurrently, their flushes would
+   * mostly conflict, and a shard would rarely be created and dropped within one pause.
    */
   private waitForOthers(process: Process): Promise<void> {
     const before = this.lastInLine
@@ -145,7 +145,7 @@ export class ShardStress {
     const reply = await new Promise<Reply>((resolve, reject) =>
       store.committer.submit([request], (replies) => (StoreError.is(replies) ? reject(replies) : resolve(replies[0]!)))
     )
-    // The log has been cut during a pause.
+    // The log has been truncated during a pause.
     if (reply._tag === "TooOld") return
     assert.ok(reply._tag === "Committed", reply._tag)
     this.commits.push({ version: reply.version, writes })
@@ -193,7 +193,7 @@ export class ShardStress {
     const { cluster } = process.store
     const strikes = (rate = this.faultRate): boolean => !this.isOver && random.chance(rate)
     const mayPause = async (rate: number): Promise<void> => {
-      // One process always goes on, or no pause would end. If that one dies, a new one takes its place.
+      // One process always keeps running, or no pause would end. If that one dies, a new one takes its place.
       const isAnotherAwake = [...this.processes].some((other) => other !== process && other.pausedCalls === 0)
       if (!isAnotherAwake || !strikes(rate)) return
       counts.pauses++

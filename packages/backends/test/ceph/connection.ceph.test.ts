@@ -1,4 +1,7 @@
-/** The connection to a Ceph cluster: memory that the library reads, and a client that the cluster shuts out. */
+/**
+ * The connection to a Ceph cluster: the lifetime of buffers that librados reads, timeouts, watches, and reconnecting
+ * after a blocklisting.
+ */
 import { execFile } from "node:child_process"
 import { setTimeout as sleep } from "node:timers/promises"
 import { promisify } from "node:util"
@@ -20,7 +23,7 @@ import { onCeph } from "../services/onCeph.ts"
 import { clientOf, objectsOf, sets } from "./support.ts"
 
 onCeph("a connection to Ceph", ({ cluster, fresh }) => {
-  it("names stay in memory until the library has copied them", async () => {
+  it("the names of a write are not garbage-collected before librados has copied them", async () => {
     setFlagsFromString("--expose-gc")
     const collect: () => void = runInNewContext("gc")
     const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 60 }
@@ -39,7 +42,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     }
     const names = Array.from({ length: 1000 }, (_, i) => `name ${String(i).padStart(30, "0")}`)
     const put = names.map((name): [string, Uint8Array] => [name, one])
-    // Values are read last. This frees what nobody refers to by then, and overwrites it.
+    // Values are read last. This getter frees all memory that is unreferenced by then, and overwrites it.
     Object.defineProperty(put.at(-1), 1, {
       get: () => {
         collect()
@@ -58,7 +61,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await objects.close()
   })
 
-  it.live("a commit whose writes time out asks the monitors only twice, because they may be silent, too", () =>
+  it.live("a commit whose writes time out asks the monitors only twice, because they may hang, too", () =>
     Effect.gen(function* () {
       const store = yield* objectsOf({ ...fresh(), retries: 3 })
       const calls: Array<string> = []
@@ -77,7 +80,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     })
   )
 
-  it("a client without answers connects again, because the library can miss that an osd is back", async () => {
+  it("a client whose calls time out reconnects, because librados can miss that an osd is back", async () => {
     const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 1 }
     const objects = await Cluster.connect(options)
     const write = () => objects.write(notifiedObject, { create: true, expect: [], put: [] })
@@ -92,7 +95,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await until("a watch", async () => ((await watch()) === 0 ? true : undefined))
     await cluster().pause("osd.0")
     try {
-      // It connects again after the second.
+      // The client reconnects after the second timeout.
       assert.deepStrictEqual([await write(), await write()], [codes.timedOut, codes.timedOut])
     } finally {
       cluster().resume("osd.0")
@@ -102,7 +105,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await objects.close()
   })
 
-  it("a change stream that was interrupted before it waits does not go on reading", async () => {
+  it("a change stream that was interrupted before it waits does not keep reading", async () => {
     const store = await CephStore.open({ ...fresh(), limits: Limits.make() })
     const { cluster, logReader, localState } = store
     let reads = 0
@@ -136,7 +139,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     assert.strictEqual(watches, 1)
   })
 
-  it.live("a client that was shut out connects again: every commit counts once, and the change stream goes on", () =>
+  it.live("a blocklisted client reconnects: every commit counts once, and the change stream continues", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()

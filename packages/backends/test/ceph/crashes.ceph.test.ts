@@ -1,4 +1,4 @@
-/** Daemons of a Ceph cluster that die or hang, under load. */
+/** The Ceph store applies each acknowledged commit exactly once while daemons die or hang under load. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -10,9 +10,9 @@ import { onCeph } from "../services/onCeph.ts"
 const rounds = isFullScale ? 5 : 1
 
 onCeph(
-  "a Ceph cluster in trouble",
+  "a Ceph cluster with failing daemons",
   ({ cluster, fresh }) => {
-    it.live("a pool of three copies keeps commits when one osd is lost, and the store says so", () =>
+    it.live("a store in a pool with three replicas reports the durability quorum", () =>
       Effect.scoped(
         Effect.map(CephBackend.make(fresh()), ({ capabilities }) =>
           assert.strictEqual(capabilities.durability, "quorum")

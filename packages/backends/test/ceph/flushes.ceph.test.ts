@@ -26,7 +26,10 @@ const small = { shardCells: 5000 }
 
 const rows = DMap.make("rows", { key: Schema.Int, value: Schema.String })
 
-/** Polls the headers, for the most cells that a shard has. A shard keeps that size while its split copies it. */
+/**
+ * Polls the shard headers, and records the largest number of cells in a shard. A shard keeps that size while its split
+ * copies it.
+ */
 const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const { cluster } = yield* objectsOf(options)
   const entryOf = async (object: string, name: string) => {
@@ -110,7 +113,7 @@ onCeph(
       })
     )
 
-    it.live("while a process flushes, others don't: their large commits wait for it, and small ones go on", () =>
+    it.live("while a process flushes, others don't: their large commits wait for it, and small ones continue", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         const flusher = yield* objectsOf(options)
@@ -167,7 +170,7 @@ onCeph(
       })
     )
 
-    it.live("if a process dies in a flush, short processes take over, too", () =>
+    it.live("if a process dies in a flush, short-lived processes take over, too", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), flushRows: 1 }
         yield* dieInFlush(options, 1)
@@ -177,7 +180,7 @@ onCeph(
       })
     )
 
-    it.live("if no flush succeeds, a commit fails and writes nothing. The store goes on when the shards answer", () =>
+    it.live("if no flush succeeds, a commit fails and writes nothing. Commits succeed once the shards respond", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         const store = yield* objectsOf(options)

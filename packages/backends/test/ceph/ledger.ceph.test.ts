@@ -10,7 +10,7 @@ import { onCeph } from "../services/onCeph.ts"
 
 const rounds = isFullScale ? 6 : 1
 
-/** Waits until so many monitors have a quorum. Returns their names, with the leader first. */
+/** Waits until this many monitors have a quorum. Returns their names, with the leader first. */
 const quorumOf = (cluster: CephCluster, size: number) =>
   until(`a quorum of ${size} monitors`, async () => {
     const status = JSON.parse(await cluster.ask({ prefix: "quorum_status" }))

@@ -1,4 +1,8 @@
-/** Cells of the Ceph store in several objects. `WEFT_SCALE=full`: 300,000 of them, with the usual size of an object. */
+/**
+ * The shards of the Ceph store: the objects that hold its cells, each for one range of keys. A flush writes cells from
+ * the log to the shards, splits a large shard, and drops an empty one. Reads must stay correct if processes pause or
+ * die meanwhile. `WEFT_SCALE=full`: 300,000 cells, with the default size of a shard.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
@@ -30,7 +34,7 @@ const seconds = isFullScale ? 900 : 120
 const seed = chooseSeed()
 const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 3))
 
-/** The first question for the names in an object gets no response, so a split or a drop must ask again. */
+/** The first query for the names in each object times out, so a split or a drop must retry. */
 const dropFirstResponse = (cluster: Cluster): void => {
   const asked = new Set<string>()
   const read = cluster.read.bind(cluster)
@@ -82,7 +86,7 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
 const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const store = ignoreLease(yield* objectsOf({ ...options, flushRows: 1, shardCells: 10 }))
   const { commit, set } = clientOf(store)
-  /** Commits writes of a key of the first shard, until the head is as wanted. */
+  /** Commits writes of a key of the first shard, until the head satisfies `isDone`. */
   const commitUntil = (what: string, isDone: (head: Head) => boolean) =>
     Effect.promise(() =>
       until(what, async () => {
@@ -122,7 +126,7 @@ const deleteUpperHalf: ReadonlyArray<Write> = [{ _tag: "DeleteRange", start: key
 
 const keysOf = (writes: ReadonlyArray<Write>) => writes.map((write) => (write._tag === "Set" ? write.key : ""))
 
-it("a process notices that one object was dropped and another one split, although their number is the same", () => {
+it("a process notices that one shard was dropped and another one split, although their count is unchanged", () => {
   const localState = new LocalState({ limits: Limits.make(), cacheBytes: 1e6, recentBytes: 1e6 })
   const body = new LogWriter().encode([]).slice()
   const first = { seq: 1, previous: "", tag: "1", version: 0, body }
@@ -196,7 +200,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a process that was paused after its split does not remove cells that the shard has got since", () =>
+  it.live("a process that was paused after its split does not remove cells that the shard has received since", () =>
     Effect.gen(function* () {
       const options = fresh()
       const sleeper = yield* smallShards(options)
@@ -214,7 +218,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a process that was paused before its flush does not bring back cells of a shard that came and went", () =>
+  it.live("a flush paused before its read does not resurrect cells of a shard split off and dropped meanwhile", () =>
     Effect.gen(function* () {
       const options = fresh()
       const splitter = yield* smallShards(options)
@@ -261,7 +265,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a paused flush does not bring back cells of a shard that came and went and left no cells behind", () =>
+  it.live("a flush paused before its write does not resurrect cells of a shard split off and dropped meanwhile", () =>
     Effect.gen(function* () {
       const options = fresh()
       const splitter = yield* pausedInSplit(options)
@@ -393,13 +397,13 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a log that is cut between two pages of a read is read without a gap", () =>
+  it.live("a log that is truncated between two pages of a read is read without a gap", () =>
     Effect.gen(function* () {
       const options = { ...fresh(), limits: { recentCommits: 3 } }
       const { commit, flushed } = yield* smallShards(options)
       for (let i = 0; i < 10; i++) yield* commit(sets(0, 1))
       yield* flushed
-      // The first commit of a process cuts the log.
+      // The first commit of a process truncates the log.
       const cutter = clientOf(yield* objectsOf(options))
       const { cluster } = yield* objectsOf(options)
       const read = cluster.read.bind(cluster)

@@ -1,4 +1,4 @@
-/** The suites of the domain on a Ceph cluster. */
+/** Runs the shared test suites of `packages/domain` on a Ceph cluster. */
 import { suiteCluster } from "../services/ceph.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { sampleTests } from "../services/sampleTests.ts"

@@ -1,6 +1,6 @@
 /**
- * The Ceph store against the contract, with small limits, so that it forgets. `WEFT_SCALE=full`: also with the usual
- * limits.
+ * Runs the conformance suite (`BackendSuite`) on the Ceph store, with small limits so that its log is truncated. With
+ * the default limits, only the group (theme) "old commits" runs, unless `WEFT_SCALE=full` is set.
  */
 import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"

@@ -18,7 +18,7 @@ export const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
 export const openStore = (options: CephBackend.Options): Promise<CephStore> =>
   CephStore.open({ ...options, limits: Limits.make({ ...defaultLimits, ...givenLimits(options.limits) }) })
 
-/** Lets a process flush beside others, as it does once they have been paused for longer than their lease. */
+/** Lets a process flush concurrently with others, as it does once they have been paused for longer than their lease. */
 export const ignoreLease = (store: CephStore): CephStore => {
   store["flusher"]["lease"].run = (work) => work()
   return store

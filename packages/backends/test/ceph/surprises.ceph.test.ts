@@ -1,6 +1,6 @@
 /**
- * What Ceph does that the obvious design does not expect, each on a real cluster: first that it really does it, then that the
- * store keeps its promises.
+ * Pitfalls of Ceph that would break a naive store, on a real cluster. Most tests first show Ceph's behavior, and then
+ * that the store keeps its guarantees despite it.
  */
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
@@ -31,8 +31,8 @@ const open = (options: CephBackend.Options) => Effect.map(CephBackend.make(optio
 
 const empty = new Uint8Array()
 
-onCeph("surprises of Ceph", ({ cluster, fresh }) => {
-  it.live("a write that timed out takes effect later: the commit is unknown, and its outcome is the truth", () =>
+onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
+  it.live("a write that timed out takes effect later: the commit is unknown, and its outcome matches the data", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -60,7 +60,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("an object that went back to an older copy looks valid: the store begins a new epoch", () =>
+  it.live("the store begins a new epoch if its head object was rolled back to an older copy", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -71,7 +71,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         yield* client.set("a", "lost")
         const lost: Version = yield* client.version
         yield* restoreHead(raw, copy)
-        // One who knows nothing of the lost commit writes the same cell, at the same version.
+        // A process that knows nothing of the lost commit writes the same cell, at the same version.
         const newcomer = yield* open(options)
         yield* newcomer.set("a", "new")
         assert.strictEqual(yield* newcomer.version, lost)
@@ -86,7 +86,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("objects that were not restored to one point in time are an error, not a wait without end", () =>
+  it.live("objects that were not restored to one point in time make opening fail instead of hang", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = { ...fresh(), flushRows: 1 }
@@ -143,7 +143,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a process that has the writer lease, or had it, overwrites no commit that it does not know", () =>
+  it.live("a process that has the writer lease, or had it, does not overwrite a commit that it has not seen", () =>
     Effect.scoped(
       Effect.gen(function* () {
         for (const hasEnded of [false, true]) {
@@ -160,7 +160,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
           }
           const next = { ...known, seq: known.seq + 1, tag: randomTag() }
           assert.strictEqual(yield* Effect.promise(() => head.append(known, next, empty)), codes.canceled)
-          // The lease was not given back, so others end it.
+          // The lease was not released, so others end it.
           yield* client.set("b", "2")
           assert.deepStrictEqual([yield* client.get("a"), yield* client.get("b")], ["1", "2"])
         }
@@ -168,7 +168,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("names end at a zero byte when a read begins after them: all keys keep their order and their cells", () =>
+  it.live("Ceph truncates the start name of a read at a zero byte, but keys with zero bytes are read in order", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -218,7 +218,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("an osd shows a write before its caller has the response: this process does not know of it before", () =>
+  it.live("a process does not see its own commit before the response, although an osd shows the write earlier", () =>
     Effect.promise(async () => {
       const limits = Limits.make(defaultLimits)
       const store = await CephStore.open({ ...fresh(), limits })
@@ -242,7 +242,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
   )
 
   it.live(
-    "an osd refuses large writes: a batch takes as many as it needs, and one request that is too large is told",
+    "an osd refuses large writes: a batch is split, and a request that is too large gets LimitExceeded",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -262,7 +262,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
               [1, 2, 3, 4].map((n) => set(`k${i}-${n}`))
             )
           )
-          // It stands on the first request, which is written long before.
+          // This request depends on the first one, which is written long before.
           const next = client.request(base, [{ _tag: "Delete", key: "k0-1" }], {
             reads: [{ key: "k0-1", version: 0, after: 0 }]
           })
@@ -285,7 +285,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
       )
   )
 
-  it.live("a wrong key looks like a monitor that is down: the error names both, and a missing pool is told", () =>
+  it.live("a wrong key looks like a monitor that is down: the error names both. A missing pool is reported", () =>
     Effect.gen(function* () {
       const refusal = (options: CephBackend.Options) =>
         Effect.map(Effect.flip(Effect.scoped(open(options))), ({ message }) => message)

@@ -71,7 +71,7 @@ describe("replacing a file", () => {
     })
   )
 
-  inDirectory("does not apply the log that an earlier file of its name has left", (file) =>
+  inDirectory("ignores the write-ahead log that an earlier file of the same name has left", (file) =>
     Effect.gen(function* () {
       const copy = `${file}.copy`
       yield* using(copy, (backend) =>
@@ -85,7 +85,7 @@ describe("replacing a file", () => {
     })
   )
 
-  inDirectory("removes what a killed process has left", (file) =>
+  inDirectory("removes the temporary files of a killed process", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 1)
       const script = `const { newTempSuffix } = await import(process.argv[1]); console.log(newTempSuffix())`
@@ -102,7 +102,7 @@ describe("replacing a file", () => {
     })
   )
 
-  inDirectory("changes and leaves nothing if it fails, or if a process opens the store meanwhile", (file) =>
+  inDirectory("changes nothing and leaves no files if it fails, or if a process opens the store meanwhile", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 2)
       const backup = yield* backupOf(file)
@@ -138,7 +138,7 @@ describe("replacing a file", () => {
 })
 
 describe("maintenance", () => {
-  inDirectory("an interrupted check leaves nothing, and the store counts as closed", (file) =>
+  inDirectory("an interrupted integrity check leaves no files, and the store counts as closed", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 1)
       // The check opens the file and waits for this lock.
@@ -155,7 +155,7 @@ describe("maintenance", () => {
     })
   )
 
-  inDirectory("without a backup, a copy saves all that can still be read of a corrupt store", (file) =>
+  inDirectory("salvage copies all readable cells of a corrupt store, and does not change it", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 1000)
       const lost = new DatabaseSync(file)

@@ -1,4 +1,7 @@
-/** The table of blocks, and the log rows of bulk loads. Replay with `WEFT_SEED=<seed>`. */
+/**
+ * The file store's table of blocks, each with the cells of one key range, and the log rows of bulk loads. Replay with
+ * `WEFT_SEED=<seed>`.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -32,7 +35,7 @@ const commit = (store: FileStore, writes: ReadonlyArray<Write>) => store.commit(
 const set = (key: string, text: string): Write => ({ _tag: "Set", key, value: value(text) })
 const textsOf = (entries: ReadonlyArray<Entry>) => entries.map(({ cell, key }) => [key, textOf(cell.value)])
 
-withFile("two processes read what a map has, and stream each value that was written", (file) => {
+withFile("after random writes, the reads of two processes and the change stream match a model", (file) => {
   const seed = Prng.chooseSeed()
   const random = Prng.make(seed)
   const stores = [open(file, 512, 20_000), open(file, 512)]
@@ -49,7 +52,7 @@ withFile("two processes read what a map has, and stream each value that was writ
       .map((each) => ({ _tag: "Delete", key: each }))
     for (let n = random.pick([1, 3, 40]); n > 0; n--) sets.set(key(), `${step}`.padEnd(random.pick([0, 9, 9, 90, 900])))
     for (const [each, text] of sets) model.set(each, text)
-    // This one learns from the log how far a flush has come.
+    // After a reload, this store learns the progress of a flush from the log.
     if (random.chance(0.1)) stores[1]!.reload()
     const writer = random.pick(stores)
     commit(writer, [...writes, ...[...sets].map(([each, text]) => set(each, text))])
@@ -170,7 +173,7 @@ withFile("blocks of keys that are longer than a page are joined when they become
 })
 
 withFile(
-  "after reopening, a bulk load that is sent again takes no second effect, and streams the values it wrote",
+  "after reopening, a bulk load that is sent again is not applied twice, and streams the values it wrote",
   (file) => {
     const keys = Array.from({ length: 10 }, (_, i) => `ready${i}`)
     const load = request([

@@ -17,7 +17,7 @@ for (const fibers of [64, 1024]) {
           Store.layer(FileBackend.layer({ path: file }))
         )
         assert.isAtMost(cost.attemptsPerItem, 1.05)
-        // The very first take has no company yet, and is sent at once.
+        // The very first take has no others to share a commit with, and is sent immediately.
         assert.isAtLeast(cost.transactionsPerCommit, (fibers * rounds) / (rounds + 1))
       })
     )

@@ -40,7 +40,10 @@ const makeStore = Effect.fnUntraced(function* () {
   return { file: `${file}.copy`, sound: yield* readAll(`${file}.sound`) }
 })
 
-/** The cells, the commits and the outcomes. Each is read by itself, so that the error of one hides no wrong other. */
+/**
+ * The cells, the commits and the outcomes. Each is read separately, so an error in one can't hide wrong data in
+ * another.
+ */
 const readAll = (file: string) =>
   Effect.forEach(
     [

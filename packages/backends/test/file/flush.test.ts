@@ -1,4 +1,7 @@
-/** Cells that are in the log but not yet in their table. */
+/**
+ * The file store's flush, which writes cells from the log to the table of blocks. Reads must see unflushed cells, and
+ * the log must stay short without losing them.
+ */
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
 import { assert, describe, it } from "@effect/vitest"
@@ -19,7 +22,7 @@ const inOrder = (cells: ReadonlyMap<string, Cell>, { end, limit, reverse, start 
 }
 
 describe("unflushed cells", () => {
-  it("give the store together with the table, through random writes, deletions and flushes", () => {
+  it("merged with the table, equal a model of the store after random writes, deletions and flushes", () => {
     const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 4711))
     const store = new Map<string, Cell>()
     const table = new Map<string, Cell>()
@@ -75,7 +78,7 @@ describe("unflushed cells", () => {
       .flatMap((body) => new Block(body as Uint8Array).entries())
       .map(({ key }) => key)
 
-  inDirectory("a set stays in the log until the flush, a deletion deletes its row at once", (file) =>
+  inDirectory("a set stays in the log until the flush, a deletion deletes its row immediately", (file) =>
     Effect.scoped(
       Effect.gen(function* () {
         const { commit, set } = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
@@ -180,7 +183,7 @@ describe("unflushed cells", () => {
     )
   )
 
-  inDirectory("a log row that SQLite would not take is refused, and the store goes on", (file) =>
+  inDirectory("a log row above maxRowBytes is refused with LimitExceeded, which is not fatal", (file) =>
     Effect.sync(() => {
       const database = new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 })
       try {

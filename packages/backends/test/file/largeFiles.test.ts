@@ -50,7 +50,7 @@ describeUnless(fs.existsSync(counters) ? undefined : "needs Linux", "a short pro
   }
 })
 
-withFile("a store knows the outcomes, the commits and the epochs of the rows that it has not read", (file) =>
+withFile("a reopened store knows the outcomes, commits and epochs of log rows that it has not loaded", (file) =>
   Effect.gen(function* () {
     const old = client({ commit: () => Effect.succeed([]) }).request([{ _tag: "Add", key: "sum", delta: 1 }])
     const { epochBounds, start } = yield* using(file, (backend) =>
@@ -83,7 +83,7 @@ withFile("a store knows the outcomes, the commits and the epochs of the rows tha
 )
 
 for (const journal of ["wal", "rollback"] as const) {
-  withFile(`compact returns the space of nine tenths of the cells, beside a writer: ${journal}`, (file) =>
+  withFile(`compact returns the space of nine tenths of the cells, with a concurrent writer: ${journal}`, (file) =>
     Effect.gen(function* () {
       const options = { path: file, journal }
       const backend = yield* FileBackend.make(options)

@@ -26,7 +26,7 @@ LockSuite.suite("locks in a file", {
   }
 })
 
-LockSuite.deadSessionSuite("a holder that was taken for dead, on a file", {
+LockSuite.deadSessionSuite("a holder that was presumed dead, on a file", {
   processes: Effect.suspend(() => {
     files++
     // Two layers are two stores on the one file, as of two processes.

@@ -51,7 +51,7 @@ for (const [what, meanwhile] of Object.entries({
 }
 
 for (const journal of ["wal", "rollback"] as const) {
-  inDirectory(`an operator accepts one loss, which begins a new epoch: ${journal}`, (first) =>
+  inDirectory(`an -accept file accepts the loss of the log once, and begins a new epoch: ${journal}`, (first) =>
     Effect.gen(function* () {
       const file = yield* crashed(first)
       fs.rmSync(`${file}-wal`)
@@ -76,7 +76,7 @@ inDirectory("an emptied file is refused, and keeps its log until the file is bac
   })
 )
 
-inDirectory("a look by another SQLite program does not hide that the log is missing", (first) =>
+inDirectory("a read by another SQLite program does not hide that the log is missing", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)
     fs.rmSync(`${file}-wal`)
@@ -116,7 +116,7 @@ inDirectory("another SQLite program may empty the log of an open store", (file) 
   )
 )
 
-inDirectory("an accepted file has all commits if another program has merged its log", (first) =>
+inDirectory("an accepted file has all commits if another program has checkpointed its log", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)
     const other = new DatabaseSync(file)
@@ -139,7 +139,7 @@ inDirectory("a file without its log can be salvaged and replaced", (first) =>
   })
 )
 
-inDirectory("a crashed store can go on with a rollback journal, and then needs no log", (first) =>
+inDirectory("a crashed store can continue with a rollback journal, and then needs no log", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)
     yield* FileBackend.make({ path: file, journal: "rollback" })

@@ -10,7 +10,7 @@ import { until } from "../services/kit.ts"
 import { contents, memoryDirectory } from "./support.ts"
 
 describe("a process with the store open", () => {
-  it.live("is seen again after a pause in which another process took it for dead", () =>
+  it.live("is seen again after a pause in which another process presumed it dead", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "desk.weft")
@@ -59,7 +59,7 @@ describe("a process with the store open", () => {
     })
   )
 
-  it.effect("tells the journal with which a process has the store open", () =>
+  it.effect("isInUse reports the journal mode with which a process has the store open", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "desk.weft")

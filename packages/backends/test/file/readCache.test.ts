@@ -1,6 +1,6 @@
 /**
- * Two stores on one file. After a commit of the first one, the second one's memory is outdated. No transaction may end
- * with outdated data. Each test runs without a pause, so that no event can tell the second store of the commit.
+ * Two stores on one file. After a commit of the first one, the second one's read cache is stale. No transaction may end
+ * with stale data. Each test runs without a pause, so that no event can notify the second store of the commit.
  */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"

@@ -11,7 +11,7 @@ import { FileStore } from "../../src/internal/file/FileStore.ts"
 import { Writer } from "../../src/internal/file/Writer.ts"
 import { client, memoryDirectory, textOf, value } from "./support.ts"
 
-/** Small, so that the store flushes, shortens its log and forgets clients all the time. */
+/** Small, so that the store flushes, truncates its log and evicts clients all the time. */
 const limits: Limits.Limits = { ...Limits.defaults, recentCommits: 20, clients: 4 }
 const options = { limits, cacheBytes: 2000, maxLogBytes: 1e6, flushCells: 5 }
 

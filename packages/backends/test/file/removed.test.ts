@@ -1,4 +1,4 @@
-/** Somebody removes, replaces or corrupts the file of an open store. */
+/** An open file store stops if its files are removed, replaced or corrupted from outside. */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
@@ -37,7 +37,7 @@ const ways: ReadonlyArray<readonly [what: string, (file: string) => void]> = [
   ]
 ]
 
-// After a second without changes in the directory, the store no longer looks at each file.
+// After a second without changes in the directory, the store no longer checks each file.
 for (const quietMillis of [0, 1100]) {
   inDirectory(
     `the store stops when its files are removed or replaced after ${quietMillis} ms, and acknowledges nothing more`,
@@ -75,7 +75,7 @@ for (const [what, stop] of [
   ["its file was removed", fs.rmSync],
   ["another process has written what it cannot read", addCorruptedCommit]
 ] as const) {
-  inDirectory(`when the store stops because ${what}, nobody waits for it any more`, (file) =>
+  inDirectory(`when the store stops because ${what}, a waiting take fails`, (file) =>
     using(file, (backend) =>
       Effect.gen(function* () {
         const queue = DQueue.make("queue", { value: Schema.String })

@@ -1,4 +1,7 @@
-/** Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each iteration. */
+/**
+ * Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each iteration of
+ * its event loop.
+ */
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
 import * as path from "node:path"
@@ -51,7 +54,7 @@ it.live("32 callers with a connection for each request share syncs", () =>
   })
 )
 
-it.live("in a process whose iterations are long, a commit waits for few of them", () =>
+it.live("if the iterations of the event loop are long, a commit waits for few of them", () =>
   Effect.gen(function* () {
     const { disk, run } = yield* onSlowDisk()
     let iterations = 0

@@ -16,8 +16,8 @@ const sum = DRef.make("sum", { value: Schema.Int, initial: 0 })
 const restMillis = 10
 
 /**
- * The long body gives up after so many attempts. It needs six, and on a busy machine a few more, because each stall can cost
- * it a turn. `starvation.simulation.test.ts` has the exact bound, in simulated time.
+ * The long body gives up after this many attempts. It needs six, and on a busy machine a few more, because each stall
+ * can cost it a turn. `starvation.simulation.test.ts` has the exact bound, in simulated time.
  */
 const maxAttempts = 100
 
@@ -37,7 +37,7 @@ const long = (countCommits: () => number) =>
         total += yield* cell.get
         yield* Effect.sleep(restMillis)
       }
-      // However slow the machine is, the first attempt loses. Otherwise the test would prove nothing.
+      // However slow the machine is, the first attempt conflicts. Otherwise the test would prove nothing.
       const before = countCommits()
       if (number === 1) yield* until(() => countCommits() > before + cells.length)
       yield* sum.set(total)

@@ -110,7 +110,7 @@ describe("relaxed commits", () => {
     })
   )
 
-  inDirectory("are saved from a store that is corrupted", (file) =>
+  inDirectory("are recovered by salvage from a crashed or corrupted store", (file) =>
     Effect.gen(function* () {
       yield* using(file, (backend) => client(backend).commit([...set("k0", "a"), ...set("k1", "a"), ...set("k2", "a")]))
       const died = `${file}.died`

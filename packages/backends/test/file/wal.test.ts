@@ -22,7 +22,7 @@ const open = (file: string, walPages: number): FileStore =>
     flushCells: 1e6
   })
 
-/** Commits until the write-ahead log is shorter than before, or gives up after so many commits. */
+/** Commits until the write-ahead log is shorter than before, or gives up after this many commits. */
 const isCutWithin = (store: FileStore, commits: number): boolean => {
   const { request } = client(undefined as never)
   let longest = 0
@@ -75,7 +75,7 @@ describe("the write-ahead log", () => {
       )
     )
   }
-  it.live("is cut after a long read has let it grow", () =>
+  it.live("is truncated after a long read has let it grow", () =>
     Effect.scoped(
       Effect.map(memoryDirectory, (directory) => {
         const store = open(path.join(directory, "desk.weft"), 10)
@@ -89,7 +89,7 @@ describe("the write-ahead log", () => {
     )
   )
 
-  it.live("does not grow for ever while reads of other processes overlap", () =>
+  it.live("does not grow forever while reads of other processes overlap", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const store = open(path.join(yield* memoryDirectory, "desk.weft"), 10)

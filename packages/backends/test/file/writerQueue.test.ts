@@ -141,7 +141,7 @@ describe("the writer queue", () => {
     }
   })
 
-  it("an idle process gives up the lease at once", () => {
+  it("an idle process gives up the lease immediately", () => {
     const simulation = withProcesses(3)
     simulation.run(100)
     const [holder] = simulation.processes.filter(({ queue }) => queue.hasLockedFile)

@@ -1,4 +1,4 @@
-/** A server with a certificate and a user with a password, and what is refused. */
+/** TLS and password authentication of the PostgreSQL store: which connections succeed, and which are refused. */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"

@@ -42,7 +42,7 @@ const counting = Effect.gen(function* () {
 
 const mails = DJobs.make("mails", { value: Schema.String })
 
-/** Runs so many jobs, with a worker in each store. */
+/** Runs this many jobs, with a worker in each store. */
 const runAll = Effect.fnUntraced(function* (stores: ReadonlyArray<Context.Context<Store>>, count: number) {
   let done = 0
   const worker = mails.worker(() => Effect.sync(() => void done++), { concurrency: 32 })
@@ -50,7 +50,7 @@ const runAll = Effect.fnUntraced(function* (stores: ReadonlyArray<Context.Contex
   yield* until(() => done === count)
 }, Effect.scoped)
 
-withPostgres("what PostgreSQL does for Weft", () => {
+withPostgres("the cost of calls on PostgreSQL", () => {
   it.live("a job writes its value about once, and its dispatch is a few statements on the fast path", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting
@@ -98,7 +98,7 @@ withPostgres("what PostgreSQL does for Weft", () => {
         Effect.map(Effect.replicateEffect(Effect.andThen(other.set("b", "1"), costOf(call)), 4), (costs) =>
           Math.min(...costs.map(({ statements }) => statements))
         )
-      // Only the head. An empty cache hears no channel, so nobody searches the log.
+      // Only the head. An empty cache subscribes to no channel, so the log is not searched.
       assert.strictEqual(yield* statementsOf(client.version), 1)
       // The head, the cell and the client's row, updates of these two, the log, and a receipt unless the machine is slow.
       assert.isAtMost(yield* statementsOf(add), 7)
@@ -153,7 +153,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("stay as long as a cell or the log has them, also when they move", () =>
+  it.live("are kept while a cell or the log refers to them, also when a take moves them", () =>
     Effect.gen(function* () {
       const { client, stored } = yield* setUp
       const from = yield* client.version
@@ -173,7 +173,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("go with an epoch, with an emptied log, and with their store", () =>
+  it.live("are deleted by a new epoch or an emptied log if overwritten, and by drop_store", () =>
     Effect.gen(function* () {
       const { client, schema, stored } = yield* setUp
       const overwrite = Effect.forEach([1, 2], (seed) => client.set("a", noise(seed, 2000)))
@@ -186,7 +186,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("a batch with more of them than a response can hold is a gap, but only for a stream that wants them", () =>
+  it.live("a batch whose values don't fit into a response is a Gap, but only for a stream with values", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
       yield* Effect.forEach([1, 2], (i) => client.set(`a${i}`, noise(i, 2000)))
@@ -202,7 +202,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("one whose row is gone is reported as corrupt", () =>
+  it.live("a large value whose row is gone is reported as corrupt", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
       yield* client.set("a", noise(1, 2000))

@@ -1,6 +1,7 @@
 /**
  * The server commits simple batches by a function of their own (`fastPath/Changes.ts`). That must change no result, whatever
- * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this has its own.
+ * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this file generates
+ * its own.
  */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema, Stream } from "effect"
@@ -26,7 +27,7 @@ import { bothLayers, clientLayer, locationAt } from "./withSql/support.ts"
 
 const steps = isFullScale ? 50_000 : 3000
 
-/** Opens stores whose tries of the fast path are counted. */
+/** Opens stores whose attempts at the fast path are counted. */
 const probed = () => {
   let tries = { succeeded: 0, failed: 0 }
   let isAlwaysOpen = false
@@ -48,7 +49,7 @@ const probed = () => {
     watch,
     open: (...args: Parameters<typeof open>) => watch(open(...args)),
     tries: () => tries,
-    /** From now on, a failure does not close the path. The counts begin again. */
+    /** From now on, a failure does not disable the fast path. Resets the counts. */
     keepOpen: (): void => {
       isAlwaysOpen = true
       tries = { succeeded: 0, failed: 0 }
@@ -68,7 +69,7 @@ const set = (key: string, text: string): Parts => ({ writes: [{ _tag: "Set", key
 
 const increment: Parts = { writes: [{ _tag: "Add", key: "c0", delta: 1 }] }
 
-/** Makes requests that are mostly simple, and otherwise only just not. */
+/** Makes requests that are mostly simple, and otherwise almost simple. */
 class Requests {
   private readonly prng: Prng
   /** Keys come and go, so that each cache lacks some. */
@@ -209,7 +210,9 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
     )
 })
 
-/** Three processes write in a random order, beside a store in memory that begins at the same version. */
+/**
+ * Three processes write in a random order. Compares each result with a store in memory that begins at the same version.
+ */
 const compare = Effect.fnUntraced(function* (
   probe: ReturnType<typeof probed>,
   url: string,
@@ -262,7 +265,7 @@ const onceAt = (version: number) => {
   return (response: Buffer) => response.includes(bytes) && found++ === 0
 }
 
-/** The rows of large values that no cell has, and that no row of the log will take along. */
+/** The rows of large values that no cell has, and that trimming the log will not delete. */
 const leakedValues = `select key from weft.cells where store <> 0 and store % 2 = 0
   except select value from weft.cells except select unnest(freed) from weft.log`
 
@@ -343,7 +346,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("forgets no outcome that its client has not received", () =>
+  it.live("evicts no outcome that its client has not received", () =>
     Effect.gen(function* () {
       const client = yield* open(url(), { schema: fresh().schema })
       const unresolved = batchOf(client, [increment])
@@ -365,7 +368,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("learns no front from a request whose id is known", () =>
+  it.live("does not advance the cached start of a range (its front) for a request whose id is known", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
@@ -439,7 +442,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("commits no copy of a request whose client was forgotten, and has come back", () =>
+  it.live("commits no copy of a request whose client was evicted, and has come back", () =>
     Effect.gen(function* () {
       const probe = probed()
       const options = { schema: fresh().schema, limits: { clients: 1 } }
@@ -469,7 +472,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("if the call after such a commit fails, its outcome is unknown", () =>
+  it.live("if the response is lost and the retry fails, the commit fails with CommitUnknown", () =>
     Effect.gen(function* () {
       const network = yield* networkTo(server())
       const { schema } = fresh()

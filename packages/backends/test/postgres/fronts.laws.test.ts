@@ -1,6 +1,7 @@
 /**
- * A process tells the server where ranges begin (`Fronts.ts`), and which values it knows. That must change no result,
- * whatever other processes have written meanwhile. So three of them write in a random order, beside a store in memory.
+ * A process sends the server hints: where the first key of a range is (its front, see `Fronts.ts`), and which values it
+ * has cached. That must change no result, whatever other processes have written meanwhile. So three processes write in
+ * a random order, and each result is compared with a store in memory.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -59,7 +60,7 @@ const randomStep = (prng: Prng) => {
     )
 }
 
-onPostgres("what a process knows of a PostgreSQL store", ({ url }) => {
+onPostgres("the cached state of a process on PostgreSQL", ({ url }) => {
   const seed = chooseSeed()
   // With a short log, the server often can't tell what a process has missed.
   for (const recentCommits of [4, 8192])

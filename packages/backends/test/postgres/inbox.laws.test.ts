@@ -1,4 +1,7 @@
-/** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
+/**
+ * Jobs that any SQL transaction adds, with `add_job` or `toSql`, on a real server. Each is a row of the inbox until the
+ * relay turns it into a job, exactly once. The tools in `t` come from `inboxTools.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { TestClock } from "effect/testing"
@@ -31,7 +34,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
     const slow = yield* session(t.location.url)
     const program = Effect.gen(function* () {
-      // No relay sleeps yet, so this transaction won't notify. Its savepoint takes the first locks with it.
+      // No relay sleeps yet, so this transaction won't notify. Rolling back the savepoint releases its first locks.
       yield* Effect.all([slow("begin; savepoint s"), t.add("mails", '"undone"', "{}", slow), slow("rollback to s")])
       yield* t.add("mails", '"slow"', "{}", slow)
       const worker = yield* workerOf(mails)
@@ -56,7 +59,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
 onPgBouncer("the inbox behind PgBouncer", (on) => {
   basics(testOn(on))
 
-  testOn(on)("a resting worker finds a row although its `listenUrl` drops notifications", function* (t) {
+  testOn(on)("a parked worker finds a row although its `listenUrl` drops notifications", function* (t) {
     const location = { ...t.location, listenUrl: t.location.url }
     const relay = observeRelay("mails")
     const program = Effect.gen(function* () {
@@ -150,7 +153,7 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([addedMillis, Math.floor(readyMillis) - 3_600_000], [+row.added_at, +row.added_at])
   })
 
-  test("a refused row keeps its error, holds up nobody, and becomes a job after a deploy", function* (t) {
+  test("a refused row keeps its error, blocks no other row, and becomes a job after a deploy", function* (t) {
     const before = DJobs.make("orders", { value: Schema.Struct({ n: Schema.Number }) })
     const rows = [
       ['{"n": 1}', "{}", undefined],
@@ -192,7 +195,7 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual(yield* worker.take(3), [{ sum: 100, unit: "cent" }, { sum: 2 }, { sum: 3 }])
   })
 
-  test("process relays without a worker, also while it waits", function* (t) {
+  test("`process` relays without a worker, also while it waits", function* (t) {
     yield* t.add("mails", '"early"')
     assert.strictEqual(yield* mails.process(Effect.succeed), "early")
     const waiting = yield* Effect.forkScoped(mails.process(Effect.succeed))
@@ -304,7 +307,7 @@ onPostgres("the inbox", (on) => {
     const outcome = (id: string) =>
       Effect.catchTag(doubles.awaitResult(id), "NoJobResult", ({ state }) => Effect.succeed(state))
     const waiters = yield* Effect.forkScoped(Effect.forEach(ids, outcome, { concurrency: "unbounded" }))
-    // Other rows hold up nobody. And the waiters have looked by now.
+    // Rows with other ids don't block these calls. After them, the waiters have checked the inbox.
     assert.deepStrictEqual([yield* outcome("none"), yield* outcome("none")], ["gone", "gone"])
     yield* Effect.forkScoped(doubles.worker(double))
     assert.deepStrictEqual(yield* Fiber.join(waiters), [4, 6, 8, "refused"])
@@ -365,7 +368,7 @@ onPostgres("the inbox", (on) => {
       assert.strictEqual(yield* Fiber.join(taken), "row")
     })
 
-  test("no row ends the worker, whatever it has", function* (t) {
+  test("no row crashes the worker, whatever its value or options", function* (t) {
     const any = DJobs.make("any", { value: Schema.Json })
     const throws = Schema.String.pipe(
       Schema.decodeTo(Schema.String, {
@@ -424,14 +427,14 @@ onPostgres("the inbox", (on) => {
       assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(2), ["slow", "after"])
     })
 
-  test("a restore leaves the fence of a move", function* (t) {
+  test("a restore preserves the fence of a move", function* (t) {
     const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
     yield* Operation.make(Store, "fence", (tx) => tx.set(sqlFence, fromCounter(1)))
     yield* Backup.restore(backup)
     assert.include(yield* Effect.flip(t.add("mails", '"after"')), "being moved")
   })
 
-  test("a store with nothing but a row is not empty", function* (t) {
+  test("a restore is refused as not empty if the store has only a row in the inbox", function* (t) {
     const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
     yield* Backup.restore(backup)
     yield* Effect.ignore(Backup.restore(Stream.empty))

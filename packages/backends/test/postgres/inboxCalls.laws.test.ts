@@ -1,4 +1,7 @@
-/** A job that SQL has committed is a job for each call, though no worker runs. `jobsBySql.laws.test.ts` has the other laws. */
+/**
+ * Each call of a queue sees a job that SQL has committed to the inbox, even if no worker runs. The tools in `t` come
+ * from `inboxTools.ts`. `jobsBySql.laws.test.ts` has the other laws.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
 import { DJobs, Migrations, RetryPolicy, Store, Tx } from "@weft/domain"
@@ -18,7 +21,7 @@ const numbers = DJobs.make("numbers", { value: Schema.Int })
 const next = numbers.process(Effect.succeed)
 
 const calls = (test: Test): void => {
-  test("counts, get, list and bulk actions have the job", function* (t) {
+  test("counts, get, list and bulk actions see the job", function* (t) {
     const add = t.add("numbers", "1", '{"group": "ada"}')
     assert.isTrue(Option.isSome(yield* Effect.flatMap(add, numbers.get)))
     assert.include(yield* Effect.andThen(add, numbers.counts), { waiting: 1, blocked: 1 })
@@ -61,7 +64,7 @@ const calls = (test: Test): void => {
     assert.include(yield* parents.counts, { blocked: 1 })
   })
 
-  test("SQL moves a job, `change` finds it in the inbox, and an option that needs an id is refused", function* (t) {
+  test("SQL replaces a job, `change` finds it in the inbox, and options that need an id are refused", function* (t) {
     const at = Date.UTC(2100, 0)
     yield* t.add("numbers", "1", '{"id": "a"}')
     yield* t.add("numbers", "2", `{"id": "a", "onDuplicate": "replace", "at": ${at}}`)
@@ -84,7 +87,7 @@ const calls = (test: Test): void => {
 }
 
 const races = (test: Test): void => {
-  test("a transaction starts over at most four times, and that is no conflict", function* (t) {
+  test("a transaction restarts for new rows at most four times, which doesn't count as a conflict", function* (t) {
     const body = Effect.andThen(t.add("numbers", "1"), numbers.counts)
     assert.include(yield* Tx.transactWith(body, { retry: RetryPolicy.times(0) }), { waiting: 4 })
   })
@@ -140,7 +143,7 @@ const deploys = (test: Test): void => {
   })
   const events = [{ event: "opened" }, { event: "paid", coupon: "TEA" }, { event: "closed" }]
 
-  test("an old worker runs the jobs of a newer toSql in their order, and their new field stays", function* (t) {
+  test("an old worker runs the jobs of a newer toSql in their order, and preserves their new field", function* (t) {
     const worker = yield* workerOf(older)
     for (const value of events) yield* t.run(yield* newer.toSql(value, { id: value.event, group: "ada" }))
     const caller = yield* Effect.forkScoped(newer.awaitResult("paid"))

@@ -1,4 +1,7 @@
-/** When `add_job` notifies, and that each relay is woken all the same (`inboxLocks.ts`). */
+/**
+ * `add_job` sends `NOTIFY` only when needed, which advisory locks decide (`inboxLocks.ts`). Each relay must still be
+ * woken.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Schema, Scope } from "effect"
 import { DJobs } from "@weft/domain"
@@ -46,7 +49,7 @@ const setUp = Effect.fnUntraced(function* ({ add, location: { namespace, url }, 
 onPostgres("add_job", (on) => {
   const test = testOn(on)
 
-  test("notifies only while a relay sleeps, and no relay polls beside another one", function* (t) {
+  test("notifies only while a relay sleeps, and two sleeping relays don't poll", function* (t) {
     const { notifies, untilAsleep, watch } = yield* setUp(t)
     assert.isFalse(yield* notifies)
     const relays = [yield* watch, yield* watch]
@@ -63,7 +66,7 @@ onPostgres("add_job", (on) => {
     assert.isFalse(yield* notifies)
   })
 
-  test("may stay silent in a long transaction, for whose end a new relay polls", function* (t) {
+  test("may not notify in a long transaction, so a new relay polls until that ends", function* (t) {
     const slow = yield* session(t.location.url)
     yield* Effect.andThen(slow("begin"), t.add("mails", "1", "{}", slow))
     const relay = yield* (yield* setUp(t)).watch
@@ -90,7 +93,7 @@ onPostgres("add_job", (on) => {
 })
 
 describeUnless(withoutPostgres() ?? withoutSlowDisk(), "add_job on a slow disk", () => {
-  it.live("shares its syncs beside a worker", () =>
+  it.live("concurrent calls share syncs while a worker runs", () =>
     Effect.gen(function* () {
       const { disk, url } = yield* serverOf({}, 1)
       const [clients, each] = [8, 10]

@@ -29,7 +29,7 @@ const toolsAt = Effect.fnUntraced(function* (location: StoreLocation) {
     location,
     sql,
     run: ({ text, values }: DJobs.SqlCall) => Effect.map(sql(text, values), ([row]): string => row.id),
-    /** Calls the function as a trigger would, with JSON as text. */
+    /** Calls `add_job` as a trigger would, with JSON as text. */
     add: (queue: string, value: string, options = "{}", on = sql) =>
       Effect.map(
         on("select weft.add_job($1, $2, $3, $4) as id", [queue, value, options, namespace]),
@@ -78,8 +78,8 @@ export const withoutTimers = (location: StoreLocation, wrap = (same: Backend["Se
 }
 
 /**
- * Tells when the relay of a queue sleeps. The store wakes a new relay twice: at once, and when it listens. The relay
- * sleeps when it has read the inbox after both.
+ * Tells when the relay of a queue sleeps. The store wakes a new relay twice: immediately, and when it listens. The
+ * relay sleeps when it has read the inbox after both.
  */
 export const observeRelay = (queue: string) => {
   const { start } = InboxCells.rangeOf(queue, "waiting")

@@ -1,4 +1,4 @@
-/** SQL writes a `timestamp` without a zone. */
+/** SQL writes a `timestamp` into a job's JSON without a time zone. The worker must read it as UTC. */
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
 import { assert } from "@effect/vitest"

@@ -14,7 +14,7 @@ import { locationAt, storeLayer } from "./withSql/support.ts"
 let client: Client
 let count = 0
 
-/** The beginnings of the laws that can't hold for a statement. */
+/** Prefixes of the names of the laws that can't hold for a job that SQL adds. */
 const exempt = [
   // They expect an error of `add` that depends on the store. The relay refuses such a job instead.
   "a schedule doesn't replace a job that is not done",
@@ -22,7 +22,7 @@ const exempt = [
   // An export does not relay, and neither does the end of a child in another queue.
   "large values that share an id stay apart",
   "a parent keeps its delay, and joins its group after its children",
-  // A worker completes its jobs without a look at the inbox, so the event `Added` may follow `Completed`.
+  // A worker completes its jobs without checking the inbox, so the event `Added` may follow `Completed`.
   "events tell the jobs that the store hands to a worker",
   // They have strings that `jsonb` can't hold.
   "the failures of a job outlast a retry and an export",
@@ -41,7 +41,10 @@ const addBySql = Effect.fnUntraced(function* (jobs: DJobs.DJobs<unknown>, value:
   return String((yield* Effect.promise(() => client.query(call, values))).rows[0].id)
 })
 
-/** The laws make their own handles. `DJobs.make` ends by setting a handle's description, so a setter meets each of them. */
+/**
+ * The laws make their own handles. `DJobs.make` ends by setting a handle's description, so a setter intercepts each of
+ * them.
+ */
 const replaceAdd = () => {
   const prototype = Object.getPrototypeOf(DJobs.make("any", { value: Schema.Int }))
   const description = Symbol.for("@weft/description/collection")

@@ -1,4 +1,7 @@
-/** Which notifications a commit sends. A poll would find the commit, too, so the laws of streams don't show that. */
+/**
+ * Which notifications (`NOTIFY`) a commit sends on PostgreSQL, and to which names a process listens. A poll would find
+ * the commit, too, so the laws of streams don't show that.
+ */
 import * as PgConnection from "@effect/sql-pg/PgConnection"
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Queue, Redacted, Scope, Stream } from "effect"
@@ -29,7 +32,7 @@ const maps = (length: number) => Array.from({ length }, (_, i) => encode([`map $
 
 onPostgres("notifications", ({ fresh, url }) => {
   it.live(
-    "a stream hears of commits on its channels without a poll, also of those that it begins to follow later",
+    "a stream is notified of commits on its channels without a poll, also on channels followed later",
     () =>
       Effect.gen(function* () {
         const options = { ...fresh(), namespace }
@@ -67,7 +70,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
-  it.live("a process listens to at most 256 names, asks for them together, and leaves unused ones together", () =>
+  it.live("a process listens to at most 256 names, and batches its LISTEN and UNLISTEN statements", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
       const options = { ...tap.options, schema: fresh().schema, pollInterval: 3_600_000 }
@@ -95,7 +98,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
-  it.live("a commit on another channel with the same name makes no stream read the log", () =>
+  it.live("a commit on another channel with the same LISTEN name makes no stream read the log", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
       const { schema } = fresh()
@@ -116,7 +119,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
-  it.live("a quiet process announces its commit before it has the response, and shows only a version", () =>
+  it.live("a quiet process notifies before its commit has a response, with only a tag and a version", () =>
     Effect.gen(function* () {
       const { schema, url: address } = fresh()
       const tap = new Wiretap(url())
@@ -182,7 +185,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     { limits: { recentCommits: 40 }, bytes: 1 },
     // The log counts a large value once, so the 40 commits fill it about once.
     { recentBytes: 80_000, bytes: 2000 }
-  ])("other channels hear nothing, but all listeners hear of each quarter of the log: %o", ({ bytes, ...limits }) =>
+  ])("a commit notifies only its channel, but each quarter of the log notifies all: %o", ({ bytes, ...limits }) =>
     Effect.gen(function* () {
       const options = { ...fresh(), namespace, ...limits }
       const writer = new Client(yield* PostgresBackend.make(options))

@@ -59,7 +59,7 @@ withPostgres("partitions on two servers", () => {
     })
   )
 
-  it.live("a backup during transfers fits together, and the processes go on after its restore", () =>
+  it.live("a backup during transfers is consistent, and the processes continue after its restore", () =>
     Effect.gen(function* () {
       const [one, two] = yield* Effect.all([server, server], { concurrency: 2 })
       const Bank = partitionsOn([one, one, two, two])

@@ -1,4 +1,8 @@
-/** Processes share syncs. A commit without a receipt is invisible, until any later call writes one. */
+/**
+ * Group commit on PostgreSQL, by which processes share syncs. A batch commits asynchronously, and then writes a
+ * receipt: a row that proves it durable (`docs/internals/POSTGRES.md`). A commit without a receipt is invisible, until
+ * any later call writes one.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Option, Stream } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
@@ -89,7 +93,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("gets one before a conflict, a check of reads or an outcome tells of it", () =>
+  it.live("gets one before a conflict, a check of reads or an outcome reveals it", () =>
     Effect.gen(function* () {
       const { orphan, other } = yield* setUp
       for (const key of ["conflict", "check", "outcome"]) {
@@ -126,7 +130,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("does not make PostgresTx lose for ever", () =>
+  it.live("does not make PostgresTx conflict forever", () =>
     Effect.gen(function* () {
       const { schema } = yield* setUp
       const inProcess = Effect.provide([storeLayer({ url: url(), schema }, { reportInterval: 0 }), clientLayer(url())])
@@ -139,7 +143,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("receipts don't add up, also where no request changes anything", () =>
+  it.live("receipts don't accumulate, also where no request changes anything", () =>
     Effect.gen(function* () {
       const { other, schema } = yield* setUp
       yield* Effect.replicateEffect(other.set("a", "new"), 10)
@@ -159,7 +163,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
 })
 
 describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different processes", () => {
-  it.live("wait for their standby side by side, unseen, and none is acknowledged before", () =>
+  it.live("wait for their standby concurrently, and are neither visible nor acknowledged until then", () =>
     Effect.gen(function* () {
       const server = yield* serverOf({ synchronous_commit: "on" })
       const clients = yield* Effect.replicateEffect(open(server.url), 4)
@@ -193,7 +197,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
       const server = yield* serverOf()
       const client = yield* open(server.url, { outageTimeout: 0, limits: { recentCommits: 2 } })
       yield* ask(server, neverAlone("weft"))
-      // A transaction that notifies makes all others wait that do.
+      // A transaction that notifies blocks all others that notify.
       yield* untilCommitsWait(server, "notify others")
       const request = client.request(yield* client.version, [set("a", "new")])
       const error = yield* Effect.flip(client.store.commit([request]))

@@ -1,6 +1,7 @@
 /**
- * The PostgreSQL store against the contract: behind PgBouncer with small limits, so that it forgets, and some themes
- * directly. `WEFT_SUITES=all`: all themes, both ways and with both limits.
+ * Runs the conformance suite (`BackendSuite`) on PostgreSQL. All tests run behind PgBouncer, with small limits so that
+ * the store truncates its log and evicts old outcomes. Some groups of tests (`themes`) also run without PgBouncer.
+ * `WEFT_SUITES=all` runs all groups with and without PgBouncer, each with the small and the default limits.
  */
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
@@ -19,7 +20,7 @@ const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBacke
     layer: () => {
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollInterval: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))
-      // As a crash does.
+      // Simulates a crash, which empties this unlogged table. The store then begins a new epoch.
       const loseSentinels = Effect.promise(() => server().ask("delete from weft.crash_sentinels"))
       return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(loseSentinels, layer())) }
     }

@@ -1,4 +1,7 @@
-/** Many stores in one schema. `WEFT_SCALE=full`: 1,000 of them. */
+/**
+ * Many stores (tenants) in one PostgreSQL schema share connections and polls, but no data. `WEFT_SCALE=full`: 1,000 of
+ * them.
+ */
 import * as v8 from "node:v8"
 import * as vm from "node:vm"
 import { assert, it } from "@effect/vitest"
@@ -56,7 +59,7 @@ onPostgres("tenants on PostgreSQL", ({ fresh, url }) => {
     })
   )
 
-  it.live("those that wait share one poll, idle ones send nothing, and a commit wakes only its own", () =>
+  it.live("those that wait share one poll, idle ones send nothing, and a commit wakes only its tenant", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const tap = new Wiretap(url())

@@ -8,7 +8,7 @@ export class Wiretap {
   maxConnections = 0
   /** The function of each statement that was sent, such as `commit_batch`. */
   readonly calls: Array<string> = []
-  /** For each statement with `LISTEN` or `UNLISTEN`, those that it has, with their names. */
+  /** The `LISTEN` and `UNLISTEN` commands of each statement that has any, with their names. */
   readonly listens: Array<ReadonlyArray<string>> = []
   /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
   readonly options: { readonly client: { readonly config: object }; readonly responseTimeout: number }

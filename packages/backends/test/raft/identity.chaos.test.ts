@@ -1,4 +1,7 @@
-/** A Raft cluster knows its own nodes: wrong disks, lost disks, recovery, and new addresses. */
+/**
+ * Each Raft log records the identity of its cluster. So a node with a wrong or lost disk can't destroy data, and nodes
+ * recognize each other at new addresses. Also tests `RaftBackend.recover` after the loss of a majority.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
@@ -67,7 +70,7 @@ const untilComplete = (node: Node["node"]) =>
     return voters.length === 3 && outgoing.length === 0 && lineage?.absent?.length === 0 && index <= commit
   })
 
-describe("a node with the wrong disk", () => {
+describe("a node whose log is", () => {
   it.live("of another cluster is refused, the others report it, and both clusters keep their data", () =>
     Effect.gen(function* () {
       const [staging, production] = yield* Effect.all([site(), site()])
@@ -84,7 +87,7 @@ describe("a node with the wrong disk", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("on which it ran alone is refused, and keeps its data", () =>
+  it.live("from when it ran alone is refused, and keeps its data", () =>
     Effect.gen(function* () {
       const { refusal, startAll } = yield* site()
       const alone = startAll(["c"], { members: { c: "c" } })
@@ -93,7 +96,7 @@ describe("a node with the wrong disk", () => {
       assert.include(yield* refusal("c"), "which ran alone")
       assert.include(yield* refusal("c", { join: ["a"] }), "its log belongs to cluster")
       assert.isUndefined(yield* a!.get)
-      // Their next question would stop it.
+      // Otherwise their next request would stop node "c".
       yield* Effect.all([a!.stop, b!.stop])
       assert.strictEqual(yield* Effect.flatMap(alone, ([c]) => c!.get), "alone")
     }).pipe(Effect.scoped)
@@ -101,7 +104,7 @@ describe("a node with the wrong disk", () => {
 })
 
 describe("a lost disk", () => {
-  it.live("is filled again, and its node votes only then", () =>
+  it.live("is refilled by the other nodes, and its node votes only then", () =>
     Effect.gen(function* () {
       const { fill, lose, refusal, startAll } = yield* site()
       const identity = yield* fill("kept")
@@ -138,7 +141,7 @@ describe("a lost disk", () => {
 })
 
 describe("a lost majority", () => {
-  it.live("begins no empty store while the survivor is away", () =>
+  it.live("does not start an empty store while the surviving node is down", () =>
     Effect.gen(function* () {
       const { fill, lose, refusal } = yield* site()
       yield* fill("kept")
@@ -149,7 +152,7 @@ describe("a lost majority", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("stops the survivor and the empty nodes that meet it", () =>
+  it.live("makes opening fail with advice to recover, once the empty nodes meet the survivor", () =>
     Effect.gen(function* () {
       const { fill, lose, optionsOf } = yield* site()
       yield* fill("kept")
@@ -160,7 +163,7 @@ describe("a lost majority", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("is recovered in a new epoch, also after the empty nodes have begun anew", () =>
+  it.live("is recovered in a new epoch, also after the empty nodes have founded a new cluster", () =>
     Effect.gen(function* () {
       const { fill, lose, optionsOf, refusal, startAll } = yield* site()
       const before = yield* fill("kept")

@@ -1,4 +1,7 @@
-/** A commit may be larger than the recent commits that Raft replicates. It must cost the readers of other collections nothing. */
+/**
+ * One commit may be larger than the whole window of recent commits that a Raft store keeps. Readers of other
+ * collections must neither rerun nor lose their snapshot because of it.
+ */
 import { assert, it } from "@effect/vitest"
 import { Array, Context, Effect, Layer, Number, Option, Schema, Stream } from "effect"
 import { Archive, DMap, Migrations, Store, Tx } from "@weft/domain"
@@ -24,7 +27,7 @@ const onOneNode = <A, E>(test: Effect.Effect<A, E, Store>) =>
     yield* Effect.provide(Effect.andThen(fill, test), store)
   }).pipe(Effect.scoped)
 
-it.live("a report and a billing run of quiet accounts run once beside commits of 10 MB", () =>
+it.live("a transaction on unchanged accounts needs one attempt despite a concurrent 10 MB commit", () =>
   onOneNode(
     Effect.gen(function* () {
       yield* upload(0, 5e6)

@@ -1,6 +1,7 @@
 /**
- * The replicas of a Raft store must give the same replies, whatever happens to each of them. Here, one runs on, and the
- * other is replaced by a restored snapshot again and again, and has subscribers that come and go.
+ * The replicas of a Raft store must give the same replies, whatever happens to each of them. Here, one runs
+ * uninterrupted, and the other is replaced by a restored snapshot again and again, and has subscribers that come and
+ * go.
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
@@ -153,7 +154,7 @@ describe("replicas of a Raft store", () => {
     assert.equal(watchersOf(replica), 0)
   })
 
-  it("refuse a late copy from a forgotten client, but no new client", () => {
+  it("refuse a late copy from an evicted client, but no new client", () => {
     /** Commits one request after another. Each has a client, its sequence, its base, and whether it changes a cell. */
     const lastReply = (requests: ReadonlyArray<readonly [string, number, number, boolean]>): string => {
       const replica = new StoreMachine()
@@ -168,7 +169,7 @@ describe("replicas of a Raft store", () => {
       })
       return replies.at(-1)!
     }
-    // A late copy of the first request. Its client was forgotten and has come back.
+    // A late copy of the first request. Its client was evicted and has come back.
     const copied = [
       ["a", 1, 0, true],
       ["b", 1, 0, true],
@@ -176,7 +177,7 @@ describe("replicas of a Raft store", () => {
       ["a", 1, 0, true]
     ] as const
     assert.equal(lastReply(copied), "TooOld")
-    // The forgotten client had changed nothing.
+    // The evicted client had changed nothing.
     const idle = [
       ["a", 1, 0, false],
       ["b", 1, 0, false],

@@ -51,7 +51,7 @@ describeUnless(process.platform === "linux" ? undefined : "this is not Linux", "
   )
 
   it.live(
-    "is found to be wrong if it allows stale reads",
+    "fails the linearizability check if it allows stale reads",
     () =>
       Effect.gen(function* () {
         const directory = yield* memoryDirectory

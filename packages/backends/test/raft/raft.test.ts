@@ -73,7 +73,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("when a node has stopped, nobody waits for its store any more", () =>
+  it.live("when a node has stopped, a waiting take fails", () =>
     Effect.gen(function* () {
       const [context] = yield* makeCluster(["a"])
       const store = yield* Layer.build(Store.layer(Layer.succeedContext(context!)))
@@ -116,7 +116,7 @@ describe("the store on Raft", () => {
     }).pipe(Effect.provideService(Sessions.Lease, "1 hour"))
   )
 
-  it.live("a request for a lock that is released meanwhile is no conflict", () =>
+  it.live("a request for a lock does not conflict if the lock is released meanwhile", () =>
     Effect.gen(function* () {
       const nodes = yield* raft.steady({ nodes: 3 })
       const backend = Context.get(nodes[1]!, Backend)
@@ -248,7 +248,7 @@ describe("the store on Raft", () => {
         Tx.transact(Effect.flatMap(count.get, (found) => (found < least ? Tx.retry : Effect.succeed(found))))
       for (const [i, other] of others.entries()) {
         const waiting = yield* Effect.forkChild(Effect.provideContext(above(i + 1), other))
-        // Other messages may tell the node of a change that comes too early.
+        // Other messages may notify the node of a change that comes too early.
         yield* Effect.sleep(50)
         yield* Effect.provideContext(count.add(1), leader!)
         assert.strictEqual(yield* Fiber.join(waiting), i + 1)
@@ -302,7 +302,7 @@ describe("the store on Raft", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("nodes that have joined and opened the store go on without the founder", () =>
+  it.live("nodes that have joined and opened the store continue without the founder", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       yield* RaftBackend.make({ ...raft.quick, id: "a", transport })
@@ -325,7 +325,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("copies of the last log start a cluster again that has lost all others", () =>
+  it.live("a cluster that has lost all logs but one restarts from copies of that log", () =>
     Effect.gen(function* () {
       const directory = yield* memoryDirectory
       const log = (id: string) => path.join(directory, `${id}.raft`)
@@ -342,7 +342,7 @@ describe("the store on Raft", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("a cluster opens although its leader is lost in the middle", () =>
+  it.live("a cluster opens although its leader is lost while it creates the store", () =>
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const { open } = network

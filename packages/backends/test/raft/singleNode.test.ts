@@ -1,4 +1,7 @@
-/** The Raft stores of tenants. `server/test/cli/raftUrls.processes.test.ts` has those of commands. */
+/**
+ * A tenant's Raft store must have a single node. `server/test/cli/raftUrls.processes.test.ts` tests the Raft URLs of
+ * commands.
+ */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
@@ -14,7 +17,7 @@ const visits = DCounter.make("visits")
 
 class Shared extends Store.named<Shared>()("shared") {}
 
-it.live("a directory on three Raft nodes takes a tenant on one node, and refuses one on several", () =>
+it.live("a tenant directory on Raft accepts a single-node tenant, and refuses a multi-node one", () =>
   Effect.gen(function* () {
     const directory = yield* memoryDirectory
     const clusters: Record<string, string> = {

@@ -1,4 +1,4 @@
-/** The suites of the domain on Raft clusters in this process. */
+/** Runs the shared test suites of `packages/domain` on Raft clusters in this process. */
 import { onRaft } from "../services/onRaft.ts"
 import { storeSuites } from "../services/storeSuites.ts"
 

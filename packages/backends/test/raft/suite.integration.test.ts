@@ -1,6 +1,6 @@
 /**
- * Runs the contract's suite on the Raft store: on one and on three nodes, with logs in memory and on a disk. Opening a log on
- * a disk takes long, so the short form tests there only what depends on it. `WEFT_SCALE=full`: everything.
+ * Runs the conformance suite on the Raft store: on one and on three nodes, with logs in memory and on a disk. Opening a
+ * log on a disk takes long, so the short form tests there only what depends on it. `WEFT_SCALE=full`: everything.
  */
 import * as fs from "node:fs"
 import * as os from "node:os"

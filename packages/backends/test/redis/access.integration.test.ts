@@ -1,4 +1,7 @@
-/** A user with few commands and keys, a key prefix, and a client of the user's own. */
+/**
+ * Access to Redis: the restricted ACL user that `docs/operations/redis.md` describes ("the user of the docs"), key
+ * prefixes, and a Redis client that the application provides.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { createClient, createCluster, createSentinel } from "redis"
@@ -82,7 +85,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("a right that is taken away later fails streams, and a waiting taker still gets its item", () =>
+  it.live("a permission that is revoked later fails streams, and a waiting taker still gets its item", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const url = asUser(server.url)
@@ -112,7 +115,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("the user of the docs gets pushes, and goes on by reads when it loses the channel", () =>
+  it.live("the user of the docs gets pushes, and falls back to reads when it loses the channel", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* Effect.all([ask(server, ...setUser), ask(server, ...setPushes)])
@@ -142,7 +145,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("a client of the user gives its socket, credentials, database and prefix, and stays open", () =>
+  it.live("the application's client provides its socket, credentials, database and prefix, and stays open", () =>
     Effect.gen(function* () {
       const server = yield* serverOf({ unixsocket: "redis.sock" })
       yield* ask(server, ...setUser, "+select")
@@ -165,7 +168,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("a cluster takes the user of the docs, a prefix, and a client of the user", () =>
+  it.live("a cluster works with the user of the docs, a prefix, and the application's client", () =>
     Effect.gen(function* () {
       const cluster = yield* Effect.acquireRelease(
         Effect.promise(() => startCluster(1)),

@@ -9,7 +9,7 @@ const size = 1000
 const batches = 10
 
 onRedis("a stream of changes", ({ fresh }) => {
-  it.live("has all commits that the server keeps, however many small ones it reads at once", () =>
+  it.live("has all commits that the server keeps, however many small ones it reads in one call", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const client = yield* open({ ...fresh(), limits: { recentCommits: 2 * size * batches } })
@@ -76,7 +76,7 @@ for (const [name, channels] of [
 
 withRedis("a stream of changes on a server of its own", () => {
   it.live(
-    "a process that waits no more gets no pushes, until it waits again",
+    "a process that has stopped waiting gets no pushes, until it waits again",
     () =>
       Effect.scoped(
         Effect.gen(function* () {

@@ -1,4 +1,7 @@
-/** What the npm client and blocked readers do that the obvious design does not expect, and what the store does instead. */
+/**
+ * Pitfalls of the npm Redis client and of blocking reads. Most titles name the pitfall, and after the colon how the
+ * store avoids it.
+ */
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
 import { createClient, SocketTimeoutError } from "redis"
@@ -28,7 +31,7 @@ const subscribed = (server: RedisServer) =>
     )
   )
 
-/** Waits until so many connections wait for something. */
+/** Waits until this many connections are blocked. */
 const blocked = (server: RedisServer, count: number) =>
   Effect.promise(() =>
     until("a blocked reader", async () =>
@@ -36,7 +39,7 @@ const blocked = (server: RedisServer, count: number) =>
     )
   )
 
-onRedis("surprises of the client", ({ fresh, server: shared }) => {
+onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
   it.live("a blocked reader holds up its connection: the store's change reader has one of its own", () =>
     Effect.scoped(
       Effect.gen(function* () {
@@ -63,7 +66,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
   )
 
   it.live(
-    "a lost connection ends a process that does not listen to errors: the store and its change readers go on",
+    "a lost connection ends a process that does not listen to errors: the store and its change readers continue",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -131,7 +134,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("of fields with one name the client leaves the last: a change has all its keys", () =>
+  it.live("the client keeps only the last of duplicate stream fields: a change still has all its keys", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const raw = yield* rawClient(shared().url)
@@ -165,7 +168,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a reader that is ahead of its stream hears nothing: a change reader looks, and tells of a gap", () =>
+  it.live("XREAD beyond the end of a reset stream returns nothing: a change reader checks, and reports a Gap", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()

@@ -1,4 +1,7 @@
-/** A Redis server that dies, hangs, or comes back without its last commits, under load. */
+/**
+ * A Redis server dies, hangs, or comes back without its last commits, under load. No commit may count twice, and a loss
+ * must begin a new epoch.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -14,7 +17,7 @@ import { underTrouble } from "./transfers.ts"
 
 const durable = { appendonly: "yes", appendfsync: "always" }
 
-/** Cuts bytes off the end of the newest part of a server's file, as a crash of its machine does. */
+/** Cuts bytes off the end of the newest part of a server's AOF (append-only file), as a crash of its machine does. */
 const tear = (server: RedisServer, bytes: number): void => {
   const directory = path.join(server.directory, "appendonlydir")
   const parts = fs.readdirSync(directory).filter((name) => name.endsWith(".incr.aof"))
@@ -67,7 +70,7 @@ const register = (): void => {
 
   const cuts = isFullScale ? 5 : 1
   it.live(
-    `everysec, and ${cuts} times the end of the file is lost under 16 workers: a new epoch, and no transfer by half`,
+    `everysec, and ${cuts} times the end of the AOF is lost under 16 workers: a new epoch, and no partial transfer`,
     () =>
       Effect.gen(function* () {
         const server = yield* serverOf({ appendonly: "yes", appendfsync: "everysec" }, false)
@@ -91,7 +94,7 @@ const register = (): void => {
     600_000
   )
 
-  it.live("a torn file: the store goes on in a new epoch, and is durable only after the file was written anew", () =>
+  it.live("a torn AOF: the store continues in a new epoch, and is durable only after the AOF is rewritten", () =>
     Effect.gen(function* () {
       const server = yield* serverOf(durable, false)
       const before = yield* Effect.scoped(

@@ -1,4 +1,7 @@
-/** A Redis Cluster whose slots move and whose primaries are replaced, under load. */
+/**
+ * A Redis Cluster whose slots move and whose primaries are replaced, under load. Several titles name a pitfall of
+ * Redis, and after the colon how the store avoids it.
+ */
 import { setTimeout as sleep } from "node:timers/promises"
 import { createClient, createCluster } from "redis"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
@@ -69,7 +72,7 @@ describeUnless(without, "a Redis Cluster", () => {
     })
   )
 
-  it.live("a blocked reader does not hear that its stream moves to another node: a change reader asks again", () =>
+  it.live("a blocked reader is not notified that its stream moves to another node: a change reader retries", () =>
     Effect.gen(function* () {
       const namespace = "reader"
       const keys = keysOf(namespace)
@@ -88,7 +91,7 @@ describeUnless(without, "a Redis Cluster", () => {
   )
 
   it.live(
-    "a primary that is paused past its failover acknowledges nothing when it goes on, and the store goes on without it",
+    "a primary paused past its failover acknowledges nothing when it resumes, and the store continues without it",
     () =>
       Effect.gen(function* () {
         const namespace = "failover"
@@ -184,7 +187,7 @@ describeUnless(without, "a Redis Cluster", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("a function is only where it was loaded: the store sends its scripts to each node", () =>
+  it.live("a function exists only on the node that loaded it: the store sends its scripts to each node", () =>
     Effect.gen(function* () {
       const library = "#!lua name=raw\nredis.register_function('raw', function() return 1 end)"
       const call = (node: RedisServer) => Effect.promise(() => node.ask("FCALL", "raw", 0).catch(String))
@@ -205,7 +208,7 @@ describeUnless(without, "a Redis Cluster", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("names that would be no hash tag have all their keys in one slot", () =>
+  it.live("namespaces that are not valid hash tags still have all their keys in one slot", () =>
     Effect.forEach(["", "}", "}{a}", "ö/ü"], (namespace) =>
       Effect.scoped(
         Effect.gen(function* () {

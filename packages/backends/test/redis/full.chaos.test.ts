@@ -17,7 +17,7 @@ const outOfMemory = /^Unavailable: .*out of memory.*Nothing was written/s
 
 withRedis("a full Redis server", () => {
   for (const policy of ["noeviction", "volatile-lru"])
-    it.live(`takes deletions, which make room (${policy})`, () =>
+    it.live(`accepts deletions, which free memory (${policy})`, () =>
       Effect.gen(function* () {
         const { url } = yield* serverOf({ maxmemory: "8mb", "maxmemory-policy": policy })
         const text = "x".repeat(50_000)
@@ -88,7 +88,7 @@ withRedis("a full Redis server", () => {
     })
   )
 
-  it.live("lets a new process in a new epoch work off jobs and items, while it refuses producers", () =>
+  it.live("lets a new process in a new epoch process jobs and items, while it refuses producers", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
@@ -138,7 +138,7 @@ withRedis("a full Redis server", () => {
     })
   )
 
-  it.live("commits a deletion beside a refused request, and tells streams what it has dropped", () =>
+  it.live("commits a deletion in a batch with a refused request, and streams get a Gap for the trimmed log", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const client = yield* open({ url: server.url })

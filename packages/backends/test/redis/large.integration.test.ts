@@ -25,7 +25,7 @@ onRedis("large calls", ({ fresh }) => {
   // A range has four elements.
   const counts = [maxInlineElements / 4, maxInlineElements].flatMap((count) => [count, count + 1])
 
-  it.live.each(counts)("lists at the length where their encoding changes: %i keys and ranges", (length) =>
+  it.live.each(counts)("a read works at the list length where the encoding changes: %i keys and ranges", (length) =>
     Effect.gen(function* () {
       const client = yield* open(fresh())
       const keys = Array.from({ length }, (_, i) => `key${i}`)

@@ -1,4 +1,7 @@
-/** Pushes are in order only within one connection. A follower with channels on two would skip commits without a sign. */
+/**
+ * A `Link` to Redis must keep all its subscriptions on one connection. Pub/sub messages are ordered only within a
+ * connection, so a stream with channels on two would silently skip commits.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { generousMillis } from "@weft/domain/test/timeouts"
@@ -13,7 +16,7 @@ import { ask, serverOf } from "./support.ts"
 
 withRedis("the subscriptions of a link", () => {
   for (const disconnect of ["drop", "reconnect"] as const)
-    it.live(`end at once by ${disconnect}, and those that follow share one connection`, () =>
+    it.live(`end immediately on ${disconnect}, and later ones share one connection`, () =>
       Effect.gen(function* () {
         const [server, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
         const create = () => nodeClient(redis, server.url, {})
@@ -27,7 +30,7 @@ withRedis("the subscriptions of a link", () => {
         const link = new Link(endpoint)
         yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))
         yield* Effect.addFinalizer(() => Effect.sync(() => link.destroy()))
-        // A stream subscribes again while it is told of its loss.
+        // A stream subscribes again while it is notified of its lost subscription.
         const again: Array<Promise<unknown>> = []
         yield* Effect.promise(() => link.subscribe("a", ignore, () => again.push(link.subscribe("a", ignore, ignore))))
         link[disconnect]()

@@ -1,4 +1,4 @@
-/** What a request without company costs on Redis, while another process commits, too. */
+/** What a single, unbatched request costs on Redis, while another process commits, too. */
 import { createHook } from "node:async_hooks"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schema } from "effect"
@@ -57,7 +57,8 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
           RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()), Layer.provideMerge(store))
         )
         const base = yield* other.version
-        // The first requests open the collection, and hear its channels. Later ones may meet a heartbeat or a ping.
+        // The first requests open the collection, and subscribe to its channels. Later ones may coincide with a
+        // heartbeat or a ping.
         let found = "none"
         for (let i = 0; i < 2000 && found !== commands; i++) {
           yield* write(other, base, "other")
@@ -70,7 +71,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     )
   }
 
-  it.live("a process that hears only the priority cells learns of a new one with its next call", () =>
+  it.live("a process that has cached only the priority cells learns of a new one with its next call", () =>
     Effect.gen(function* () {
       const options = fresh()
       const [client, other] = [yield* open(options), yield* open(options)]
@@ -98,7 +99,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     })
   )
 
-  it.live("a response reaches its caller without a tick", () =>
+  it.live("a response reaches its caller without a process.nextTick", () =>
     Effect.gen(function* () {
       const client = yield* open(fresh())
       const base = yield* client.version
@@ -114,7 +115,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     })
   )
 
-  it.live("calls that are written at once and calls that share a write each get their own response", () =>
+  it.live("calls that are written immediately and calls that share a write each get their own response", () =>
     Effect.gen(function* () {
       const { connection, topology } = yield* connectionTo(server().url, "echo", "é")
       const echo = scriptOf("return ARGV[1]")

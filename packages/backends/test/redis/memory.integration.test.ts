@@ -1,11 +1,11 @@
-/** What a process has in memory of a Redis store while another one writes. */
+/** The read cache of a Redis store stays correct while another process writes. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { onRedis } from "../services/onRedis.ts"
 import { textOf } from "../file/support.ts"
 import { type Client, open } from "./support.ts"
 
-/** What the read cache tells of a key; `unknown` where it tells nothing. */
+/** Returns the cached value of a key, or `unknown` if it is not cached. */
 const told = ({ store: { readCache } }: Client, key: string): string | undefined => {
   const cell = readCache!.version() >= 0 ? readCache!.cell(key) : "unknown"
   return cell === "unknown" ? cell : textOf(cell?.value)
@@ -29,7 +29,7 @@ onRedis("cells in memory", ({ fresh }) => {
     )
   )
 
-  it.live("a commit on top of those of another process drops only what that one changed", () =>
+  it.live("a commit on top of those of another process evicts only the keys that the other changed", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const [one, other] = yield* two

@@ -1,4 +1,4 @@
-/** A process that is told to end while it opens its store must not wait for a silent server. */
+/** A process that is interrupted while it opens its Redis store must not wait for an unresponsive server. */
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { it } from "@effect/vitest"

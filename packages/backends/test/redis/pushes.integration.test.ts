@@ -1,4 +1,7 @@
-/** What Redis pushes to whom. */
+/**
+ * Redis pushes commits to change streams by pub/sub. Tests to which channels a process subscribes, and that a stream
+ * misses no commit if pushes are lost.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Queue, Schema, Stream } from "effect"
 import { createClient } from "redis"
@@ -41,7 +44,7 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
 
 withRedis("pushed changes", () => {
   it.live(
-    "no worker that is awake follows all commits or its whole queue, and jobs run also after their connections were cut",
+    "an active worker subscribes to neither all commits nor its whole queue, and jobs still run after a disconnect",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -59,7 +62,7 @@ withRedis("pushed changes", () => {
           yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
           for (let n = 0; n < 10; n++) yield* run(n)
           yield* untilSettled
-          // Long handlers hear a cancel on the channels that they have.
+          // Long handlers are notified of a cancel on the channels that they have.
           for (let n = 0; n < 4; n++) yield* run(-1)
           yield* Effect.sleep(200)
           yield* untilSettled
@@ -67,7 +70,8 @@ withRedis("pushed changes", () => {
             yield* Effect.provideContext(jobs.cancel(id), producer)
             assert.strictEqual(yield* Queue.take(done), -1)
           }
-          // The workers began at rest, where they follow the whole queue. A subscription outlasts its last stream.
+          // The workers began parked, and a parked worker follows the whole queue. A subscription outlasts its last
+          // stream.
           yield* until(ask(server, "PUBSUB", "CHANNELS"), (channels) => wide.every((name) => !channels.includes(name)))
         })
       ),
@@ -88,7 +92,7 @@ withRedis("pushed changes", () => {
   const changesOf = ({ store }: Client, start: string, from: number) =>
     store.changes({ from, ranges: [{ start, end: prefixEnd(start) }], values: false })
 
-  /** Follows a collection. The result waits for the keys of the next commit. */
+  /** Follows a collection. The returned effect waits for the keys of the next commit. */
   const keysFrom = Effect.fnUntraced(function* (reader: Client, start: string, from: number) {
     const commits = yield* changesOf(reader, start, from).pipe(
       Stream.filter((change) => change._tag !== "Progress"),
@@ -130,7 +134,7 @@ withRedis("pushed changes", () => {
     })
   )
 
-  it.live("a store hears nothing of one with the same name in another database", () =>
+  it.live("a store gets no pushes of a store with the same name in another database", () =>
     Effect.gen(function* () {
       const url = `redis://127.0.0.1:${(yield* serverOf()).port}`
       const [other, own] = [yield* openClient({ url }), yield* openClient({ url: `${url}/1` })]

@@ -1,8 +1,8 @@
-/** What the client does for years while nothing changes in the store. No server is needed. */
+/** The periodic health check of a Redis server (`Health.ts`). No server is needed. */
 import { assert, it } from "vitest"
 import { Health } from "../../src/internal/redis/connections/Health.ts"
 
-it("a server that cannot rewrite its file is not asked to do it again and again", async () => {
+it("a server that fails to rewrite its AOF gets BGREWRITEAOF only once", async () => {
   let rewrites = 0
   let checks = 0
   const info = "aof_enabled:1\naof_last_write_status:ok\naof_last_bgrewrite_status:err\nconnected_slaves:0"

@@ -1,4 +1,7 @@
-/** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
+/**
+ * Redis replicas and persistence settings: when they can lose acknowledged commits, and which `durability` the store
+ * then reports. Most titles name a pitfall of Redis, and after the colon how the store handles it.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { generousMillis } from "@weft/domain/test/timeouts"
@@ -12,8 +15,8 @@ const durable = { appendonly: "yes", appendfsync: "always" }
 const untilOnDisk = ({ store }: Client) =>
   Effect.promise(() => until("durable", async () => (store.capabilities.durability === "disk" ? true : undefined)))
 
-onRedis("copies of a Redis server", ({ server: shared }) => {
-  it.live("a copied server has no file until it is written anew: only then is the store durable", () =>
+onRedis("replicas of a Redis server", ({ server: shared }) => {
+  it.live("a promoted replica has no AOF until it is rewritten: only then is the store durable", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const primary = yield* serverOf()
@@ -62,7 +65,7 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
     )
   )
 
-  it.live("a replica answers with old data: the store refuses it", () =>
+  it.live("a replica serves stale data: the store refuses it", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const primary = yield* serverOf()

@@ -19,7 +19,10 @@ const groupOf = (sentinels: number, downAfterMillis: number) =>
     (group) => Effect.promise(() => group.remove())
   )
 
-/** Orders until `old` is replaced. A Sentinel refuses before it has heard from the replica, and gives up after a stall. */
+/**
+ * Requests a failover until `old` is replaced. A Sentinel refuses before it has heard from the replica, and gives up
+ * after a stall.
+ */
 const orderFailover = (old: RedisServer, { sentinels: [sentinel] }: SentinelGroup) =>
   until("a failover", async () => {
     const state = await sentinel!.ask("SENTINEL", "MASTER", primaryName)
@@ -94,7 +97,7 @@ class Load {
     )
   )
 
-  /** Waits until each kind of work has gone on. */
+  /** Waits until each kind of work has made progress. */
   readonly continues = Effect.suspend(() => {
     const [{ items, jobs, locks }, produced] = [{ ...this.progress }, this.produced]
     const { progress } = this
@@ -141,7 +144,7 @@ const untilAllDone = Effect.gen(function* () {
 })
 
 withRedis("Sentinel failovers", () => {
-  it.live("a store leaves a replaced primary that still takes itself for one", () =>
+  it.live("a store leaves a replaced primary that still believes it is the primary", () =>
     Effect.gen(function* () {
       const group = yield* groupOf(1, 60_000)
       const old = yield* Effect.promise(() => group.primary())
@@ -162,13 +165,13 @@ withRedis("Sentinel failovers", () => {
     })
   )
 
-  it.live("without its Sentinels, a store goes on only while no replica can have taken over", () =>
+  it.live("without its Sentinels, a store continues only while no replica can have taken over", () =>
     Effect.gen(function* () {
       const group = yield* groupOf(1, 60_000)
       const [primary, replica] = group.servers
       const retrying = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 10 })
       const client = yield* retrying(open({ url: group.url, outageTimeout: 5000 }))
-      // Longer than any evidence counts.
+      // Longer than any confirmation of the primary stays valid.
       const untilStale = Effect.sleep(3100)
       yield* Effect.promise(() => group.sentinels[0]!.stop())
       yield* untilStale
@@ -187,7 +190,7 @@ withRedis("Sentinel failovers", () => {
   )
 
   it.live(
-    `${failovers} failovers that lose commits leave nothing taken, no job undone and no reader untold`,
+    `${failovers} failovers that lose commits leave no lock, job or item stuck, and readers see hasMissed`,
     () =>
       Effect.gen(function* () {
         const group = yield* groupOf(3, 3000)

@@ -1,4 +1,7 @@
-/** Addresses of Sentinels: what opens, and what is refused. `sentinel.chaos.test.ts` has the failovers. */
+/**
+ * Opening a Redis store through Sentinels: wrong addresses and passwords get clear errors. `sentinel.chaos.test.ts` has
+ * the failovers.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Backends from "../../src/Backends.ts"
@@ -22,7 +25,7 @@ withRedis("Redis Sentinel", () => {
     })
   )
 
-  it.live("the Sentinels and the primary have passwords of their own, and one Sentinel of two may be down", () =>
+  it.live("opens with separate passwords for Sentinels and primary, while one of two Sentinels is down", () =>
     Effect.gen(function* () {
       const primary = yield* serverOf({ user: "ada on >data ~* +@all" })
       const sentinel = yield* sentinelOf(primary)

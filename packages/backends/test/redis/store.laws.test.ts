@@ -1,4 +1,4 @@
-/** The suites of the domain on a Redis server. */
+/** Runs the shared suites for collections, sessions, locks and coordination on a Redis server. */
 import { onRedis } from "../services/onRedis.ts"
 import { storeSuites } from "../services/storeSuites.ts"
 

@@ -1,6 +1,6 @@
 /**
- * The Redis store against the contract: on one server, and on a cluster with small limits, so that it forgets.
- * `WEFT_SCALE=full`: also on a cluster with the usual limits.
+ * Runs the conformance suite (`BackendSuite`) on Redis: on one server, and on a cluster whose small limits make the
+ * store truncate its log and evict deduplication records. `WEFT_SCALE=full`: also on a cluster with the usual limits.
  */
 import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"

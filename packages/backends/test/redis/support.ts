@@ -20,7 +20,7 @@ export type Store = Backend["Service"]
 
 let clients = 0
 
-/** A store, and a client that commits writes on its present version. */
+/** A store, and a client that commits writes with the store's current version as their base. */
 export class Client {
   readonly store: Store
   private readonly client = `client-${++clients}-${process.pid}`.padEnd(22, "-")
@@ -78,8 +78,8 @@ export const nextChange = ({ store }: Client, from: Version.Version): Effect.Eff
   )
 
 /**
- * The laws after a loss: a client that has seen the lost version `lost` of a key cannot commit on it, though others have
- * written meanwhile. The store has a new epoch, and streams have a gap.
+ * Asserts what must hold after commits were lost: a client that has seen the lost version `lost` of a key cannot commit
+ * on it, though others have written meanwhile. The store has a new epoch, and streams have a gap.
  */
 export const distrustsLost = Effect.fnUntraced(function* (
   client: Client,
@@ -87,8 +87,8 @@ export const distrustsLost = Effect.fnUntraced(function* (
   key: string,
   lost: Version.Version
 ) {
-  // One who knows nothing of the lost commit writes the same cell, perhaps at the same version.
-  // A follower of `client` may outlast its stream, notice the loss just now, and begin the epoch in the middle of this.
+  // A client that never saw the lost commit writes the same cell, perhaps at the same version. The change reader of
+  // `client` may outlast its stream, notice the loss just now, and begin the epoch in the middle of this.
   yield* Effect.repeat(newcomer.set(key, "new"), { while: ({ _tag }) => _tag === "TooOld", times: 1 })
   const read = { reads: [{ key, version: lost }] }
   const [stale] = yield* client.store.commit([client.request(lost, [{ _tag: "Delete", key }], read)])
@@ -105,7 +105,7 @@ export const distrustsLost = Effect.fnUntraced(function* (
   assert.strictEqual(gap?.reason, "epoch")
 })
 
-/** `distrustsLost`, with a newcomer that opens the store only now. */
+/** Like `assertLossDetected`, with a second client that opens the store only now. */
 export const losesNoTrust = (client: Client, options: RedisBackend.Options, key: string, lost: Version.Version) =>
   Effect.flatMap(open(options), (newcomer) => distrustsLost(client, newcomer, key, lost))
 
@@ -117,11 +117,11 @@ const untilScopeCloses = (start: () => Promise<RedisServer>) =>
     })
   )
 
-/** A server of its own, until the scope closes. */
+/** Starts a Redis server that runs until the scope closes. */
 export const serverOf = (settings: Parameters<typeof startRedis>[0] = {}, inMemory = true) =>
   untilScopeCloses(() => startRedis(settings, inMemory))
 
-/** A Sentinel of its own, until the scope closes. `lines` are added to its configuration. */
+/** Starts a Sentinel that runs until the scope closes. `lines` are added to its configuration. */
 export const sentinelOf = (primary: Pick<RedisServer, "port">, lines: ReadonlyArray<string> = []) =>
   untilScopeCloses(() => startSentinel(primary, lines))
 
@@ -150,7 +150,7 @@ export const ask = (server: RedisServer, ...command: ReadonlyArray<string | numb
 export const refusal = (server: RedisServer, ...command: ReadonlyArray<string | number>) =>
   Effect.promise(() => server.ask(...command).then((reply) => `no refusal but ${reply}`, String))
 
-/** Makes a server follow another one, and waits until it has all that this one has. */
+/** Makes `replica` replicate from `primary`, and waits until it has caught up. */
 export const follow = (replica: RedisServer, primary: RedisServer) =>
   Effect.promise(async () => {
     await replica.ask("REPLICAOF", "127.0.0.1", primary.port)

@@ -1,6 +1,6 @@
 /**
- * What Redis does that the obvious design does not expect, each on a real server: first that the server really does it, then
- * that the store keeps its promises all the same.
+ * Quirks of Redis that would break a naive store. Each test provokes one on a real server, and checks that the Redis
+ * store keeps its guarantees.
  */
 import { createClient } from "redis"
 import { assert, it } from "@effect/vitest"
@@ -16,8 +16,8 @@ import { addressOf, ask, Client, follow, losesNoTrust, nextChange, open, refusal
 const runId = (server: RedisServer) =>
   Effect.map(ask(server, "INFO", "server"), (info) => /run_id:(\w+)/.exec(info)![1])
 
-onRedis("surprises of Redis", ({ fresh, server: shared }) => {
-  it.live("a primary that lost commits and leads again keeps its run_id: the store begins a new epoch", () =>
+onRedis("quirks of Redis", ({ fresh, server: shared }) => {
+  it.live("the store begins a new epoch if a primary loses commits, although its run_id is the same", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const a = yield* serverOf()
@@ -31,7 +31,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         const before = yield* runId(a)
         yield* follow(a, b)
         yield* ask(a, "REPLICAOF", "NO", "ONE")
-        assert.strictEqual(yield* runId(a), before, "run_id tells nothing")
+        assert.strictEqual(yield* runId(a), before, "run_id does not show the loss")
         yield* losesNoTrust(client, { url: a.url }, "a", lost)
         assert.strictEqual(yield* client.get("kept"), "1")
       })
@@ -39,7 +39,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
   )
 
   it.live(
-    "a paused server runs what waits in its sockets when it goes on: a commit after its deadline does nothing",
+    "a paused server runs buffered commands when it resumes, but a commit past its deadline has no effect",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -59,7 +59,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
           const error = yield* Effect.flip(client.store.commit([request]))
           assert.strictEqual(error.reason._tag, "CommitUnknown")
           const firstSettled = Promise.race([byHand, withShortTimeout, Promise.resolve("neither")])
-          assert.strictEqual(yield* Effect.promise(() => firstSettled), "neither", "the client waits on")
+          assert.strictEqual(yield* Effect.promise(() => firstSettled), "neither", "the client still waits")
           one.resume()
           assert.strictEqual(yield* Effect.promise(() => byHand), "OK", "a plain command is acknowledged")
           yield* Effect.promise(() => withShortTimeout)
@@ -91,7 +91,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("the scripts are sent again when the server has forgotten them", () =>
+  it.live("the scripts are sent again after SCRIPT FLUSH", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const client = yield* open(fresh())
@@ -117,7 +117,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("an emptied server gives no version again, also if only new processes call it", () =>
+  it.live("no version is reused after FLUSHALL, even if only new processes call the server", () =>
     Effect.gen(function* () {
       const one = yield* serverOf()
       const life = Effect.gen(function* () {
@@ -129,7 +129,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("an emptied server begins anew: its change readers hear of it, old versions are never given again", () =>
+  it.live("after FLUSHALL, versions continue to rise, and change streams get a Gap", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()
@@ -150,7 +150,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a full server refuses commits whole, takes deletions, and goes on when there is room", () =>
+  it.live("at maxmemory a commit fails without writing, deletions succeed, and then writes work again", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()
@@ -170,7 +170,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a server that may evict keys is refused, and missing keys are told, not taken for an empty store", () =>
+  it.live("a server that may evict keys is refused, and a missing Redis key is reported as Corrupt", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()
@@ -206,7 +206,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("a call that the server refuses for now is sent again", () =>
+  it.live("a commit is retried after NOREPLICAS or BUSY", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf({ "busy-reply-threshold": 10 })
@@ -232,7 +232,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("of the clients, the one that was used longest ago is forgotten first", () =>
+  it.live("beyond limits.clients, the outcomes of the least recently used client are evicted", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const { store } = yield* open({ ...fresh(), limits: { clients: 2 } })
@@ -252,7 +252,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a nil ends a list in a reply: absent cells come as what they are", () =>
+  it.live("a read returns the cells after an absent one, although a nil ends a list in Lua", () =>
     Effect.scoped(
       Effect.gen(function* () {
         assert.strictEqual(yield* ask(shared(), "EVAL", "return {1, nil, 3}", 0), "*1\r\n:1\r\n")
@@ -268,7 +268,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a commit of more values than a client or a script takes as arguments goes through", () =>
+  it.live("a commit of 20,000 writes succeeds, although the client and Lua limit their arguments", () =>
     Effect.scoped(
       Effect.gen(function* () {
         assert.match(yield* refusal(shared(), "EVAL", "return #{unpack({}, 1, 8000)}", 0), /too many results to unpack/)

@@ -1,4 +1,4 @@
-/** Many stores on one server or cluster: what they share, what they cost, and that they don't harm each other. */
+/** Many stores on one Redis server or cluster: what they share, what they cost, and that they don't harm each other. */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
@@ -21,7 +21,7 @@ const jobs = DJobs.make("jobs", { value: Schema.Int })
 const numbers = (length: number) => Array.from({ length }, (_, i) => i)
 const sum = (all: ReadonlyArray<number>) => all.reduce((a, b) => a + b, 0)
 
-/** A number of INFO, or 0. */
+/** Returns a statistic from INFO, or 0. */
 const statOf = async (node: RedisServer, name: string) =>
   Number(new RegExp(`^${name}[:=](\\d+)`, "m").exec(await node.ask("INFO", "all"))?.[1] ?? 0)
 
@@ -30,7 +30,7 @@ const untilStat = (nodes: ReadonlyArray<RedisServer>, name: string, holds: (tota
     until(name, async () => holds(sum(await Promise.all(nodes.map((node) => statOf(node, name))))) || undefined)
   )
 
-/** Waits for so many different numbers. A job may run twice if the machine stalls for a whole lease. */
+/** Waits for `count` distinct numbers. A job may run twice if the machine stalls for a whole lease. */
 const untilAll = Effect.fnUntraced(function* (ran: Queue.Queue<number>, count: number) {
   const seen = new Set<number>()
   while (seen.size < count) seen.add(yield* Queue.take(ran))
@@ -49,7 +49,7 @@ const hears = Effect.fnUntraced(function* (client: Client) {
   assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
 })
 
-/** Lets a store wait for all changes. */
+/** Subscribes to all changes of a store, and returns them as a queue. */
 const following = Effect.fnUntraced(function* (client: Client) {
   return yield* Stream.toQueue(client.store.changes({ from: yield* client.version, values: false }), { capacity: 100 })
 })
@@ -131,7 +131,7 @@ withRedis("a Redis Cluster of three", () => {
         yield* untilStat(cluster.nodes, "pubsubshard_channels", (channels) => channels >= tenantCount)
         yield* inEach((n) => jobs.add(n))
         yield* untilAll(ran, tenantCount)
-        // One is the connection that asks.
+        // Don't count the test's own connection.
         const connections = (yield* stats("connected_clients")).map((n) => n - 1)
         assert.isAtMost(Math.max(...connections), 10)
       }).pipe(Effect.scoped, Effect.provide(Orgs.layer))
@@ -149,7 +149,7 @@ withRedis("a Redis Cluster of three", () => {
     return Effect.gen(function* () {
       const signUp = (n: number) => Effect.provide(users.set(n, "new"), Shards.get(n))
       yield* Effect.forEach(numbers(count), signUp, { concurrency: "unbounded" })
-      // A node refuses the keys of others.
+      // A node refuses keys in the slots of other nodes.
       const cellsOn = (node: RedisServer) =>
         Promise.all(numbers(16).map((i) => node.ask("ZCARD", keysOf(`shop-${i}`)[3]!).then(Number, () => 0))).then(sum)
       const cells = yield* Effect.promise(() => Promise.all(cluster.nodes.map(cellsOn)))
@@ -198,7 +198,7 @@ withRedis("a Redis Cluster of three", () => {
     })
   )
 
-  it.live("pushes follow a store whose slot has moved", () =>
+  it.live("a change stream resubscribes on the new node after the store's slot has migrated", () =>
     Effect.gen(function* () {
       const client = yield* open({ url: cluster.url, namespace: "moving", responseTimeout: generousMillis })
       const keys = keysOf("moving")
@@ -223,11 +223,11 @@ withRedis("a Redis Cluster of three", () => {
 })
 
 withRedis("stores that share a server", () => {
-  it.live("those that wait share one poll, which finds a commit that was not pushed", () =>
+  it.live("waiting stores share one poll, which finds a commit that was not pushed", () =>
     Effect.flatMap(serverOf(), (server) => sharePoll(server.url, [server]))
   )
 
-  it.live("one that is corrupt, denied, closed or sent nonsense leaves the others alone", () =>
+  it.live("a store that is corrupt, denied, closed or sent garbage does not affect the others", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* ask(server, "ACL", "SETUSER", "default", "resetkeys", "~{weft:t*")
@@ -248,12 +248,12 @@ withRedis("stores that share a server", () => {
       yield* good.set("a", "1")
       assert.strictEqual((yield* Queue.take(changes))._tag, "Commit")
       assert.include(yield* ask(server, "PUBSUB", "CHANNELS"), keysOf("t1")[1]!)
-      // One for calls, one for pushes, and the one that asks.
+      // One for calls, one for pushes, and the test's own.
       yield* untilStat([server], "connected_clients", (clients) => clients === 3)
     })
   )
 
-  it.live("without channels, 12 that wait still need at most 10 connections, and all hear their commits", () => {
+  it.live("without Pub/Sub permission, 12 waiting stores use at most 10 connections, and see their commits", () => {
     const logs: Array<string> = []
     return Effect.gen(function* () {
       const server = yield* serverOf()

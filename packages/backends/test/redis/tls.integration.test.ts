@@ -1,4 +1,4 @@
-/** `rediss://`: a server with a certificate, a user with a password, and what is refused. */
+/** The Redis store over TLS (`rediss://`): certificates, passwords, server names (SNI), Sentinels and clusters. */
 import type { AddressInfo } from "node:net"
 import { createServer } from "node:tls"
 import { assert, it } from "@effect/vitest"
@@ -49,7 +49,7 @@ describeUnless(without, "Redis over TLS", () => {
     )
   )
 
-  it.live("the handshake has the host of the address, or serverName, but no IP address", () =>
+  it.live("SNI is the host of the address, or serverName, but never an IP address", () =>
     Effect.gen(function* () {
       const { cert, key } = yield* certificate
       const names: Array<string> = []

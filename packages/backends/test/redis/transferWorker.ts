@@ -1,6 +1,6 @@
 /**
  * A process of workers that move money: `transferWorker.ts LOAD`. It reports what became of each transfer, and ends when
- * it is told to. An error that a transfer may not have ends it with a failure.
+ * it is told to. It exits with a failure if a transfer gets an unexpected error.
  */
 import { Effect, Layer, Option, Schedule, Schema } from "effect"
 import * as DMap from "@weft/domain/DMap"

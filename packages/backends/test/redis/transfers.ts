@@ -45,7 +45,7 @@ const start = (load: Load, reports: Array<Report>) => {
       else reports.push(message)
     })
   )
-  // Whoever awaits it hears of a failure; until then it is no unhandled one.
+  // Avoids an unhandled rejection. Whoever awaits the promise still gets the failure.
   ended.catch(() => {})
   return {
     ready: Promise.race([ready, ended]),
@@ -61,11 +61,11 @@ const start = (load: Load, reports: Array<Report>) => {
 export type Options = StoreLocation & {
   readonly store?: StoreOptions
   readonly workerCount?: number
-  /** Acknowledged transfers that may be lost. 0. */
+  /** How many acknowledged transfers may be lost. Default: 0. */
   readonly mayLose?: number
 }
 
-/** The same place with the usual limits, whatever those of the workers are. */
+/** The same location with the usual limits, whatever those of the workers are. */
 const withDefaultLimits = (location: StoreLocation): StoreLocation => {
   if ("redis" in location) return { redis: { url: location.redis.url, namespace: location.redis.namespace } }
   return { ceph: { ...location.ceph, responseTimeout: undefined, retries: undefined } }

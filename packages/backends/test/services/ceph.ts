@@ -1,4 +1,4 @@
-/** Ceph clusters for tests, over `kit.ts`: monitors and osds, on loopback, without systemd or a manager. */
+/** Ceph clusters for tests, built on `kit.ts`: monitors and OSDs, on loopback, without systemd or a manager. */
 import { execFile, spawnSync } from "node:child_process"
 import { randomBytes, randomUUID } from "node:crypto"
 import * as fs from "node:fs"
@@ -19,7 +19,7 @@ export interface Settings {
   readonly monitors?: number | undefined
   /** With three, the pool has three copies and needs two. */
   readonly osds?: number | undefined
-  /** Keeps the data here. The daemons go on running when this process ends, and write their ids to `*.pid`. */
+  /** Keeps the data here. The daemons keep running when this process ends, and write their ids to `*.pid`. */
   readonly directory?: string | undefined
 }
 
@@ -110,7 +110,7 @@ export class CephCluster {
     }
   }
 
-  /** Waits until so many osds are up. */
+  /** Waits until this many OSDs are up. */
   async up(osds: number): Promise<void> {
     const areUp = async () => JSON.parse(await this.ask({ prefix: "osd stat" })).num_up_osds === osds || undefined
     const started = Array.from(this.daemons.values()).filter(({ isRunning }) => isRunning)

@@ -8,7 +8,7 @@ import { missing, temporaryDirectory } from "./kit.ts"
 /** Why tests that need a certificate are skipped. */
 export const withoutOpenssl = (): string | undefined => missing({ program: "openssl", packages: ["openssl"] })
 
-/** A certificate that signs itself, for 127.0.0.1 and db.example, and its key. */
+/** A self-signed certificate for 127.0.0.1 and db.example, and its key. */
 export const certificate = Effect.map(
   Effect.acquireRelease(
     Effect.sync(() => temporaryDirectory("tls")),

@@ -1,8 +1,8 @@
 import { describe, type TestOptions } from "@effect/vitest"
 
 /**
- * Registers a suite that needs something of this machine. `lacking` says what is not there, as `missing` does. Then the
- * suite is skipped and named at the end of the run, or fails if `WEFT_REQUIRE_SERVICES=1`.
+ * Registers a suite that needs an installed program or service. `lacking` says what is absent, as `missing` of `kit.ts`
+ * does. If it is set, the suite is skipped and named at the end of the run, or fails if `WEFT_REQUIRE_SERVICES=1`.
  */
 export const describeUnless = (
   lacking: string | undefined,

@@ -1,4 +1,6 @@
-/** Servers of other programs for tests: started on free ports of loopback in temporary directories, ended by process id. */
+/**
+ * Runs external servers for tests, on free loopback ports and in temporary directories, and kills them by process id.
+ */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as net from "node:net"
@@ -33,12 +35,12 @@ export const missing = ({ packages, program }: Needed): string | undefined => {
 export const withoutStrace = (): string | undefined => missing({ program: "strace", packages: ["strace"] })
 
 /**
- * A port of loopback that nothing uses now. For a minute, Linux gives it only to a server that asks for it by number: one side of a
- * connection to it has not forgotten that yet.
+ * A port of loopback that nothing uses now. For a minute, Linux gives it only to a server that asks for it by number: a
+ * closed connection keeps it in TIME_WAIT.
  */
 export const freePort = (): Promise<number> =>
   new Promise((resolve, reject) => {
-    // The side that ends a connection first is the one that remembers it.
+    // The side that ends a connection first is the one that enters TIME_WAIT.
     const server = net.createServer((socket) => socket.end()).once("error", reject)
     server.listen(0, "127.0.0.1", () => {
       const { port } = server.address() as net.AddressInfo
@@ -47,7 +49,7 @@ export const freePort = (): Promise<number> =>
     })
   })
 
-/** A temporary directory: in memory where the speed of a disk says nothing. */
+/** Creates a temporary directory, in memory unless the test is about the disk. */
 export const temporaryDirectory = (name: string, inMemory = true): string =>
   fs.mkdtempSync(path.join(inMemory && fs.existsSync("/dev/shm") ? "/dev/shm" : os.tmpdir(), `weft-${name}-`))
 
@@ -98,7 +100,7 @@ export class Running {
     this.child.kill("SIGCONT")
   }
 
-  /** Ends it, at once unless said otherwise, and waits until it is gone. */
+  /** Kills the program, by default with SIGKILL, and waits until it has exited. */
   async end(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
     this.child.kill(signal)
     this.child.kill("SIGCONT")
@@ -139,6 +141,6 @@ export const until = async <A>(
   throw new Error([`${what}: ${reason}`, ...servers.flatMap(lastLinesOf)].join("\n"), { cause: last })
 }
 
-/** The same as an Effect, for a condition that a server brings about. */
+/** `until` as an Effect, for a condition that a server brings about. */
 export const untilTrue = (what: string, isTrue: () => boolean) =>
   Effect.promise(() => until(what, async () => isTrue() || undefined, 120))

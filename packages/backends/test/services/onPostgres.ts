@@ -48,7 +48,10 @@ export const onPgBouncer = (name: string, register: (on: OnPostgres) => void): v
 export const withPostgres = (name: string, register: () => void, options: TestOptions = {}): void =>
   describeUnless(withoutPostgres(), name, register, options)
 
-/** Whether all suites run, directly and behind PgBouncer. `WEFT_SUITES=all` keeps their short form, and takes minutes. */
+/**
+ * Whether all suites run, directly and behind PgBouncer. `WEFT_SUITES=all` runs them at their small size, and takes
+ * minutes.
+ */
 export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || isFullScale
 
 /**

@@ -1,6 +1,6 @@
 /**
  * Registers tests that run on Raft clusters in this process: of one and of three nodes, with logs in memory and on disk.
- * The short form runs each test in one of these settings, which depends on its name. `WEFT_SCALE=full`: in all of them.
+ * By default each test runs in one of these settings, chosen by its name. `WEFT_SCALE=full`: in all of them.
  */
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -21,7 +21,10 @@ const setting = (nodes: StoreLocation["nodes"], isOnDisk: boolean) => {
 const inMemory = [setting(1, false), setting(3, false)]
 const onDisk = [setting(1, true), setting(3, true)]
 
-/** Chooses the setting of a test for the short form. One in eight is on disk, because opening such a log takes long. */
+/**
+ * Chooses the one setting in which a test runs by default. One in eight is on disk, because opening such a log takes
+ * long.
+ */
 const drawn = (test: string): ReturnType<typeof setting> | undefined => {
   const number = crc32(test)
   return (number % 8 === 0 ? onDisk : inMemory)[(number >>> 3) % 2]

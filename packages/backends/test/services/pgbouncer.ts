@@ -15,7 +15,7 @@ export interface PgBouncer {
   readonly port: number
   /** Connects as the owner of the database, through the pooler. */
   readonly url: string
-  /** Ends it at once, and deletes its files. */
+  /** Kills the pooler, and deletes its files. */
   readonly remove: () => Promise<void>
 }
 

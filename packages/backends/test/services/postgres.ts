@@ -1,6 +1,6 @@
 /**
- * PostgreSQL servers for tests and benchmarks, over `kit.ts`. `WEFT_POSTGRES_BIN` names the folder of another version's programs.
- * `WEFT_POSTGRES_SYNC_MILLIS` gives each server a slow disk.
+ * PostgreSQL servers for tests and benchmarks, built on `kit.ts`. `WEFT_POSTGRES_BIN` names the folder of another
+ * version's programs. `WEFT_POSTGRES_SYNC_MILLIS` gives each server a slow disk.
  */
 import { execFile } from "node:child_process"
 import { createHash } from "node:crypto"
@@ -12,7 +12,7 @@ import { Client } from "pg"
 import { freePort, missing, type Needed, refuseInQuickTests, Running, until } from "./kit.ts"
 import { SlowDisk } from "./slowDisk.ts"
 
-/** Debian puts the programs of the server beside the PATH, in a folder for each version. The newest comes first. */
+/** Debian puts the programs of the server outside the PATH, in a folder for each version. The newest comes first. */
 const debianFolders = fs
   .globSync("/usr/lib/postgresql/*/bin")
   .toSorted((a, b) => b.localeCompare(a, "en", { numeric: true }))
@@ -47,7 +47,9 @@ export const handOver = (directory: string): string => {
 export const serverDirectory = (name: string): string =>
   handOver(fs.mkdtempSync(path.join(temporaryRoot(), `weft-${name}-`)))
 
-/** Starts a server that Linux ends even if this process is killed. On SIGQUIT, PostgreSQL ends its children at once. */
+/**
+ * Starts a server that Linux ends even if this process is killed. On SIGQUIT, PostgreSQL ends its children immediately.
+ */
 export const runServer = (program: string, args: ReadonlyArray<string>, directory: string): Running =>
   fs.existsSync("/usr/bin/setpriv")
     ? new Running("/usr/bin/setpriv", ["--pdeathsig", "QUIT", program, ...args], directory, user)
@@ -210,7 +212,7 @@ export class PostgresServer {
     if (!fs.existsSync("/proc/self/stat")) return running.end("SIGQUIT")
     await running.pause()
     const children = fs.readdirSync("/proc").filter((pid) => statusOf(pid)[1] === `${running.pid}`)
-    // The paused parent collects no child, so each of these ids is still its child's.
+    // The paused parent reaps no child, so none of these process ids can have been reused.
     for (const pid of children) process.kill(Number(pid), "SIGKILL")
     await until("the end of the server's processes", async () => children.every(hasEnded) || undefined)
     await running.end()
@@ -267,7 +269,7 @@ export class PostgresServer {
     await this.untilRow("select where not pg_is_in_recovery()")
   }
 
-  /** Ends it at once, and deletes its files. */
+  /** Kills the server, and deletes its files. */
   async remove(): Promise<void> {
     await this.running?.end("SIGQUIT")
     await fs.promises.rm(this.directory, { recursive: true, force: true, maxRetries: 3 })

@@ -1,4 +1,4 @@
-/** Redis servers and clusters for tests, over `kit.ts`. */
+/** Redis servers and clusters for tests, built on `kit.ts`. */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as net from "node:net"
@@ -87,7 +87,7 @@ const ask = (port: number, command: ReadonlyArray<string | number>): Promise<str
     socket.write(`*${command.length}\r\n${parts.join("")}`)
   })
 
-/** The response when all of it is there. Arrays come as they are on the wire, as far as the first part reached. */
+/** Parses a response once it is complete. Arrays are returned in their wire format, and only as far as received. */
 const whole = (text: string): string | Error | undefined => {
   const line = text.indexOf("\r\n")
   if (line < 0) return undefined
@@ -107,8 +107,7 @@ export const startRedis = async (settings: Settings = {}, inMemory = true): Prom
 }
 
 /**
- * Mends the append-only file of a server that was killed. Without it, a server that cuts off a torn end by itself loses what
- * it appends later.
+ * Repairs the AOF of a killed server. If Redis truncates an incomplete AOF by itself, it loses what it appends later.
  */
 export const repairLog = ({ directory }: RedisServer): void => {
   const [manifest] = fs.globSync(`${directory}/appendonlydir/*.manifest`)

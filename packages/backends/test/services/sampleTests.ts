@@ -3,8 +3,8 @@ import { murmur3 } from "@weft/domain/core/keys/murmur3"
 import { isFullScale } from "@weft/domain/testing/scale"
 
 /**
- * The short form of a suite that runs whole on other stores: runs about one in so many tests of the enclosing suite or
- * file, and skips the others. A test's name decides, so each run has the same sample. `WEFT_SCALE=full` runs all.
+ * Runs about one in `oneIn` tests of the enclosing suite or file, and skips the others. Use it for a suite that runs in
+ * full on other stores. A test's name decides, so each run has the same sample. `WEFT_SCALE=full` runs all.
  */
 export const sampleTests = (oneIn: number): void => {
   if (isFullScale) return

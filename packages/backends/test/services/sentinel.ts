@@ -80,7 +80,8 @@ export const startGroup = async (sentinels: number, downAfterMillis: number, set
   ]
   const quorum = Math.floor(sentinels / 2) + 1
   const started = await Promise.all(Array.from({ length: sentinels }, () => startSentinel(primary, lines, quorum)))
-  // After a stall of 2 seconds a Sentinel does nothing for 30 (TILT mode). By then it deems a cut-off replica too old.
+  // After a stall of 2 seconds a Sentinel does nothing for 30 (TILT mode). By then it deems a disconnected replica too
+  // old.
   for (const sentinel of started) await sentinel.ask("SENTINEL", "DEBUG", "tilt-period", 1000)
   const group = new SentinelGroup([primary, replica], started)
   await group.whole()

@@ -1,4 +1,7 @@
-/** A disk whose sync takes a set time, as a network disk's does, for a program that loads a small library. Linux only. */
+/**
+ * A disk whose sync takes a set time, as a network disk's does, simulated by a small library that the program preloads.
+ * Linux only.
+ */
 import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -53,7 +56,7 @@ export class SlowDisk {
     this.setSyncMillis(syncMillis)
   }
 
-  /** Holds for the syncs that begin from now on. */
+  /** Applies to the syncs that begin from now on. */
   setSyncMillis(millis: number): void {
     fs.truncateSync(this.delay, millis)
   }

@@ -1,4 +1,4 @@
-/** Collections, sessions, locks and coordination on a store of a server, by the suites of the domain. */
+/** Runs the suites of `domain` for collections, sessions, locks and coordination on a store such as Redis. */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Schema } from "effect"
 import * as Coordination from "@weft/domain/Coordination"
@@ -31,7 +31,7 @@ export const storeSuites = (
   const momentStep = isFullScale ? 1 : 8
   const open = (store: string) => Layer.fresh(longLeaseStore(calls.counted(layerOf(store))))
   const layer = () => open(address())
-  /** Two layers are two stores on the one name, as of two processes. */
+  /** Two layers with the same name open one store twice, as two processes would. */
   const processes = Effect.suspend(() => {
     const store = address()
     return Effect.all([Layer.build(open(store)), Layer.build(open(store))])

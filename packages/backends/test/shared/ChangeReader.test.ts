@@ -1,4 +1,4 @@
-/** The reader of changes, with a source whose calls the test answers in any order. */
+/** `ChangeReader` loses no commit when reads of the log overlap. The test decides when each read gets its response. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue, Stream } from "effect"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
@@ -8,7 +8,7 @@ import * as ChangeReader from "../../src/internal/shared/ChangeReader.ts"
 
 const [mails, users] = [encode(["mails"]), encode(["users"])]
 
-it.effect("a new stream misses no commit that an earlier, slow read of the log passes over", () =>
+it.effect("a new stream gets a commit that an earlier, slow read of the log has filtered out", () =>
   Effect.gen(function* () {
     const log: Array<CommitRecord> = []
     const commit = (key: string) => {

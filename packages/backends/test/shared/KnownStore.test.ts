@@ -1,4 +1,8 @@
-/** What a process does with each description of a store, as tables of cases. `test/identity` tries real servers. */
+/**
+ * `KnownStore.next` decides what a process does with the store that it finds when it reconnects: accept it, open it
+ * again, begin a new epoch, or fail. `home` is the store that the process opened first. `test/identity` uses real
+ * servers.
+ */
 import { maxEpoch, make as v } from "@weft/domain/core/commits/Version"
 import { StoreError } from "@weft/domain/StoreError"
 import { describe, expect, it } from "vitest"
@@ -44,7 +48,7 @@ const openHome = (reconnect = () => {}) => {
   return known
 }
 
-/** A server in the next epoch, whose previous one lacks the version that the process has seen. */
+/** A server in a new epoch, whose previous epoch ended before the version that the process has seen. */
 const diverged = (server: string, epoch: number) => ({
   server,
   version: v(epoch, 50),
@@ -53,32 +57,32 @@ const diverged = (server: string, epoch: number) => ({
 
 const cases: Record<string, ReadonlyArray<Exchange>> = {
   "its store after a restart": [[{ server: "second" }, "accept same"]],
-  "a harmless epoch": [[{ version: v(2, 0) }, "accept same"]],
-  "a loss in its epoch": [
+  "a new epoch without lost commits": [[{ version: v(2, 0) }, "accept same"]],
+  "lost commits in its epoch": [
     [{ version: v(1, 49) }, "new epoch at home"],
     [{ version: v(2, 0) }, "accept wentBack"]
   ],
   "an earlier epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
-  "a loss after which another process has begun an epoch": [[diverged("second", 2), "accept wentBack"]],
-  "a copy that has made that version itself": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
-  "the server that has made that version": [[{ hasMadeSeen: true }, "accept same"]],
+  "lost commits, after which another process has begun an epoch": [[diverged("second", 2), "accept wentBack"]],
+  "a copy that has committed its own version 1:50": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
+  "the server that has committed version 1:50": [[{ hasMadeSeen: true }, "accept same"]],
   "another store that is older, and then its own": [
     [{ ...elsewhere, createdMillis: 999 }, "Denied"],
     [{}, "accept same"]
   ],
-  "a store that was created at that time": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
-  "a store that was created since": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
+  "another store, created at time 1000": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
+  "another store, created after time 1000": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
   "no store, and later its own again": [
     [{ ...elsewhere, isNew: true }, "new epoch at new"],
     [{ ...elsewhere, version: v(2, 0) }, "accept emptied"],
     [{}, "new epoch at home"],
     [{ version: v(3, 0) }, "accept wentBack"]
   ],
-  "a complete backup in a new place": [
+  "a complete backup in a new location": [
     [restored(v(1, 50)), "open new"],
     [restored(v(1, 50)), "accept same"]
   ],
-  "an older backup in a new place": [
+  "an older backup in a new location": [
     [restored(v(1, 49)), "open new"],
     [restored(v(1, 49)), "accept wentBack"]
   ],
@@ -111,7 +115,7 @@ it.for<[string, ...Exchange]>([
     { version: v(2, 0), location: { name: "home", epochBounds: [v(1, 0), v(1, 50), v(2, 0)] } },
     "accept wentBack"
   ]
-])("a call sees a later version while an opening finds %s", ([, ...exchange]) => {
+])("a later version seen during a reconnect is kept, if the reconnect finds %s", ([, ...exchange]) => {
   const known = openHome()
   const asked = known.opening()
   known.note(v(1, 51), 1001)
@@ -119,13 +123,13 @@ it.for<[string, ...Exchange]>([
   expect(known.version).toBeGreaterThanOrEqual(v(1, 51))
 })
 
-it("a store that was created while the process still used its own is no successor", () => {
+it("another store is Denied if it was created while the process still used its own", () => {
   const known = openHome()
   known.note(home.version, 2000)
   play(known, [[{ ...elsewhere, createdMillis: 1500 }, "Denied"]])
 })
 
-it("an epoch that the caller has asked for is still asked for in a new place", () => {
+it("the caller's request for a new epoch is carried over to a new location", () => {
   const known = openHome()
   expect(known.next(known.opening(v(5, 0)), { ...home, ...restored(home.version) })).toMatchObject({ above: v(5, 0) })
 })

@@ -1,6 +1,6 @@
 /**
- * Rows of the log. Their format must never change, because existing files have to stay readable. Replay with
- * `WEFT_SEED=<seed> npx vitest run packages/backends/test/shared/logCodec.test.ts`.
+ * The encoding of rows in a store's commit log. It must never change, because existing files have to stay readable.
+ * Replay with `WEFT_SEED=<seed> npx vitest run packages/backends/test/shared/logCodec.test.ts`.
  */
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -78,7 +78,7 @@ it("a value gives the same row as text or as bytes, and is read back", () => {
   const writer = new LogWriter()
   const value = (): Value => {
     if (random.chance(0.3)) return numbers.encode(random.below(1000), 1, "")
-    // Short and long ones, beyond the first room of the writer, of ASCII and not.
+    // Short and long ones, beyond the writer's initial buffer, with and without non-ASCII characters.
     const s = random
       .pick(["", "a", "\x7f", "é", "\x80", "\u{1f600}"])
       .repeat(random.pick([1, 47, 48, 49, 1000, 40_000]))

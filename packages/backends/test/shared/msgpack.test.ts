@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Reader, Writer } from "../../src/internal/shared/msgpack.ts"
 
-it("lasting bytes equal what was written, and keep little other memory alive", () => {
+it("Reader.lastingBytes returns what was written, and retains at most 128 further bytes", () => {
   const skip = 8
   let views = 0
   for (const length of [0, 1, 64, 65, 247, 248, 70_000]) {

@@ -1,4 +1,4 @@
-/** Streams that begin together share one read of the log. */
+/** `sharedLogReads`: change streams that begin together share one read of the log (single-flight). */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Queue, Stream } from "effect"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
@@ -9,7 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "../../src/internal/shared/ChangeReader.ts"
 import { sharedLogReads } from "../../src/internal/shared/sharedLogReads.ts"
 
-it.effect("streams that begin together read the log once for each version, and get only their own commits", () =>
+it.effect("streams that begin together read the log once per start version, and get only their own commits", () =>
   Effect.gen(function* () {
     const keys = ["a", "b", "c", "d"].map((name) => encode([name]))
     const log = [...keys, ...keys].map((key, i): CommitRecord => ({
@@ -57,7 +57,7 @@ const setUp = Effect.gen(function* () {
   return { start, nextCall: Queue.take(calls) }
 })
 
-it.effect("a caller does not join a call that was sent before it came", () =>
+it.effect("a caller does not join a read that is already in flight", () =>
   Effect.gen(function* () {
     const { nextCall, start } = yield* setUp
     yield* start("a")
@@ -70,7 +70,7 @@ it.effect("a caller does not join a call that was sent before it came", () =>
 )
 
 it.effect.each(["before it is sent", "in flight"])(
-  "the others go on if the maker of a call is interrupted %s",
+  "the other callers get a result if the first caller of a read is interrupted %s",
   (when) =>
     Effect.gen(function* () {
       const { nextCall, start } = yield* setUp
@@ -84,7 +84,7 @@ it.effect.each(["before it is sent", "in flight"])(
     })
 )
 
-it.effect("all callers get the error of their call", () =>
+it.effect("all callers get the error of their shared read", () =>
   Effect.gen(function* () {
     const { nextCall, start } = yield* setUp
     const [callers, error] = [[yield* start("a"), yield* start("b")], unavailable("The store is away")]

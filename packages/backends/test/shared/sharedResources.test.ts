@@ -11,7 +11,7 @@ const counting = () => {
   return { counts, open, resources: new SharedResources<number, string>() }
 }
 
-it.effect("equal keys share a resource until the last user has left, and other passwords do not", () =>
+it.effect("equal keys share a resource until its last user has left, but different passwords don't", () =>
   Effect.gen(function* () {
     const { counts, open, resources } = counting()
     const first = yield* Scope.make()
@@ -29,7 +29,7 @@ it.effect("equal keys share a resource until the last user has left, and other p
   })
 )
 
-it.effect("a failed opening is not kept, and an opening outlives the user that began it", () =>
+it.effect("a failed acquisition is not cached, and an acquisition survives its first user's interruption", () =>
   Effect.gen(function* () {
     const { counts, open, resources } = counting()
     yield* Effect.flip(resources.use(["a"], Effect.andThen(open, Effect.fail("no"))))

@@ -1,4 +1,7 @@
-/** Streams that begin and end at any time, while a store runs their calls and answers them in any order. */
+/**
+ * A randomized test of `ChangeReader`: streams begin and end at any time, while the store's calls, responses and
+ * notifications are reordered. No stream may miss a commit.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import { TestClock } from "effect/testing"
@@ -12,10 +15,12 @@ import * as ChangeReader from "../../src/internal/shared/ChangeReader.ts"
 
 const keys = ["mails", "orders", "users"].map((name) => encode([name]))
 
-/** A store with a pool of connections, which only tells its listener to read the log. */
+/**
+ * A store with a pool of connections, whose notifications carry no data: they only wake the listener to read the log.
+ */
 class FarStore implements ChangeReader.ChangeSource {
   readonly commits: Array<CommitRecord> = []
-  /** What is on its way: a call, its response, or a notification. */
+  /** The messages in flight: calls, responses and notifications. */
   readonly travelling: Array<() => void> = []
   private readonly listeners = new Set<{ readonly channel: string; readonly wake: () => void }>()
 

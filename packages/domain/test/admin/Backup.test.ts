@@ -1,4 +1,4 @@
-/** Backups that are corrupt, too large or too slow, and restores that meet each other. `backupLaws.ts` has the rest. */
+/** Backups that are corrupt, too large or too slow, and concurrent restores. `backupLaws.ts` has the rest. */
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
@@ -40,7 +40,9 @@ const restore = (chunks: ReadonlyArray<Uint8Array>, options?: Backup.RestoreOpti
 
 const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
 
-/** Returns the version of the store and the bytes of its cells, except those that belong to the place. */
+/**
+ * Returns the version of the store and the bytes of its cells, except those about moves, which belong to the location.
+ */
 const contents = Effect.flatMap(Store, ({ engine }) =>
   Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] }), ({ ranges, version }) => ({
     version,
@@ -50,7 +52,7 @@ const contents = Effect.flatMap(Store, ({ engine }) =>
   }))
 )
 
-it.live("refuses a backup with any byte changed or missing, and leaves the store as it is", () =>
+it.live("restore refuses a backup with any byte changed or missing, and leaves the store as it is", () =>
   Effect.gen(function* () {
     const frames = yield* onNewStore(Effect.andThen(fill(1), backup))
     const bytes = Buffer.concat(frames)
@@ -102,7 +104,7 @@ it.live(
     })
 )
 
-it.live("leaves the store usable if it can't begin an epoch above the backup", () =>
+it.live("a restore that can't begin an epoch above the backup's fails, and leaves the store usable", () =>
   Effect.gen(function* () {
     const last = yield* onNewStore(backup, { version: Version.make(Version.maxEpoch, 0) })
     yield* fill(2)
@@ -128,7 +130,7 @@ const checkBackupWhile = (write: Effect.Effect<unknown, StoreError, Store>, coun
     assert.isTrue(restored.cells.join() === states.get(summary.version)?.join())
   })
 
-it.live(`ends although the store has forgotten its first version many times over (WEFT_SEED=${seed})`, () => {
+it.live(`a backup finishes although the log is truncated far past its start (WEFT_SEED=${seed})`, () => {
   const random = new Prng(seed)
   const change = Effect.suspend((): Effect.Effect<unknown, StoreError, Store> => {
     const key = random.below(2_000)
@@ -138,7 +140,7 @@ it.live(`ends although the store has forgotten its first version many times over
   return onNewStore(checkBackupWhile(write, 1_500), { limits: { recentCommits: 4 } })
 })
 
-it.live("ends although more changes come during one page than it keeps in memory", () =>
+it.live("a backup finishes although more changes arrive during one page than it buffers", () =>
   Effect.gen(function* () {
     yield* fill(40)
     const large = "x".repeat(2 * 1024 * 1024)
@@ -152,7 +154,7 @@ it.live("ends although more changes come during one page than it keeps in memory
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("ends although a writer commits a large batch in each round trip of the change stream", () =>
+it.live("a backup finishes although a large batch is committed in each round trip of its change stream", () =>
   Effect.gen(function* () {
     const backend = MemoryBackend.make({ limits: { recentCommits: 1_500 } })
     const writer = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
@@ -172,7 +174,7 @@ it.live("ends although a writer commits a large batch in each round trip of the 
   })
 )
 
-it.live("fails without its last frame if the store forgets commits, or begins an epoch", () =>
+it.live("a backup fails, and does not verify, if the log is truncated under it or an epoch begins", () =>
   Effect.gen(function* () {
     const queue = DQueue.make("burst", { value: Schema.Int })
     const burst = Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8], queue.offer, { discard: true })
@@ -192,7 +194,7 @@ it.live("fails without its last frame if the store forgets commits, or begins an
   })
 )
 
-it.live("of two restores at the same time, the later one wins, and the other one says so", () =>
+it.live("of two concurrent restores, the later one wins, and the earlier one fails", () =>
   Effect.gen(function* () {
     const [first, second] = yield* Effect.forEach([100, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
     const other = yield* Effect.cached(Effect.provideService(Effect.orDie(restore(second!)), Store, yield* Store))
@@ -202,7 +204,7 @@ it.live("of two restores at the same time, the later one wins, and the other one
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("does not end if the backup is another one when it is read again", () =>
+it.live("a restore fails, and leaves the store blocked, if the backup differs on its second read", () =>
   Effect.gen(function* () {
     const backups = yield* Effect.forEach([2, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
     const { message } = yield* reasonOf(Backup.restore(Stream.suspend(() => Stream.fromIterable(backups.pop()!))))
@@ -234,7 +236,7 @@ for (const [name, layer] of [
   )
 }
 
-it.live("a slow reader of changes does not take a value from before a restore for one of the backup's schema", () =>
+it.live("a slow change stream does not decode a value from before a restore with the backup's schema", () =>
   Effect.gen(function* () {
     const Euros = Schema.Struct({ price: Schema.Int })
     const value = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
@@ -270,7 +272,7 @@ const killedRestore = Effect.fnUntraced(function* (chunks: ReadonlyArray<Uint8Ar
   yield* Fiber.await(yield* Effect.forkChild(restore(chunks, { onProgress })))
 })
 
-it.live("a restore without `replace` keeps what is written while it verifies the backup", () =>
+it.live("a restore without `replace` fails with NotEmpty if a write commits while it verifies", () =>
   Effect.gen(function* () {
     const chunks = yield* onNewStore(Effect.andThen(fill(3), backup))
     const write = Effect.provideService(Effect.orDie(notes.set(7, "new")), Store, yield* Store)
@@ -280,7 +282,7 @@ it.live("a restore without `replace` keeps what is written while it verifies the
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("a restore that gets no epoch leaves the identity of the store, and the marker of a killed restore", () =>
+it.live("a restore that fails at maxEpoch keeps the store's identity, and the marker of a killed restore", () =>
   Effect.gen(function* () {
     const last = yield* onNewStore(backup, { version: Version.make(Version.maxEpoch, 0) })
     const origin = Operation.make(Store, "look", (tx) => tx.get(originKey)?.bytes)
@@ -305,13 +307,13 @@ it.live("no process finds the cleanup actions of a killed restore, and the next 
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it("a backup has exactly the commits up to its version, whichever of its reads they overtake", () =>
+it("a backup has exactly the commits up to its version, whichever of its reads they race with", () =>
   beforeEachCall("read", ({ fast, overtaken }) =>
     Effect.gen(function* () {
       const versions: Array<number> = []
       const next = Effect.suspend(() => Tx.versioned(notes.set(versions.length, "new")))
       const writeOne = Effect.map(next, ({ version }) => versions.push(version))
-      // The writer goes on while the answer to that read is on its way.
+      // The writer continues while the response to the backup's read is in flight.
       const act = Effect.forkDetach(Effect.replicateEffect(Effect.delay(writeOne, 1), 3))
       let chunks: ReadonlyArray<Uint8Array> = []
       yield* fast(writeOne)
@@ -356,7 +358,7 @@ describe("a backup to a file", () => {
         }))
     })
 
-  it.live("is private, and removes only what a killed backup to its path has left", () =>
+  it.live("has mode 600, and removes only the temporary files of killed backups to its path", () =>
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const others = ["shop.old", "site.0123456789abcdef.part"]
@@ -368,7 +370,7 @@ describe("a backup to a file", () => {
     )
   )
 
-  it.live("replaces no file, also none that appears meanwhile", () =>
+  it.live("does not overwrite a file that is created while it runs", () =>
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const onProgress = () => Effect.orDie(fs.writeFileString(`${folder}/shop`, "mine"))
@@ -379,7 +381,7 @@ describe("a backup to a file", () => {
     )
   )
 
-  it.live("is on the disk before it gets its name, and its name before the call returns", () =>
+  it.live("syncs the data before the file gets its final name, and syncs again afterwards", () =>
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const hasName: Array<boolean> = []
@@ -390,7 +392,7 @@ describe("a backup to a file", () => {
     )
   )
 
-  it.live("gets no name if the disk has changed its bytes", () =>
+  it.live("fails and leaves no file if the written bytes are corrupt", () =>
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const lossy = withFiles(fs, (file) => ({ writeAll: (bytes) => file.writeAll(bytes.subarray(0, -1)) }))

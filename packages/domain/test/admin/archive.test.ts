@@ -1,4 +1,6 @@
-/** What an import refuses, and what it says. */
+/**
+ * `Archive.export` and `Archive.import`: the text format, the errors for invalid input, and what an import preserves.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -41,7 +43,7 @@ const load = (content: string, options?: Archive.ImportOptions, into: typeof col
   Stream.runCollect(Archive.import(into, Stream.succeed(content), options))
 
 describe("an export", () => {
-  it("can be read", async () => {
+  it("is readable JSON, one record per line", async () => {
     const lines = (await run(text)).split("\n")
     expect(JSON.parse(lines[0]!)).toMatchObject({ weft: 1, collections: [{ name: "inbox" }, { name: "users" }] })
     expect(lines.slice(1)).toEqual([
@@ -63,7 +65,7 @@ describe("an export", () => {
     expect(error.message).toContain("is being restored")
   })
 
-  it("can be changed", async () => {
+  it("can be edited before it is imported", async () => {
     const changed = (await run(text)).replace('{"key":"bob"', '{"key":"eve","value":{"name":"Eve"}}\n\n{"key":"bob"')
     const seen = await run(Effect.andThen(load(changed), Effect.all([users.keys(), users.size])))
     expect(seen).toEqual([["ada", "bob", "eve"], 3])
@@ -86,7 +88,7 @@ describe("an import refuses", () => {
     ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
     ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6, "has a key that does not match"],
     ["an unknown schema", (all) => all.replace('"key":"bob"', '"schema":2,"key":"bob"'), 6, "names a schema"],
-    ["something behind the end", (all) => `${all}{}`, 8, "is after the last line"],
+    ["text after the last line", (all) => `${all}{}`, 8, "is after the last line"],
     ["a key that is too long", (all) => all.replace('"key":"bob"', `"key":"${"\\u0001".repeat(5000)}"`), 6, "key"]
   ]
   for (const [name, change, line, message] of wrong) {
@@ -148,7 +150,7 @@ describe("an import refuses", () => {
     expect(keys).toEqual(["eve"])
   })
 
-  it("a value that fails a check of the program's own", async () => {
+  it("a value that fails a custom check of its Schema", async () => {
     const even = DMap.make("even", {
       key: Schema.String,
       value: Schema.Int.check(Schema.makeFilter((n) => n % 2 === 0))
@@ -165,7 +167,7 @@ describe("an import refuses", () => {
     expect(error.message).toContain("is a DQueue in the store")
   })
 
-  it("a store that has other keys under the name, and removes nothing", async () => {
+  it("a store that has another key type under the name, and removes nothing", async () => {
     const content = await run(text)
     const other = DMap.make("users", { key: Schema.Int, value: User })
     const refused = Effect.flip(load(content, { replace: true }))
@@ -199,11 +201,11 @@ it("an import keeps values of an old Schema for the migrations of the collection
   expect(Schema.is(entry!.value!)({ first: "Eve" })).toBe(true)
 })
 
-it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>
+it("values of many generated Schemas round-trip through export and import", { timeout: 3_600_000 }, () =>
   run(checkGeneratedExports(isFullScale ? 1_000 : 10))
 )
 
-it("neither an export nor an import takes a collection that is half dropped", async () => {
+it("export and import refuse a collection that is half dropped", async () => {
   const dropped = Effect.flip(Migrations.drop(users, { onProgress: () => Effect.fail("stop") }))
   await run(
     Effect.gen(function* () {
@@ -224,7 +226,7 @@ it("an export refuses a handle of another kind, and collections of two stores", 
   await expect(run(Effect.provide(Stream.runDrain(both), Other.layerMemory))).rejects.toThrow("different stores")
 })
 
-it("an import keeps the jobs that SQL has added, unless it replaces them", () =>
+it("an import refuses a job queue with jobs in its SQL inbox, unless it replaces them", () =>
   run(
     Effect.gen(function* () {
       const jobs = DJobs.make("jobs", { value: Schema.Int })
@@ -237,7 +239,7 @@ it("an import keeps the jobs that SQL has added, unless it replaces them", () =>
     })
   ))
 
-it("a subscription reads no message again after an import, although a later one had expired", () =>
+it("a subscription keeps its position after an import, even if an unread message had expired", () =>
   run(
     Effect.gen(function* () {
       const topic = DTopic.make("news", { value: Schema.Int })

@@ -1,6 +1,6 @@
 /**
- * Collections opened without the program that made them: the values of each kind, those of earlier Schemas, and what
- * cannot be read or should not be written.
+ * `Catalog` opens collections from their stored Schemas alone, without the application's typed handles. Covers each
+ * kind, values of earlier Schemas, and collections that are unreadable or read-only.
  */
 import { assert, describe, it } from "@effect/vitest"
 import * as DateTime from "effect/DateTime"
@@ -70,7 +70,7 @@ const find = (name: string) =>
 const run = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(self, Store.layerMemory)
 
 describe("Catalog", () => {
-  it.effect("opens each kind, and its export equals that of the program", () =>
+  it.effect("opens each kind of collection, and exports the same as the application's handles", () =>
     Effect.gen(function* () {
       yield* fill
       const entries = yield* Catalog.list
@@ -91,7 +91,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("writes what the program reads, under its own schema", () =>
+  it.effect("writes values that the application's handle reads, and rejects invalid ones", () =>
     Effect.gen(function* () {
       yield* fill
       const people = yield* find("people")
@@ -101,14 +101,14 @@ describe("Catalog", () => {
       const failure =
         people.kind === "DMap" ? yield* Effect.flip(people.handle.set(["bob", 2], { city: 7 })) : undefined
       assert.strictEqual(failure?.reason._tag, "InvalidInput")
-      // Another schema would have got a number of its own.
+      // The write has added no entry to the catalog.
       assert.strictEqual((yield* Catalog.list).length, Object.keys(cellar).length)
       const again = DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Address })
       assert.strictEqual((yield* again.keys()).length, 2)
     }).pipe(run)
   )
 
-  it.effect("reads values of earlier Schemas, and refuses what it cannot check", () =>
+  it.effect("reads values of earlier Schemas, and is read-only if it can't validate a transformation", () =>
     Effect.gen(function* () {
       const old = DMap.make("dates", { key: Schema.String, value: Schema.Number })
       yield* old.set("old", 5)
@@ -130,7 +130,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("writes times, and refuses numbers that are none", () =>
+  it.effect("accepts timestamps, and rejects those out of range", () =>
     Effect.gen(function* () {
       const auctions = DMap.make("auctions", {
         key: Schema.DateTimeUtcFromMillis,
@@ -148,7 +148,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("offers without a capacity, and the program counts the item", () =>
+  it.effect("an offer through the catalog counts towards a bounded queue's capacity", () =>
     Effect.gen(function* () {
       const bounded = DQueue.make("bounded", { value: Schema.String, capacity: 2 })
       yield* bounded.offer("a")
@@ -158,7 +158,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("opens a collection whose value is a symbol, and all others beside it", () =>
+  it.effect("opens a collection whose value is a symbol", () =>
     Effect.gen(function* () {
       const symbol = Symbol.for("weft")
       yield* DRef.make("symbol", { value: Schema.UniqueSymbol(symbol), initial: symbol }).set(symbol)
@@ -167,7 +167,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("has a topic from its first subscription on, and bytes from their first length on", () =>
+  it.effect("lists a DTopic after its first subscribe, and a DBytes after its first resize", () =>
     Effect.gen(function* () {
       yield* cellar.news.subscribe("reader")
       yield* cellar.photo.resize(3)
@@ -181,7 +181,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("names a collection whose type only its program knows", () =>
+  it.effect("lists a collection with a custom declared type as unreadable", () =>
     Effect.gen(function* () {
       const own = DRef.make("own", {
         value: Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined }),
@@ -199,7 +199,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("lists a collection with a corrupted schema, and all others beside it", () =>
+  it.effect("lists a collection with a corrupt schema as unreadable, and still lists the others", () =>
     Effect.gen(function* () {
       yield* cellar.visits.add(3)
       const { engine } = yield* Store

@@ -1,4 +1,8 @@
-/** If `check` passes, the release can update each entry. Also for defaults, and for stores that have missed releases. */
+/**
+ * If `Migrations.check` finds no error, the new release can update every stored entry without losing data. Covers
+ * dropped fields, defaults, and stores that have skipped releases. A reversal is a migration that undoes an earlier
+ * change.
+ */
 import { assert, it } from "@effect/vitest"
 import { DateTime, Effect, Layer, Logger, Option, Schema, SchemaGetter } from "effect"
 import { DDoc, DJobs, DMap, DQueue, DRef, DTopic, Migrations, Store } from "../../src/index.ts"
@@ -27,7 +31,7 @@ const rename = (user: object) => ({ ...user, name: "Eve" })
 const dropNote = Migrations.migration(Noted, ({ name }) => ({ name }))
 
 for (const written of ["never", "before", "after"]) {
-  it.effect(`check reports a dropped optional field, and its advice works (that Schema wrote: ${written})`, () =>
+  it.effect(`check reports a dropped optional field, and its advice works (the new Schema wrote: ${written})`, () =>
     Effect.gen(function* () {
       if (written === "before") yield* mapOf(Named).set(0, { name: "Bob" })
       yield* mapOf(Noted).set(1, noted)
@@ -104,7 +108,7 @@ it.effect("check reports a value that a reverse migration can't update, or that 
   }).pipe(inMemory)
 )
 
-it.effect("entries that can't be updated don't hide one that stops the start", () =>
+it.effect("layerCheck fails for an unreadable entry, even after many that only can't be updated", () =>
   Effect.gen(function* () {
     const Short = text.check(Schema.makeFilter((name) => name.length < 4))
     const Any = text.check(Schema.makeFilter(() => true))
@@ -131,7 +135,7 @@ const defaults = {
 }
 
 for (const [name, fallback] of Object.entries(defaults)) {
-  it.live(`check refuses only a default that gives two results: a ${name}`, () =>
+  it.live(`check refuses a default only if it is nondeterministic: a ${name}`, () =>
     Effect.gen(function* () {
       const Planned = plannedWith(fallback)
       const user = { name: "Ada" }
@@ -200,7 +204,7 @@ it.effect("check reports a field that a document has dropped from an object that
   }).pipe(inMemory)
 )
 
-it.effect("a store that has missed a change and its reversal opens, also with still older values", () =>
+it.effect("a store that has skipped a change and its reversal is readable, even with still older values", () =>
   Effect.gen(function* () {
     yield* mapOf(Named).set(0, { name: "Bob" })
     yield* mapOf(Noted).set(1, noted)
@@ -219,7 +223,7 @@ const nestings: Record<string, readonly [(user: Any) => Any, unknown]> = {
 }
 
 for (const [name, [nest, value]] of Object.entries(nestings)) {
-  it.effect(`a \`from\` that misses only optional fields in ${name} is no reversal, and a real one has a way out`, () =>
+  it.effect(`a \`from\` that is wrong only in optional fields of ${name} is refused, and its advice works`, () =>
     Effect.gen(function* () {
       yield* mapOf(nest(Noted)).set(0, value)
       const Next = nest(Noted).annotate({ storedVersion: 2 })
@@ -239,7 +243,7 @@ for (const [name, [nest, value]] of Object.entries(nestings)) {
   )
 }
 
-it.effect("a new meaning of a number with a wrong `from` is not taken for a reversal", () =>
+it.effect("a migration from euros to cents with a wrong `from` fails, and is not mistaken for a reversal", () =>
   Effect.gen(function* () {
     yield* mapOf(Schema.Number).set(0, 1)
     const Cents = Schema.Number.annotate({ storedVersion: 2 })

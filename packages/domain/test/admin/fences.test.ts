@@ -1,4 +1,8 @@
-/** `migrate` and `drop` fence off other processes, and `reset` does not, for every kind of collection. In simulated time. */
+/**
+ * `migrate` and `drop` fence off other processes, and `reset` does not, for every kind of collection. `inOld` and
+ * `inNew` run effects in two processes, in simulated time. A successor is a new collection with the name of a dropped
+ * one.
+ */
 import { Deferred, Effect, Fiber, Option, Schedule, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -85,7 +89,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   ) => it(name, () => new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(Effect.flatMap(setUp, test)))))
 
   simulate(
-    "after reset the store is empty, and every process goes on, or uses another Schema",
+    "after reset the store is empty, and every process can write again, even with another Schema",
     Effect.fnUntraced(function* ({ inNew, inOld, start }) {
       const all = kinds()
       const exported = (run: typeof inOld) =>
@@ -133,7 +137,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
     )
 
   simulate(
-    "indexes, workers and latches of another process begin anew after a reset",
+    "indexes, workers and latches of another process start from scratch after a reset",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const indexes = { n: { key: Schema.Int, of: ({ n }: typeof one) => [n], unique: true } }
       const [map, jobs] = [DMap.indexed("map", { ...older, indexes }), DJobs.make("jobs", { value: key, result: key })]
@@ -193,7 +197,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "after drop, an old process does not take the keys and counters of the successor for its own",
+    "after drop, an old process fails to read the keys and counters of the successor",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const set = () => DSet.make("name", { value: key })
       const map = () => DMap.make("name", older)
@@ -236,7 +240,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a process that has opened a name while it was free does not take another collection for its own",
+    "a handle opened on an unused name fails once a collection of another kind has that name",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       // The name is new in the first round. Later the other collection has a dropped Schema, or a new one.
       for (const value of [New, New, key] as const) {
@@ -254,7 +258,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a process that calls drop can use its handles, also if another one was faster",
+    "a process that calls drop can use its handles, even if another process dropped the collection first",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const map = DMap.make("name", older)
       yield* inOld(map.set("a", one))
@@ -274,7 +278,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a reader records its migration, also if the first old value is written after its start",
+    "a process that only reads stores its migration, even if the first old value is written after its start",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const value = Schema.Struct({ n: Schema.Number, unit: Schema.optionalKey(key) })
       const toCents = Migrations.migration(Old, ({ n }) => ({ n: n * 100, unit: "cent" }))
@@ -316,7 +320,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a fence survives a restore, and a fence after a restore is never taken for an earlier one",
+    "a fence survives a restore, and a fence after a restore is never mistaken for an earlier one",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const backUp = inNew(Stream.runCollect(Backup.stream()))
       const restore = (chunks: ReadonlyArray<Uint8Array>) =>
@@ -328,7 +332,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       yield* Effect.flatMap(backUp, restore)
       yield* inOld(Effect.andThen(fails(old.set("b", one), "SchemaMismatch"), current.set("b", initial)))
       yield* restore(before)
-      // A refused write asks no store, so only a read tells the process of the restore.
+      // A fenced write fails without calling the store, so the process learns of the restore only by a read.
       yield* inOld(Effect.andThen(old.size, old.set("b", one)))
       yield* inNew(Migrations.drop("map"))
       yield* inOld(fails(current.set("c", initial), "SchemaMismatch", /was dropped/))
@@ -370,13 +374,13 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       yield* inCurrent(Effect.repeat(current.set("b", initial), { times: 1 }))
       yield* inNew(Migrations.migrate(DMap.make("map", { key, value: Widest, migrations })))
       yield* inOld(fails(reader.set("c", one), "SchemaMismatch"))
-      // The new revision costs it no retry of its own policy.
+      // The new revision does not use up a retry of the caller's Schedule.
       yield* inCurrent(Tx.transactWith({ retry: Schedule.recurs(0) })(current.set("c", initial)))
     })
   )
 
   simulate(
-    "a handler that is running may finish, and the workers of an old process end",
+    "after migrate, an old process finishes its running handlers, and its workers fail",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const [queue, jobs] = [DQueue.make("queue", olderValues), DJobs.make("jobs", { value: Old })]
       const [nextQueue, nextJobs] = [

@@ -77,7 +77,7 @@ const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
 }
 
 for (const [name, [[before, old], [after, next], ...earlier]] of Object.entries(changes)) {
-  it.effect(`${name}: the rolling deploy, its way back, and the deploy once more`, () =>
+  it.effect(`${name}: the rolling deploy works, and so do its rollback and a redeploy`, () =>
     Effect.gen(function* () {
       const [up, down] = [({ id }: any) => ({ id, ...next }), ({ id }: any) => ({ id, ...old })]
       const step1 = () => release(before, Migrations.migrationBack(struct(after), down, { up }))
@@ -109,7 +109,7 @@ for (const [name, [[before, old], [after, next], ...earlier]] of Object.entries(
   )
 }
 
-it.effect("the errors on the way back from a required field lead to its end", () =>
+it.effect("following the advice of each error completes the rollback of a required field", () =>
   Effect.gen(function* () {
     const up = ({ id }: any) => ({ id, plan: "free" })
     const back = (options: Migrations.BackOptions<any, any>) =>

@@ -1,4 +1,7 @@
-/** Migrations there and back, with Schemas that wait, and new optional fields in generated Schemas. */
+/**
+ * `Migrations.migrate`, `drop` and `reset`: rollbacks, asynchronous Schemas, new optional fields, and concurrent
+ * writes.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Option, Schema, SchemaGetter } from "effect"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
@@ -17,7 +20,7 @@ import { Sim } from "../../testing/Sim.ts"
 
 const key = Schema.String
 
-it.live("an old program that starts after migrate is fenced off, until migrate has gone back", () =>
+it.live("an old release that starts after migrate is fenced off, until the migration is rolled back", () =>
   Effect.gen(function* () {
     const migrations = [Migrations.migration(Schema.Int, String)]
     const old = () => DQueue.make("q", { value: Schema.Int })
@@ -39,7 +42,7 @@ it.live("an old program that starts after migrate is fenced off, until migrate h
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("a reverse migration does not convert the values of an earlier Schema that also fit its own", () =>
+it.live("a reverse migration does not convert the values of an earlier Schema that also match its `from`", () =>
   Effect.gen(function* () {
     const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
     const first = DMap.make("m", { key, value: Schema.Struct({ price: Schema.Int }) })
@@ -111,7 +114,7 @@ it.live("an older version reads every value with a new optional field, and write
 
 const inMemory = Effect.provide(Store.layerMemory)
 const Euros = Schema.Struct({ price: Schema.Int.check(Schema.isLessThan(1e9)) })
-/** Every value of `Euros` fits, but means something else. */
+/** Accepts every value of `Euros`, which however means something else. */
 const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(key) })
 const toCents = Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))
 
@@ -126,7 +129,7 @@ const atFirst = <E, R>(first: Effect.Effect<unknown, E, R>, later: Effect.Effect
 
 for (const isFencedByAnother of [false, true])
   it.live(
-    `migrate converts a value that is written after its first look, fenced by another: ${isFencedByAnother}`,
+    `migrate converts a value that is written after its first pass, fenced by another migrate: ${isFencedByAnother}`,
     () =>
       Effect.gen(function* () {
         const [old, next] = [prices(Euros), prices(Cents, toCents)]
@@ -147,7 +150,7 @@ it.live("migrate of the old release does not forget that its values need a migra
   }).pipe(inMemory)
 )
 
-it.live("migrate with `ahead` leaves an empty collection to the running release", () =>
+it.live("migrate with `ahead` does not fence the running release off an empty collection", () =>
   Effect.gen(function* () {
     const running = prices(Euros)
     yield* Effect.andThen(running.set("tea", { price: 3 }), running.clear)
@@ -156,7 +159,7 @@ it.live("migrate with `ahead` leaves an empty collection to the running release"
   }).pipe(inMemory)
 )
 
-it.live("migrate takes no map for empty whose entries come after more than 10,000 index cells", () =>
+it.live("migrate does not mistake a map for empty if its entries follow more than 10,000 index cells", () =>
   Effect.gen(function* () {
     const indexes = { many: { key: Schema.Int, of: () => Array.from({ length: 1_000 }, (_, i) => i) } }
     const map = DMap.indexed("prices", { key, value: Euros, indexes })
@@ -185,7 +188,7 @@ it("migrate retires no Schema under which a value is written meanwhile, or impor
 
 const fillForTwoSteps = prices(Euros).setMany(Array.from({ length: 520 }, (_, price) => [`${price}`, { price }]))
 
-it.live("a drop that another has overtaken leaves the successor alone", () =>
+it.live("a slow drop does not delete a new collection of that name, created after a second drop", () =>
   Effect.gen(function* () {
     const successor = Effect.andThen(Migrations.drop("prices"), prices(key).set("tea", "new"))
     yield* Effect.andThen(fillForTwoSteps, Migrations.drop("prices", { onProgress: atFirst(successor) }))
@@ -193,7 +196,7 @@ it.live("a drop that another has overtaken leaves the successor alone", () =>
   }).pipe(inMemory)
 )
 
-it.live("a drop removes a cell that a cleanup writes behind it", () =>
+it.live("a drop removes a cell that a cleanup writes into a range that is already deleted", () =>
   Effect.gen(function* () {
     const cell = encode(["prices", false])
     const write = Operation.make(Store, "cleanup", (tx) => tx.set(cell, fromCounter(1)))

@@ -1,7 +1,8 @@
 /**
- * One line of releases meets several stores, of which all but the first miss some. Releases add fields of each kind,
- * drop them with and without a migration, and revert. The developer runs `check` on the stores that get a release, and
- * only follows its advice. That must end in a release that reads and updates each entry of each of these stores.
+ * A random series of releases is deployed to several stores. All but the first store skip some releases. Releases add
+ * fields of each kind, drop them with and without a migration, and revert. The developer runs `check` on the stores
+ * that get a release, and only follows its advice. That must end in a release that reads and updates each entry of each
+ * of these stores.
  */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, Logger, Schema } from "effect"
@@ -84,7 +85,7 @@ class History {
     this.outcomes = outcomes
   }
 
-  /** Returns the release as the first error of a store advises it. */
+  /** Returns the release, changed as the error `message` of `check` advises. */
   private advised(release: Release, { last }: Tenant, message: string): Release {
     this.log.push(message)
     const version = /storedVersion: (\d+)/.exec(message)?.[1]

@@ -1,4 +1,7 @@
-/** Values are the same if they hold the same data, whatever `Equal` says. */
+/**
+ * Structural equality (`isSameValue`, `looksSame`, `contentText`): values are the same if they hold the same data,
+ * whatever `Equal` says.
+ */
 import { BigDecimal, Chunk, DateTime, Duration, Equal, Hash, HashMap, HashSet, Option, Redacted, Result } from "effect"
 import { expect, it } from "vitest"
 import { contentText, isSameValue, looksSame } from "../../src/backend/content.ts"

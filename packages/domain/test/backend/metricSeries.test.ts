@@ -1,4 +1,4 @@
-/** The names in the labels of metrics stay bounded, and those of a dropped collection go. */
+/** The cardinality of metric labels stays bounded, and the series of a dropped collection are removed. */
 import { Context, Effect, Exit, Layer, Metric, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -71,7 +71,7 @@ it("a conflict counts once for its collection, on many keys or on a range", () =
   })
 })
 
-it("the longest unused collection goes, and the series of the application stay", () => {
+it("the least recently used collection's series are evicted, but not the application's own", () => {
   const { context, lose } = engine()
   Metric.counter("own", { attributes: { collection: "cart/0" } }).updateUnsafe(1, context)
   for (let i = 0; i < 1_200; i++) {
@@ -87,7 +87,7 @@ it("the longest unused collection goes, and the series of the application stay",
 it.each([
   ["Dropped", { stock: 1 }],
   ["Outdated", { carts: 1, stock: 1 }]
-] as const)("after the error %s of a collection, the conflicts are %j", (code, left) => {
+] as const)("after the error %s of a collection, the remaining conflict series are %j", (code, left) => {
   const { context, lose } = engine()
   for (const name of ["carts", "stock"]) lose(name, "tea")
   const error = storeError(new SchemaMismatch({ message: "No", collection: "carts", code }))
@@ -98,7 +98,7 @@ it.each([
 const mails = DJobs.make("mails", { value: Schema.Int })
 const job = { id: "a", name: undefined, attempts: 1, waitedMillis: 0, trace: undefined }
 
-it.each(["runs", "gauges"])("the longest unused queue goes: %s", (kind) =>
+it.each(["runs", "gauges"])("the least recently used queue's series are evicted: %s", (kind) =>
   Effect.gen(function* () {
     const counts = Effect.succeed(yield* mails.counts)
     const use = (name: string) =>

@@ -1,11 +1,11 @@
-/** When the log says that an outage has ended. In simulated time. */
+/** `OutageLog` reports the end of an outage only when a probe reaches the same store again. In simulated time. */
 import { Effect, FiberSet, Logger } from "effect"
 import { expect, it } from "vitest"
 import { otherStore } from "../../src/backend/identity/identityMessages.ts"
 import { OutageLog } from "../../src/backend/OutageLog.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-it("an answer from another store ends no outage", () => {
+it("a response from a different store does not end an outage", () => {
   const levels: Array<string> = []
   const program = Effect.gen(function* () {
     const fork = yield* FiberSet.makeRuntime()

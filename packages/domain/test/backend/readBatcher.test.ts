@@ -1,4 +1,7 @@
-/** When the batcher of remote stores sends its calls, in simulated time. */
+/**
+ * `ReadBatcher` combines the reads of a remote store into calls. These tests check when it sends them, in simulated
+ * time.
+ */
 import * as Effect from "effect/Effect"
 import { expect, it } from "vitest"
 import * as ReadBatcher from "../../src/backend/ReadBatcher.ts"
@@ -9,7 +12,10 @@ import { Sim } from "../../testing/Sim.ts"
 
 const concurrently = { concurrency: "unbounded" } as const
 
-/** Reads each group of keys at once, each key by itself, the groups 2 ms apart. Returns the time and the keys of each call. */
+/**
+ * Starts the groups 2 ms apart. Each letter of a group is a key, and these are read concurrently. Returns the time and
+ * the keys of each call.
+ */
 const callsIfFirstTakes = async (firstMillis: number, ...groups: Array<string>): Promise<ReadonlyArray<string>> => {
   const sim = new Sim()
   const calls: Array<string> = []
@@ -30,23 +36,23 @@ const callsIfFirstTakes = async (firstMillis: number, ...groups: Array<string>):
   return calls
 }
 
-it("a few reads are sent at once, up to maxCalls", async () => {
+it("a few reads are sent immediately, up to maxCalls", async () => {
   expect(await callsIfFirstTakes(10, "a", "b", "c", "d", "e")).toEqual(["0 ms: a", "2 ms: b", "4 ms: c", "10 ms: de"])
 })
 
-it("beside many reads, further ones wait and share the next call", async () => {
+it("while many reads are in flight, further ones wait and share the next call", async () => {
   expect(await callsIfFirstTakes(10, "abc", "d", "e")).toEqual(["0 ms: abc", "10 ms: de"])
 })
 
-it("they are sent as soon as they are as many as those in flight", async () => {
+it("waiting reads are sent as soon as they are as many as those in flight", async () => {
   expect(await callsIfFirstTakes(10, "abc", "d", "ef")).toEqual(["0 ms: abc", "4 ms: def"])
 })
 
-it("they pass a slow call after 50 ms", async () => {
+it("waiting reads are sent after 50 ms, even if a slow call is still in flight", async () => {
   expect(await callsIfFirstTakes(10_000, "abc", "d", "e")).toEqual(["0 ms: abc", "52 ms: de"])
 })
 
-it("a call has equal keys and ranges once, and each read gets its own", async () => {
+it("a call deduplicates keys and ranges, and each read gets its own results", async () => {
   const cellOf = (key: string) => ({ version: 1, value: fromCounter(key.charCodeAt(0)) })
   const replyTo = ({ keys, ranges }: ReadRequest) => ({
     version: 1,

@@ -1,4 +1,7 @@
-/** The read cache of remote stores: its memory, and what it knows when responses have only some channels. */
+/**
+ * The read cache of remote stores: its memory limit, its eviction order, and its correctness when responses report the
+ * changes of only some channels.
+ */
 import { expect, it } from "vitest"
 import { cacheUpdateOf } from "../../src/backend/cacheUpdates.ts"
 import { ReadCache } from "../../src/backend/ReadCache.ts"
@@ -36,7 +39,7 @@ it.each([10, 1000, maxBytes / 64, maxBytes])("values of %i bytes never take more
   expect(logged.at(-1)).toBe(keys.at(-1))
 })
 
-it("a key that is overwritten again and again counts once, and pushes out no other", () => {
+it("a key that is overwritten again and again counts once, and evicts no other", () => {
   const cache = new ReadCache(maxBytes)
   const value = new Value(new Uint8Array(1000))
   keys.forEach((_, since) => {
@@ -77,13 +80,13 @@ const soleProcess = (cache = new ReadCache(maxBytes), valueBytes = 3) => {
 it.each([
   ["blindly", false],
   ["after a check that their keys are free", true]
-])("cells that are only written %s push out none that was read", (_, checks) => {
+])("cells that are only written %s evict none that was read", (_, checks) => {
   const { cached, fetch, write } = soleProcess()
   const [fetched, promoted] = [longKeys.slice(0, 30), longKeys.slice(30, 60)]
   for (const key of fetched) fetch(key)
   promoted.forEach(write)
   expect(cached(promoted)).toEqual(promoted)
-  // An update of a cell that was read keeps its place.
+  // An update of a cell that was read keeps its status as read.
   fetched.forEach(write)
   for (const key of longKeys.slice(60)) {
     if (checks) fetch(key, true)
@@ -93,7 +96,7 @@ it.each([
   expect(cached(longKeys.slice(-10))).toEqual(longKeys.slice(-10))
 })
 
-it("cells that are only written use all free memory, and leave it to those that are read", () => {
+it("cells that are only written use all free memory, and are evicted for those that are read", () => {
   const [written, fetched] = [longKeys.slice(0, 140), longKeys.slice(140, 280)]
   const filled = soleProcess()
   written.forEach(filled.write)
@@ -133,7 +136,7 @@ it("a range that is used again and again outlasts many that are read once", () =
   expect(keys.filter((key) => cache.range(rangeAt(key)) !== undefined)).toEqual(keys.slice(169, 200))
 })
 
-it("a range is dropped if the log has forgotten commits since its last use", () => {
+it("a range is dropped if the log was truncated past its last use", () => {
   const cache = new ReadCache(maxBytes)
   const ranges = [rangeAt("quiet"), rangeAt(keys[0]!)]
   cache.addRead({ keys: [], ranges }, { version: 0, cells: [], ranges: [[], []] }, cache.ask())
@@ -144,7 +147,7 @@ it("a range is dropped if the log has forgotten commits since its last use", () 
   expect(cache.range(ranges[1]!)).toBeUndefined()
 })
 
-it("ranges that have changed don't push out one that has not", () => {
+it("ranges that have changed don't evict one that has not", () => {
   const cache = new ReadCache()
   const add = (key: string, version: number) =>
     cache.addRead({ keys: [], ranges: [rangeAt(key)] }, { version, cells: [], ranges: [[]] }, cache.ask())
@@ -168,7 +171,10 @@ const cellRanges: ReadonlyArray<Range> = [...prefixes, encode(["mails"])].map((s
   end: prefixEnd(start)
 }))
 
-/** One process with a cache and several calls in flight, beside others. Returns how often each case was checked. */
+/**
+ * One process with a cache and several calls in flight, while other processes write. `checked` counts how often each
+ * case was checked.
+ */
 const history = (random: Prng, checked: { cells: number; logs: number; filtered: number }): void => {
   const [store, cache] = [new Machine({}), new ReadCache()]
   const responses: Array<() => void> = []
@@ -238,14 +244,14 @@ const history = (random: Prng, checked: { cells: number; logs: number; filtered:
   }
 }
 
-it("whatever channels its responses have, and in whatever order they come, the cache shows only its version", () => {
+it("the cache equals the store at its version, whatever the channels and the order of responses", () => {
   const random = new Prng(chooseSeed())
   const checked = { cells: 0, logs: 0, filtered: 0 }
   for (let i = 0; i < 40; i++) history(random, checked)
   for (const count of Object.values(checked)) expect(count).toBeGreaterThan(20)
 })
 
-it("a call does not name the parts of a collection that it names", () => {
+it("a call that asks for a collection's channel omits the narrower channels within it", () => {
   const read = [encode(["a", true, 1]), encode(["a", null, "indexes"]), encode(["b", null, "indexes"])]
   expect(new ReadCache().ask({ keys: read, ranges: [] }).channels).toEqual([encode(["a"]), read[2]])
 })

@@ -1,4 +1,7 @@
-/** Whether a store still has what a process has seen, as tables of cases. `test/identity` tries real stores. */
+/**
+ * `compare` decides whether a store still has the commits that a process has seen. It does ("same"), has lost some
+ * ("wentBack"), has lost all ("emptied"), or is a different store ("other"). `test/identity` uses real stores.
+ */
 import { describe, expect, it } from "vitest"
 import { make as v, type Version } from "../../src/core/commits/Version.ts"
 import {
@@ -21,7 +24,7 @@ const atHome = (version: Version, location: Partial<Location> = {}): Found => ({
   version
 })
 
-/** A place that a move or a restore has filled. */
+/** A location that a move or a restore has filled. */
 const filled = (name: string, origin: Partial<Origin>, location: Partial<Location> = {}): Found => ({
   location: { name, ...location },
   origin: { identity: "home", epoch: 2, upTo: seen.version, hasReplaced: false, ...origin },
@@ -53,10 +56,10 @@ describe("a process has seen version 1:50, and finds", () => {
     ["a lower checkpoint of the same time", checked(v(1, 49), 1000), "same"],
     ["an earlier checkpoint", checked(v(1, 49), 999), "same"],
 
-    ["a new place with all commits", filled("new", {}), "same"],
-    ["a new place with later commits", filled("new", { upTo: v(1, 51) }), "same"],
-    ["an older backup in a new place", filled("new", { upTo: v(1, 49) }), "wentBack"],
-    ["an older backup in a younger place", filled("new", { upTo: v(1, 49) }, { epochBounds: [v(2, 0)] }), "wentBack"],
+    ["a new location with all commits", filled("new", {}), "same"],
+    ["a new location with later commits", filled("new", { upTo: v(1, 51) }), "same"],
+    ["an older backup in a new location", filled("new", { upTo: v(1, 49) }), "wentBack"],
+    ["an older backup in a later location", filled("new", { upTo: v(1, 49) }, { epochBounds: [v(2, 0)] }), "wentBack"],
     ["its data replaced by a complete backup", filled("home", { hasReplaced: true }), "same"],
     ["its data replaced by an older backup", filled("home", { hasReplaced: true, upTo: v(1, 49) }), "wentBack"],
     ["its empty store filled from a backup", filled("home", { identity: "foreign", upTo: 3 }), "same"],
@@ -76,7 +79,7 @@ describe("a process has seen version 1:50, and finds", () => {
   })
 })
 
-it("the place that a store has left lacks the commits of the new one, whatever its version", () => {
+it("the old location of a moved store counts as wentBack, whatever its version", () => {
   expect(compare(seenOf(filled("new", {}), 0), atHome(v(3, 0)), false)).toBe("wentBack")
 })
 
@@ -92,7 +95,7 @@ it.for([
 it.for([
   [500, 1000],
   [2000, 2000]
-] as const)("a look at time %i is no older than the checkpoint", ([nowMillis, atMillis]) => {
+] as const)("seenOf at time %i is never older than the store's checkpoint", ([nowMillis, atMillis]) => {
   const found = filled("new", {}, { checkpoint: { version: v(2, 0), atMillis: 1000 } })
   expect(seenOf(found, nowMillis)).toEqual({ identity: "home", place: "new", version: v(2, 90), atMillis })
   expect(compare(seenOf(found, nowMillis), found, false)).toBe("same")

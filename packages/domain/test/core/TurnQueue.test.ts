@@ -1,4 +1,4 @@
-/** The rules of the queue for turns on keys, as tables of cases. */
+/** `TurnQueue` grants turns on keys in the order of arrival, and says which writes a turn blocks. */
 import { expect, it } from "vitest"
 import type { CommitRequest, Write } from "../../src/core/commits/Commit.ts"
 import { TurnQueue, turnUseOf } from "../../src/core/commits/Turns.ts"
@@ -21,12 +21,12 @@ it.for([
   ["clients of one key go in the order of their arrival", "A:x B:x C:x A B", "A - - B C"],
   ["a client waits for all its keys", "A:x B:y C:xy A B", "A B - - C"],
   ["no client overtakes one that waits for several keys", "A:x B:xy C:y A B", "A - - B C"],
-  ["a client passes those that wait for other keys", "A:x B:x C:y", "A - C"],
+  ["a client overtakes those that wait for other keys", "A:x B:x C:y", "A - C"],
   ["a client that gives up lets the next one begin", "A:x B:xy C:y B", "A - - C"],
   ["a client that gives up ends no turn", "A:x B:x C:x B A", "A - - - C"],
   ["the end of one turn can begin several", "A:xy B:x C:y A", "A - - BC"],
   ["keys in opposite orders cause no deadlock", "A:xy B:yx C:xy A B", "A - - B C"],
-  ["a client that returns is the last", "A:x B:x C:x A A:x B C", "A - - B - C A"],
+  ["a client that rejoins goes to the end of the queue", "A:x B:x C:x A A:x B C", "A - - B - C A"],
   ["a client that names a key twice does not wait for itself", "A:xx B:xx A", "A - B"],
   ["a client without a ticket changes nothing", "A:x B:x C", "A - -"]
 ] as const)("%s", ([, steps, begun]) => expect(play(steps).begun).toBe(begun))
@@ -38,7 +38,7 @@ it("a client has a ticket until it leaves", () => {
 
 const seed = chooseSeed()
 
-it(`exactly the clients have turns before which none wants their keys (replay: WEFT_SEED=${seed})`, () => {
+it(`a client has a turn exactly if it is first for all its keys (replay: WEFT_SEED=${seed})`, () => {
   const [queue, random] = [new TurnQueue<string>(), new Prng(seed)]
   const wanted = new Map<string, ReadonlyArray<string>>()
   const holders = new Set<string>()
@@ -58,7 +58,7 @@ it(`exactly the clients have turns before which none wants their keys (replay: W
   }
 })
 
-it("clients that come and go don't look at the keys of one that waits", () => {
+it("join and leave don't scan the keys of another waiting client", () => {
   const { queue } = play("A:x")
   const keys = Proxy.revocable(["x", "y"], {})
   queue.join("B", keys.proxy, "B")

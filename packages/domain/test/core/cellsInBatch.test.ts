@@ -1,4 +1,7 @@
-/** The work of a batch grows with its length, not with the square of it. The law of long batches checks the results. */
+/**
+ * Applying a batch of commits (`apply`, `CellsInBatch`) takes time linear in its length, not quadratic. These tests
+ * count reads only. The conformance suite checks the results of long batches.
+ */
 import { assert, it } from "vitest"
 import { apply, type View } from "../../src/core/commits/Apply.ts"
 import { CellsInBatch } from "../../src/core/commits/CellsInBatch.ts"
@@ -34,7 +37,7 @@ it("takes of one batch don't read again what the earlier ones have taken", () =>
   assert.isAtMost(read, 3 * length)
 })
 
-it("a search in an empty range looks at no changed key of another", () => {
+it("a search in an empty range does not scan the changed keys outside it", () => {
   const cells = new CellsInBatch({ cell: () => undefined, entries: () => [] })
   let looks = 0
   for (const { key } of queue) {
@@ -53,7 +56,7 @@ it("a search in an empty range looks at no changed key of another", () => {
   assert.isAtMost(looks, 8 * length * Math.log2(length))
 })
 
-it("the deletion of a range reads none of its cells by key, which a file would cache", () => {
+it("the deletion of a range reads none of its cells by key, which the file store would cache", () => {
   let reads = 0
   const view: View = {
     version: 1,

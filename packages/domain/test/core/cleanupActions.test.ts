@@ -1,4 +1,4 @@
-/** The stored text of a cleanup action never changes, since files of all versions contain it. */
+/** A cleanup action is stored as its JSON, and round-trips. Stores written by any release contain that format. */
 import { assert, describe, it } from "vitest"
 import { Collection } from "../../src/data/collections/base/Collection.ts"
 import { QueueCells } from "../../src/data/collections/queue/QueueCells.ts"
@@ -23,16 +23,16 @@ const unlock = (part: string | number, more: Partial<Unlock> = {}): Unlock => ({
 
 const cleanups: Readonly<Record<string, CleanupAction>> = {
   "a lock": unlock("a"),
-  "a lock while holding": unlock("a", { holding: [stampBytes(7, 0), stampBytes(2 ** 40, 3)] }),
+  "a lock taken while holding other locks": unlock("a", { holding: [stampBytes(7, 0), stampBytes(2 ** 40, 3)] }),
   "an upgrade": unlock("a", { holding: [stampBytes(7, 0)], upgrades: stampBytes(7, 0) }),
-  "a lock of a number and of other letters": unlock(-1.5, { owner: "Zoë ∆" }),
+  "a lock with a numeric path and a non-ASCII owner": unlock(-1.5, { owner: "Zoë ∆" }),
   "a lock whose owner has a long name": unlock("a", { owner: "x".repeat(70_000) }),
-  "a ticket": { kind: "ticket", prefix: encode(["x", 3]), nonce: "0" }
+  "a waiter's ticket": { kind: "ticket", prefix: encode(["x", 3]), nonce: "0" }
 }
 
 describe("cleanup actions", () => {
   for (const [name, cleanup] of Object.entries(cleanups)) {
-    it(`${name}: bytes and size are those of its JSON, and it is read again`, () => {
+    it(`${name}: encodes as its JSON, and round-trips`, () => {
       const value = cleanupValue(cleanup)
       const bytes = encodeString(JSON.stringify(cleanup), 0, codecBytes.json)
       assert.strictEqual(value.size, bytes.length)
@@ -43,7 +43,7 @@ describe("cleanup actions", () => {
     })
   }
 
-  it("an item that is never to be delivered again stays so if its process dies", () => {
+  it("the cleanup action of an item with `redeliverAfter: Infinity` round-trips", () => {
     const base = new Collection({ name: "queue", kind: "DQueue" })
     const { backoffMillis } = redeliveryOf("queue", { redeliverAfter: Number.POSITIVE_INFINITY })
     const cells = new QueueCells(base, undefined, 10, backoffMillis)

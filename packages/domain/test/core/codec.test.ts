@@ -140,7 +140,7 @@ describe("value codec", () => {
     }
   })
 
-  it("only a text without bytes can tell what they will be", () => {
+  it("`ascii` is set only for an ASCII string whose bytes have not been made yet", () => {
     const codec = new Codec(Schema.String)
     const { ascii } = codec.encode("Ada", 0x0102, key)
     expect(ascii).toEqual({ text: "Ada", schema: 0x0102 })
@@ -278,7 +278,7 @@ describe("value codec", () => {
     }
   })
 
-  it("fails for an entry of a record whose key misses a custom check that has become stricter", () => {
+  it("fails for an entry of a record whose key fails a custom check that has become stricter", () => {
     const shorterThan = (length: number) => Schema.makeFilter((each: string | number) => String(each).length < length)
     const text = (length: number) => Schema.String.check(shorterThan(length))
     const record = (key: Schema.Record.Key) => Schema.Record(key, Schema.Int)
@@ -322,7 +322,7 @@ describe("value codec", () => {
     expect(keys.encodeOwn(key, 0)).toBe(others.encodeOwn(key, 0))
   })
 
-  it("does not refuse the losses that a Schema asks for", () => {
+  it("accepts a lossy encoding that the Schema itself declares", () => {
     const schema = Schema.Struct({
       json: Schema.Unknown,
       defect: Schema.Defect(),

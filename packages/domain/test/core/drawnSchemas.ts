@@ -69,7 +69,10 @@ export class SchemaDrawer {
       .call(this, 2)
   }
 
-  /** Draws a Schema for a key. Some have a quick test, and the others differ from such a Schema in one respect. */
+  /**
+   * Draws a Schema for a key. Some have a quick test (`quickTestOf`), and the others differ from such a Schema in one
+   * respect.
+   */
   key(): Drawn {
     const { random } = this
     if (random.chance(0.3)) return this.keyElement()

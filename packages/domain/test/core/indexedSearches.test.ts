@@ -1,4 +1,7 @@
-/** Searches that get an index above some size give the answers of a scan. Replay with `WEFT_SEED=<seed>`. */
+/**
+ * `overlapFinder` and `leavesPresent` build an index for large inputs. Their results must equal those of a scan. Replay
+ * with `WEFT_SEED=<seed>`.
+ */
 import { expect, it } from "vitest"
 import type { CommitRequest, Write } from "../../src/core/commits/Commit.ts"
 import { appendKey, leavesPresent } from "../../src/core/commits/Writes.ts"

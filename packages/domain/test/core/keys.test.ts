@@ -205,7 +205,7 @@ describe("keys", () => {
     }
   })
 
-  it("have limits with names", () => {
+  it("report the name of a limit that they exceed", () => {
     const limit = (f: () => unknown) => {
       try {
         f()
@@ -225,7 +225,7 @@ describe("keys", () => {
     expect(limit(() => encodePart([deep]))).toEqual({ name: "tupleDepth", max: 16, actual: 17 })
   })
 
-  it("bound prefixes", () => {
+  it("with a prefix sort before its prefixEnd", () => {
     for (const [prefix, end] of [
       ["", "\xff"],
       ["a", "b"],

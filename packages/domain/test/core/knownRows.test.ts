@@ -87,7 +87,7 @@ describe("memory", () => {
     expect(most).toBeLessThan(few)
   })
 
-  it("has room for a reader that needs much at once, and none for it later", () => {
+  it("exceeds its limit for a reader that needs many rows together, and shrinks afterwards", () => {
     const known = new KnownRows(2_000)
     const since = known.overflows
     const wanted = rows.slice(0, 100)

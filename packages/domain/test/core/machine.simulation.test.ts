@@ -23,7 +23,7 @@ const given = process.env["WEFT_HISTORIES"]
 const histories = Number(given ?? (isFullScale ? 20_000 : 600))
 const everything = { start: "", end: "\xff\xff" }
 
-/** The state of a version as it was when the version was new. */
+/** A copy of all cells at one version. */
 type Kept = ReadonlyMap<Key, Cell>
 
 /** How often each kind of reply came up: histories that never meet a rule would prove nothing about it. */
@@ -74,7 +74,7 @@ const run = (seed: number): void => {
     const batch = maker.nextBatch()
     const { delta, replies } = Apply.apply(partial(model, batch), batch)
     const expected = model.commit(batch)
-    assert.deepEqual(replies, expected, "a view of what is needed says the same as one of everything")
+    assert.deepEqual(replies, expected, "a view of only the needed cells gives the same replies as the full store")
     for (const [key, cell] of delta.cells) assert.deepEqual(cellToArray(cell), cellToArray(model.cell(key)))
     const actual = batch.length === 1 && draw.chance(0.5) ? [machine.commitOne(batch[0]!)] : machine.commit(batch)
     assert.deepEqual(actual, expected)
@@ -151,7 +151,7 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
     batch.some(({ writes }) =>
       writes.some((write) => write._tag === "Append" && key.startsWith(write.prefix) && key.endsWith(write.suffix))
     )
-  // A take goes on where the last one of its batch has stopped, so it may ask for only a part of its range.
+  // A take continues where the last one of its batch has stopped, so it may ask for only a part of its range.
   const isNamed = (start: Key, end: Key): boolean => ranges.some((range) => range.start <= start && range.end === end)
   return {
     version: model.version,
@@ -227,7 +227,7 @@ describe("Machine", () => {
     }
   })
 
-  it(`is apply and install, by ${histories} random histories`, () => {
+  it(`agrees with the reference store on ${histories} random histories`, () => {
     const first = chooseSeed()
     for (let seed = first; seed < first + histories; seed++) {
       try {

@@ -80,7 +80,7 @@ describe("KeyRanges", () => {
 })
 
 describe("OrderedKeys", () => {
-  random("is a sorted array, through 20,000 insertions and removals in rising, falling and random order", (draw) => {
+  random("stays sorted through 20,000 insertions and removals in rising, falling and random order", (draw) => {
     const ordered = new OrderedKeys<string>()
     const model = new Set<string>()
     const key = (i: number): string => `${i}`.padStart(6, "0")
@@ -130,7 +130,7 @@ describe("OrderedKeys", () => {
   })
 
   random(
-    "is a sorted array of 150,000 keys, whose blocks grew on the way and are larger than few keys would have",
+    "stays sorted with 150,000 keys, and after most are removed from the blocks that have grown",
     (draw) => {
       const ordered = new OrderedKeys<string>()
       const key = (i: number): string => `${i}`.padStart(6, "0")
@@ -143,7 +143,7 @@ describe("OrderedKeys", () => {
       }
       for (const one of order) ordered.insert(one, one)
       assert.deepEqual(all(), order.toSorted())
-      // Few are left, in blocks of the time when there were many; those are split, filled and emptied.
+      // Few keys are left, in blocks that are sized for many. These blocks are split, filled and emptied.
       for (const one of order.slice(400)) assert.equal(ordered.remove(one), true)
       for (const one of order.slice(400, 4000)) ordered.insert(one, one)
       assert.deepEqual(all(), order.slice(0, 4000).sort())
@@ -164,7 +164,7 @@ describe("Outcomes", () => {
     let order: Array<string> = []
     let versionWatermark = 0
     for (let version = 1; version < 2000; version++) {
-      // A few clients live long enough for their windows to come round.
+      // A few clients live long enough for their windows to wrap around.
       const name = `s${draw.below(draw.chance(0.95) ? 3 : 7)}`
       const isBack = versionWatermark > 0 && !model.has(name)
       const client = model.get(name) ?? { sequenceWatermark: 0, top: 0, known: new Map<number, number>() }
@@ -235,7 +235,7 @@ describe("Machine", () => {
     assert.ok(machine.cells.keyCount < 5000)
   })
 
-  it("also limits the bytes of remembered commits, and streams a commit before it forgets it", () => {
+  it("limits the log to recentBytes, and notifies listeners of a commit before evicting it", () => {
     const machine = new Machine({ recentBytes: 10_000 })
     const write = writer(machine)
     const heard: Array<number> = []
@@ -250,7 +250,7 @@ describe("Machine", () => {
     assert.deepEqual(heard, versions)
   })
 
-  it("keeps what a listener commits until all have heard of it", () => {
+  it("keeps what a listener commits until all listeners are notified of it", () => {
     const machine = new Machine({ recentBytes: 1_000 })
     const write = writer(machine)
     const heard: Array<string> = []
@@ -260,7 +260,7 @@ describe("Machine", () => {
     assert.deepEqual(heard, ["a", "b", "c"])
   })
 
-  it("remembers exactly recentCommits commits", () => {
+  it("keeps exactly recentCommits commits in its log", () => {
     const machine = new Machine({ limits: { recentCommits: 300, batchRequests: 10 } })
     const write = writer(machine)
     for (let i = 1; i <= 2000; i++) {
@@ -274,7 +274,7 @@ describe("Machine", () => {
     }
   })
 
-  random("knows whether a range changed, near and far, by writes and by deletions", (draw) => {
+  random("knows whether writes or deletions changed a range, since a recent or an old version", (draw) => {
     const machine = new Machine({ limits: { recentCommits: 2000 } })
     const write = writer(machine)
     const log: Array<string> = []
@@ -327,7 +327,7 @@ describe("Machine", () => {
     assert.deepEqual(far.changed, ["k0", "k1", "k2"])
   })
 
-  it("a stream that falls too far behind gets a gap with its own reason", () => {
+  it("a stream that falls too far behind gets a Gap: overrun if it had started, else trimmed", () => {
     const machine = new Machine({ limits: { recentCommits: 5 } })
     const write = writer(machine)
     for (let i = 0; i < 10; i++) write(set("a"))
@@ -340,7 +340,7 @@ describe("Machine", () => {
 })
 
 describe("Limits", () => {
-  it("are whole numbers of at least 1, by name", () => {
+  it("must be whole numbers of at least 1, and the error names the limit", () => {
     for (const bad of [0, -1, 0.5, NaN, Infinity]) {
       assert.throws(() => Limits.make({ clients: bad }), /The limit clients must be a whole number of at least 1/)
     }

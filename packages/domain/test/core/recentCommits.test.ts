@@ -1,4 +1,7 @@
-/** The commits that a store remembers, compared with a list of all. */
+/**
+ * `RecentCommits`, a store's bounded log, compared with a list of all commits. `WaitingStreams` must wake change
+ * streams without a needless gap when that log is truncated.
+ */
 import { expect, it } from "vitest"
 import type { CommitRecord, KeyChange } from "../../src/core/commits/Commit.ts"
 import { RecentCommits } from "../../src/core/machine/RecentCommits.ts"
@@ -8,12 +11,12 @@ import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
 const seed = chooseSeed()
 
-it(`are the last ones of all, while their size and number vary (replay: WEFT_SEED=${seed})`, () => {
+it(`the log keeps the latest commits, while their size and number vary (replay: WEFT_SEED=${seed})`, () => {
   const random = new Prng(seed)
   for (let round = 0; round < 10; round++) rememberCommits(random)
 })
 
-it("a stream that waits has no gap where nobody wrote its keys, although a large commit is forgotten at once", () => {
+it("a waiting stream skips commits of other keys, even if a large commit empties the log", () => {
   const recent = new RecentCommits(0, 300, 10, 1_000)
   const streams = new WaitingStreams()
   const wokenAt: Array<number> = []
@@ -41,7 +44,7 @@ it("commits of other keys never wake a stream that needs no progress, and leave 
   expect(wokenAt).toEqual([recent.version])
 })
 
-it("all streams wake, although the first one reads newer commits at once and the store forgets the old ones", () => {
+it("all streams wake, even if waking the first one adds commits that truncate the log", () => {
   const recent = new RecentCommits(0, 2, 10, 1_000)
   const commit = (key: string): void => {
     recent.pushKeys({ client: "s", sequence: recent.version + 1 }, 0, [{ key }])

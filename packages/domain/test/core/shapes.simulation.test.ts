@@ -76,7 +76,7 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
     }
   })
 
-  it("the outlines of two shapes rule out no change that is accepted, and most others", () => {
+  it("mayBeCompatible never rules out an accepted change, and rules out most refused ones", () => {
     const random = Prng.make(seed)
     const counts = { refused: 0, ruledOut: 0 }
     for (let i = 0; i < 100 * scale; i++) {
@@ -96,7 +96,7 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
     expect(counts.ruledOut).toBeGreaterThan(counts.refused / 2)
   })
 
-  it("accepts another change only if old values read the same, and refuses almost none of those", () => {
+  it("accepts any other change only if old values read the same, and rarely refuses needlessly", () => {
     const random = Prng.make(seed)
     const counts = { accepted: 0, refused: 0 }
     const needless: Array<string> = []
@@ -206,7 +206,7 @@ describe("changes that look harmless", () => {
       new Both({ a: 1, b: 2 })
     ],
     "another codec of a type of one's own": [moneyAs("cents"), moneyAs("amount"), new Money(5)],
-    "another transformation that says so": [
+    "another transformation, marked by storedAs": [
       S.Number.pipe(S.decode(SchemaTransformation.passthrough())),
       S.Number.pipe(S.decode(timesTen)).annotate({ storedAs: "tens" }),
       3

@@ -1,4 +1,7 @@
-/** The undo log, compared with copies of a store. */
+/**
+ * `UndoLog` keeps the old cells that open snapshots need, within a memory limit. Its reads must equal full copies of
+ * the store.
+ */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
 import type { Entry, Range, Write } from "../../src/core/commits/Commit.ts"
@@ -92,7 +95,7 @@ describe("UndoLog", () => {
     assert.equal(log.bytes, 0)
   })
 
-  it("stays small beside an endless series of overlapping snapshots, and evicts none of them", () => {
+  it("stays small during an endless series of overlapping snapshots, and evicts none of them", () => {
     const { commit, evicted, log, machine } = storeWithLog(10_000)
     const open = [{ version: machine.version }]
     log.open(open[0]!)
@@ -130,7 +133,7 @@ describe("UndoLog", () => {
     assert.deepEqual(evicted, open.slice(0, 2))
   })
 
-  it("keeps nothing of the keys that a scan has passed", () => {
+  it("keeps no old cells for keys that a scan has already read", () => {
     const { commit, log, machine } = storeWithLog()
     commit(set("a"), set("b"))
     log.open({ version: machine.version, mayRead: (key) => key > "a" })
@@ -139,7 +142,7 @@ describe("UndoLog", () => {
     assert.deepEqual(keys, ["b"])
   })
 
-  it("passes many newer keys in growing steps", () => {
+  it("a range read skips 5,000 keys newer than its snapshot in a few reads", () => {
     const { commit, log, machine } = storeWithLog()
     commit(set("z"))
     const { version } = machine

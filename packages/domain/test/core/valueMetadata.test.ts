@@ -1,4 +1,4 @@
-/** Data that is stored beside a value: its expiry time and the number of deliveries. */
+/** `Envelope`, the metadata that is stored with a value: its expiry time and the number of deliveries. */
 import { assert, it } from "@effect/vitest"
 import * as Envelope from "../../src/core/values/ValueMetadata.ts"
 import { Value } from "../../src/core/values/Value.ts"

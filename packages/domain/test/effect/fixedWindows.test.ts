@@ -1,4 +1,7 @@
-/** What fixed windows of rate limits cost and leave behind. In simulated time, where a round trip takes 2 ms. */
+/**
+ * The fixed-window algorithm of `WeftRateLimiter`: its counts, its round trips, and the removal of its cells. In
+ * simulated time, where a round trip takes 2 ms.
+ */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -77,7 +80,7 @@ it("a process notices that another one has replaced the window that it knows", (
     expect(yield* Effect.all([takeHalf, take, takeHalf, take])).toEqual([8.5, 9.5, 10, 11])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
-it("a token does not wait for a fiber that rewrites the window all the time", () =>
+it("taking a token does not wait for a fiber that keeps rewriting the window", () =>
   Effect.gen(function* () {
     const { store } = yield* farStore()({ hasCache: true })
     const take = yield* takerOf(store, 1000)
@@ -96,7 +99,7 @@ it("lost replies let no more tokens pass than the limit", () =>
     expect(counts.flat().filter((count) => count <= 40)).toHaveLength(40)
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
-it("a token whose reply lacks the sum counts the tokens that another process has moved into the window", () =>
+it("if a commit's reply lacks the counter's sum, the returned count includes another process's tokens", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const takeSeven = yield* limiterOf((yield* FarStore.openProcess(FarStore.remote(server))).store, 10, 7)

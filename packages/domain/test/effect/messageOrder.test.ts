@@ -1,4 +1,7 @@
-/** In which order a cluster's messages are delivered, and what that costs. In simulated time. */
+/**
+ * The `MessageStorage` of `WeftCluster`: the order in which it delivers messages, and the reads that this costs. In
+ * simulated time.
+ */
 import { Clock, Context, Effect, Layer, type Scope, Stream } from "effect"
 import { type Message, MessageStorage, RunnerAddress, RunnerStorage, ShardId } from "effect/cluster"
 import { expect, it } from "vitest"
@@ -147,7 +150,7 @@ for (const how of ["a move", "a restore", "an import"])
     expect(yield* read(storage)).toEqual(idsOf([first, second, third, last]))
   })
 
-simulate("a request that opens again between two pages comes before its acknowledgement", function* () {
+simulate("a request that is reopened between two pages of a read is delivered before its acknowledgement", function* () {
   const { afterNextRead, server, storage } = yield* start()
   const { storage: sender } = yield* start(server)
   const stream = Make.count(1)

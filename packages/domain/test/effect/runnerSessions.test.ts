@@ -4,7 +4,7 @@ import * as ShardingConfig from "effect/cluster/ShardingConfig"
 import { RunnerSessions } from "../../src/effect/internal/RunnerSessions.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 
-it.effect("a runner whose session cannot be opened leaves nothing behind at each attempt", () =>
+it.effect("failed attempts to open a runner's session leak no finalizers into its scope", () =>
   Effect.gen(function* () {
     const scope = yield* Scope.make()
     const sessions = new RunnerSessions(scope)

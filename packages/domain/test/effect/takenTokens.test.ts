@@ -16,7 +16,7 @@ const run = <E>(test: Effect.Effect<void, E, Store | Layer.Success<typeof limite
     test.pipe(Effect.provide(limiter), Effect.provideService(Store, store))
   ).pipe(Effect.scoped, (self) => new Sim().run(self))
 
-/** Makes the first `count` runs of a transaction lose a conflict. */
+/** Makes the first `count` attempts of a transaction conflict. */
 const losing = (count: number) => {
   let runs = 0
   return Effect.gen(function* () {
@@ -32,7 +32,7 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
     RateLimiter.RateLimiter.use((each) => each.consume({ key, limit, window: "1 day", algorithm, tokens }))
   const used = (key = "a") => Effect.map(consume(key, 0), ({ remaining }) => limit - remaining)
 
-  it("admits as many calls on a busy key as the limit has", () =>
+  it("admits exactly `limit` transactions although they conflict and retry", () =>
     Effect.gen(function* () {
       let runs = 0
       const book = Effect.gen(function* () {
@@ -46,21 +46,21 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
       expect((yield* Effect.flip(Tx.transact(book))).reason._tag).toBe("RateLimitExceeded")
     }).pipe(run))
 
-  it("counts each call of the body, and each run of one in Tx.outside", () =>
+  it("counts a call in the body once, and a call in Tx.outside in each attempt", () =>
     Effect.gen(function* () {
       const calls = Effect.all([Tx.transact(consume()), consume(), consume("b"), Tx.outside(consume("c"))])
       expect(yield* Tx.transact(Effect.andThen(calls, losing(2)))).toBe(3)
       expect([yield* used(), yield* used("b"), yield* used("c")]).toEqual([2, 1, 3])
     }).pipe(run))
 
-  it("gives no token to another request", () =>
+  it("does not reuse an earlier attempt's tokens for another key or amount", () =>
     Effect.gen(function* () {
       const requests = [consume("a"), consume("b"), consume("a", 5)]
       yield* Tx.transact(Effect.suspend(() => requests.shift()!).pipe(Effect.andThen(losing(2))))
       expect([yield* used(), yield* used("b")]).toEqual([6, 1])
     }).pipe(run))
 
-  it("counts a nested transaction once that has lost to another", () =>
+  it("counts a call once if its nested transaction reruns after a conflict", () =>
     Effect.gen(function* () {
       let runs = 0
       const book = Effect.gen(function* () {
@@ -74,7 +74,7 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
       expect([yield* seats.get, yield* used()]).toEqual([3, 3])
     }).pipe(run))
 
-  it("keeps a token that was on its way when the attempt ended", () =>
+  it("reuses a token whose request was in flight when the attempt ended", () =>
     Effect.gen(function* () {
       yield* consume()
       const waiter = yield* Effect.forkChild(
@@ -89,7 +89,7 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
       expect(yield* used()).toBe(2)
     }).pipe(run))
 
-  it("asks again after a refusal", () =>
+  it("does not reuse a rejection in the next attempt", () =>
     Effect.gen(function* () {
       yield* consume("a", limit)
       const body = Effect.tap(Effect.isSuccess(consume()), () =>
@@ -110,7 +110,7 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
     }).pipe(run))
 })
 
-it("a learned limit counts a call once", () =>
+it("adaptiveConsume with a learned limit counts a call once although its transaction retries", () =>
   Effect.gen(function* () {
     const { adaptiveConsume, adaptiveFeedback } = yield* RateLimiter.RateLimiterStore
     const request = { key: "a", tokens: 1, fallbackLimit: limit, fallbackWindow: Duration.minutes(1) }

@@ -1,4 +1,7 @@
-/** Each step of a backup and of a restore, while one partition is late or fails there. In simulated time. */
+/**
+ * The backup and the restore of all partitions, while one partition stalls or fails at a chosen step. Near its end, a
+ * backup pauses the arrival of jobs from other partitions, so that its copies are consistent. In simulated time.
+ */
 import { assert, describe, it } from "vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -21,7 +24,7 @@ const backUp = (of: Shards) => of["~wholeSet"].backupTo(Stream.runCollect)
 const restore = (into: Shards, files: Files) =>
   into["~wholeSet"].restoreFrom((index) => Stream.fromIterable(files[index]!), { replace: true })
 
-/** Runs a test on two partitions, which a first process has marked. */
+/** Runs a test on two partitions, whose markers a first process has written. */
 const test = (body: (servers: Servers, Shards: Shards) => Effect.fn.Return<void, unknown>) => {
   const servers = new Servers()
   const Shards = servers.partitions(2)
@@ -70,7 +73,7 @@ describe("a backup", () => {
     ["resume", "resume"]
   ] as const
   for (const [step, last] of lastSteps)
-    it(`goes no further than "${last}" while a partition is late for "${step}"`, () =>
+    it(`goes no further than "${last}" while another partition stalls before "${step}"`, () =>
       test(function* (servers) {
         for (const [late, other] of ["01", "10"]) {
           const { finish, taken } = yield* stallAt(servers, late!, step)
@@ -80,7 +83,7 @@ describe("a backup", () => {
         }
       }))
 
-  it("has no job without its sender's commit, if the target pauses late", () =>
+  it("contains the sender's commit of each arrived job, even if the target pauses late", () =>
     test(function* (servers, Shards) {
       const { finish } = yield* stallAt(servers, "1", "pause")
       const send = Effect.andThen(note.set("sent"), Shards.send(jobs, { index: 1 }, 1))
@@ -128,14 +131,14 @@ describe("a backup", () => {
       assert.strictEqual(opened, 2)
     }))
 
-  it("fails if its pause has expired, although no job has come", () =>
+  it("fails if its pause has expired, even if no job has arrived", () =>
     test(function* (servers) {
       const { finish } = yield* stallAt(servers, "1", "end")
       yield* Effect.sleep("10 seconds")
       assert.include(yield* messageOf(finish), "maxPause is 10000 ms")
     }))
 
-  it("loses its expired pause to the job that then arrives, so that no clock can hide that job", () =>
+  it("fails if a job arrives after its pause has expired, since the arrival deletes the pause", () =>
     test(function* (servers, Shards) {
       const { finish } = yield* stallAt(servers, "1", "resume")
       yield* Effect.sleep("10 seconds")
@@ -161,7 +164,7 @@ describe("a backup", () => {
       assert.isTrue(hasEnded)
     }))
 
-  it("does not pass the fence of a move", () =>
+  it("does not bypass the fence of a move", () =>
     test(function* (servers) {
       const checked: Array<string> = []
       const fenced = { version: 1, value: jsonValue({ move: "a", mover: "a", name: "next", state: "fenced" }) }
@@ -179,7 +182,7 @@ describe("a backup", () => {
       assert.isTrue(checked.every((key) => key.startsWith(pauses.start)))
     }))
 
-  it("begins anew if it has fallen behind, three times at most", () =>
+  it("restarts if its change stream has a gap, for at most three attempts", () =>
     test(function* (servers) {
       let attempts = 0
       const view = servers.through((store, name) => ({
@@ -209,7 +212,7 @@ describe("a backup", () => {
 })
 
 describe("a restore", () => {
-  it("refuses the first files of more partitions", () =>
+  it("refuses the backup of a set with more partitions", () =>
     simulate(
       Effect.gen(function* () {
         const Three = new Servers().partitions(3)

@@ -1,6 +1,7 @@
 /**
- * Money moves between partitions while they are backed up and restored. Processes are killed, and their calls stall
- * across pauses and restores. Backups and restores are killed, too.
+ * Jobs are sent between partitions while these are backed up and restored. After a restore, each job that was sent must
+ * arrive exactly once. Processes are killed, and their calls stall across pauses and restores. Backups and restores are
+ * killed, too.
  */
 import { assert, it } from "vitest"
 import { Effect, Exit, Fiber, Layer, Option, Random, Schema, Stream } from "effect"
@@ -26,7 +27,7 @@ const between = (min: number, max: number) => Random.nextIntBetween(min, max)
 
 const pause = (maxMillis: number) => Effect.flatMap(between(0, maxMillis), Effect.sleep)
 
-/** A copy ends with a read of the inbox. Slow reads of that make the copies end at different moments. */
+/** A copy ends with a read of the inbox. Slowing these reads makes the copies end at different moments. */
 const endsCopy = ({ ranges }: ReadRequest) => ranges[0]?.start === InboxCells.all.start
 
 /** A view of the partitions whose calls take up to 10 ms more. One in `stalls` takes up to a second. */
@@ -109,4 +110,4 @@ it.each(seeds)(
   (seed) => simulate(Random.withSeed(play, seed))
 )
 
-it("has met each situation", () => situations.assertAllReached())
+it("the runs have reached each listed situation", () => situations.assertAllReached())

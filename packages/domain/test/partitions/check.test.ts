@@ -27,7 +27,7 @@ const errorsOf = (collection: { readonly name: string }, maxIndexEntries?: numbe
 
 const start = (collection: { readonly name: string }) => Effect.scoped(Layer.build(Migrations.layerCheck([collection])))
 
-it("refuses what calls would refuse, also at a start, and only in a partition", () =>
+it("check and layerCheck reject a missing partitionBy or a global unique index, but only in a partition", () =>
   inPartition(() =>
     Effect.gen(function* () {
       const refused = [
@@ -94,7 +94,7 @@ it("names ten keys at most, and those for which partitionBy fails", () =>
     })
   ))
 
-it("a start only logs misplaced entries, migrate leaves them, and the advice moves them", () =>
+it("layerCheck only logs misplaced entries, migrate leaves them, and the advised `send` moves them", () =>
   inPartition((shards) =>
     Effect.gen(function* () {
       yield* local.setMany([own, foreign].map((key) => [key, { code: key }] as const))

@@ -1,4 +1,7 @@
-/** `copyFrom` places each entry, lists what it can't place, and goes on after a kill. */
+/**
+ * `copyFrom` copies each entry to its partition, lists the collections that it can't assign to one, and resumes after a
+ * kill.
+ */
 import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
 import * as InboxCells from "../../src/core/InboxCells.ts"
@@ -125,7 +128,7 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
     })
   ))
 
-it("lists what it can't place, writes nothing, and leaves that behind only if told to", () =>
+it("fails without writing and lists the collections that have no partition, unless `leave` names them", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inAll, inOld, old, servers } = yield* setUp(2, 4)
@@ -176,7 +179,7 @@ it("never lets one partition's data replace another's, and lists the jobs that `
     })
   ))
 
-it("keeps running processes out, and writes nothing twice", () =>
+it("an interrupted copy keeps the targets closed, and resumes without writing an entry twice", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old, servers } = yield* setUp(2, 1500)
@@ -200,7 +203,7 @@ it("keeps running processes out, and writes nothing twice", () =>
     })
   ))
 
-it("does not move a forgotten map into one partition", () =>
+it("fails for a map that no option assigns, instead of copying it into one partition", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old } = yield* setUp(2, 4)
@@ -213,7 +216,7 @@ it("does not move a forgotten map into one partition", () =>
 const cartOf = (customer: string) => DList.make(`cart/${customer}`, { value: Text, partitionBy: () => customer })
 const cartByName = (name: string) => cartOf(name.slice("cart/".length))
 
-it("puts a collection without keys where its option says, and a gift arrives or is refused", () =>
+it("copies a collection without keys to the partition of its `partitionBy`, and merges misplaced items", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old, servers } = yield* setUp(3, 1)
@@ -228,7 +231,7 @@ it("puts a collection without keys where its option says, and a gift arrives or 
       const give = Tx.transact(Effect.andThen(cartOf(own).removeValue("tea"), cartOf(foreign).append("gift")))
       const refused = Effect.provide(give, Layer.provide(Bank.get(own), Bank.layer))
       assert.include(yield* messageOf(refused), `"cart/${foreign}" belongs to partition 1`)
-      // A program that has called its carts "local" has left a gift behind. The next copy takes it home.
+      // A program that has called its carts "local" has written to the wrong partition. The next copy fixes that.
       yield* Effect.provide(give, Store.layer(servers.layer("0")))
 
       const Larger = servers.partitions(5, (index) => `larger ${index}`)
@@ -291,7 +294,7 @@ it("`send` reaches a partition by its index", () =>
     })
   ))
 
-it("leaves no job of SQL behind, even in a queue that no process has opened", () =>
+it("fails if SQL has added jobs to the inbox, even for a queue that no process has opened", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old } = yield* setUp(2, 4)

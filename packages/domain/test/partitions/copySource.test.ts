@@ -1,4 +1,7 @@
-/** `copyFrom` closes its source for writes, and takes the stored outcomes of calls along. */
+/**
+ * `copyFrom` closes its source for writes, and also copies the stored outcomes of server calls, which deduplicate their
+ * retries.
+ */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -27,7 +30,7 @@ const setUp = Effect.gen(function* () {
   return { servers, old, inOld, write, isClosed, Bank: servers.partitions(2), Other }
 })
 
-it("refuses writers from the copy on, serves readers and backups, and opens again by Move.cancel", () =>
+it("the source refuses writes once the copy starts, serves reads and backups, and reopens on Move.cancel", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, isClosed, old, write } = yield* setUp
@@ -65,7 +68,7 @@ it("closes all partitions of a source, also for their own process, and can still
     })
   ))
 
-it("misses no collection that a writer begins during the check, and leaves the source as it was if it fails", () =>
+it("notices a collection that is created during the check, and leaves the source as it was if it fails", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, isClosed, old, Other, write } = yield* setUp
@@ -83,7 +86,7 @@ it("misses no collection that a writer begins during the check, and leaves the s
     })
   ))
 
-it("fails if the source was opened meanwhile, and does not open it under a later run", () =>
+it("fails if the source was reopened meanwhile, and does not reopen one that a later copy has closed", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, isClosed, old, Other } = yield* setUp
@@ -110,7 +113,7 @@ it("fails if the source begins a new epoch meanwhile, and keeps it closed in lat
     })
   ))
 
-it("leaves the fence of a move alone", () =>
+it("refuses a source that is being moved, and does not disturb the move", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, old, servers } = yield* setUp
@@ -125,7 +128,7 @@ it("leaves the fence of a move alone", () =>
     })
   ))
 
-it("stays closed if someone tries to move it, and is no target of a move", () =>
+it("a closed source stays closed, and Move refuses it as source and as target", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, isClosed, old, servers } = yield* setUp
@@ -138,7 +141,7 @@ it("stays closed if someone tries to move it, and is no target of a move", () =>
     })
   ))
 
-it("notices a writer of a source in memory, but no report, no expiry and no writer of what stays behind", () =>
+it("fails if a source in memory is written, but ignores reports, expiry and the collections in `leave`", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, servers } = yield* setUp
@@ -155,7 +158,7 @@ it("notices a writer of a source in memory, but no report, no expiry and no writ
     })
   ))
 
-it("gives each partition the latest of the outcomes that meet, with its chunks and its expiry time", () =>
+it("if sources have outcomes for the same key, each partition gets the latest, with its chunks and expiry", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, Other } = yield* setUp
@@ -180,7 +183,7 @@ it("gives each partition the latest of the outcomes that meet, with its chunks a
     })
   ))
 
-it("takes the outcome of the last call among three sources, although an earlier one would stay longer", () =>
+it("takes the outcome of the last call among three sources, although an earlier one expires later", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, Other } = yield* setUp

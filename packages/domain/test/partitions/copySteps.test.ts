@@ -1,4 +1,8 @@
-/** Each step of `copyFrom`, while another party comes between, and each thing that it refuses. In simulated time. */
+/**
+ * `copyFrom` with a failure or a concurrent process at each step, and the inputs that it refuses. It checks the
+ * source's collections (the survey), closes the source and the targets, copies with checkpoints, and opens the targets.
+ * In simulated time.
+ */
 import { assert, describe, it } from "vitest"
 import { Effect, Exit, Fiber, Layer, Schema, type Scope, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -121,7 +125,7 @@ describe("the targets", () => {
     assert.include(yield* messageOf(copy(servers)), "has collections")
   })
 
-  test("close after partition 0", function* (servers) {
+  test("are closed in order: partition 0 first", function* (servers) {
     const { goOn, view } = servers.holding((request, name) => name === "0" && marks("closed", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "1"), 1000)
@@ -129,7 +133,7 @@ describe("the targets", () => {
     assert.isUndefined(marker)
   })
 
-  test("open before partition 0, and then forget their checkpoints", function* (servers) {
+  test("are opened with partition 0 last, and their checkpoints are then deleted", function* (servers) {
     const { goOn, view } = servers.holding((request, name) => name === "1" && marks("open", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "0"), 1000)
@@ -144,14 +148,14 @@ describe("the targets", () => {
     yield* copy(servers)
   })
 
-  test("are complete although their checkpoints stay, and take no second copy", function* (servers) {
+  test("are complete even if deleting the checkpoints fails, and refuse a second copy", function* (servers) {
     const forgets = ({ writes }: CommitRequest) =>
       writes.some((each) => each._tag === "DeleteRange" && each.start === checkpoints.start)
     assert.isFalse(yield* failing(servers, forgets))
     assert.include(yield* messageOf(copy(servers)), "has collections")
   })
 
-  test("take nothing from a run that another has taken over", function* (servers) {
+  test("accept no writes from a run that another run has taken over", function* (servers) {
     yield* servers.in("other", balances.set(9, 9))
     const stopped = Effect.exit(copy(servers, during(Effect.interrupt), "01", "other"))
     assert.include(yield* messageOf(copy(servers, during(stopped))), "taken over")
@@ -173,7 +177,7 @@ describe("the targets", () => {
 })
 
 describe("a second run", () => {
-  test("notices a changed value among as many entries, in one partition alone", function* (servers) {
+  test("notices a changed value although the number of entries is the same", function* (servers) {
     for (const account of accounts) {
       yield* Effect.all([
         almost(servers),
@@ -202,7 +206,7 @@ describe("a second run", () => {
     assert.deepStrictEqual(yield* entriesIn(servers), { 0: 0, 1: 1, 2: 2, 3: 3 })
   })
 
-  test("goes on after the last of several small steps", function* (servers) {
+  test("resumes after the last commit of a copy that had to use small commits", function* (servers) {
     let steps = 0
     const tooLarge = limitExceeded("Too large", { limit: "commitBytes", max: 1, actual: 2 })
     const entriesOf = ({ writes }: CommitRequest) =>
@@ -219,7 +223,7 @@ describe("a second run", () => {
     assert.deepStrictEqual(yield* entriesIn(servers), { 0: 0, 1: 1, 2: 2, 3: 3 })
   })
 
-  test("keeps the outcomes of calls, and removes what is now left behind", function* (servers) {
+  test("keeps the outcomes of calls, and removes collections that are now in `leave`", function* (servers) {
     const calls = localMap("weft.calls")
     yield* Effect.all([servers.in("old", calls.set("a", "1 done")), almost(servers)])
     assert.deepStrictEqual(yield* copy(servers, { leave: ["balances", "unknown"] }), { copied: {}, left: ["balances"] })
@@ -229,7 +233,7 @@ describe("a second run", () => {
 })
 
 describe("the source", () => {
-  test("is checked once if nobody writes, and not in a transaction", function* (servers) {
+  test("is checked once if nobody writes, and can't be copied in a transaction", function* (servers) {
     const phases: Array<string> = []
     yield* copy(servers, { onProgress: ({ phase }) => Effect.sync(() => void phases.push(phase)) })
     assert.deepStrictEqual(phases, ["check", "copy"])
@@ -247,13 +251,13 @@ describe("the source", () => {
     assert.include(yield* messageOf(copied), '"visits"')
   })
 
-  test("loses no collection that is begun during the check", function* (servers) {
+  test("loses no collection that is created during the check", function* (servers) {
     const write = Effect.ignore(servers.in("old", visits.set(7)))
     yield* copy(servers, { at: { visits: 1 }, onProgress: () => write })
     assert.strictEqual(yield* servers.in("1", visits.get), 7)
   })
 
-  test("is no predecessor if outcomes are left out, and these are not copied", function* (servers) {
+  test("is not recorded as a predecessor if `leave` names the outcomes of calls", function* (servers) {
     const calls = localMap("weft.calls")
     yield* servers.in("old", calls.set("a", "1 done"))
     yield* copy(servers, { leave: ["weft.calls"] })
@@ -261,7 +265,7 @@ describe("the source", () => {
     assert.isEmpty(yield* servers.in("1", calls.values()))
   })
 
-  test("says why it denies its closing", function* (servers) {
+  test("fails the copy with its own error if it denies being closed", function* (servers) {
     const view = servers.through((store) => ({
       commit: (requests) =>
         requests.some((each) => writesTo(fence, each)) ? denied("Read only") : store.commit(requests)
@@ -269,7 +273,7 @@ describe("the source", () => {
     assert.include(yield* messageOf(copy(view)), "Read only")
   })
 
-  test("does not hold up a copy that fails while it is silent", function* (servers) {
+  test("does not block the interruption of a copy while it is unresponsive", function* (servers) {
     const silence = Effect.andThen(
       Effect.sync(() => servers.silent.add("old")),
       Effect.interrupt
@@ -286,12 +290,12 @@ describe("the source", () => {
       tx.set(InboxCells.rowKey(queue, "waiting", encodePart("1")), InboxCells.rowValue("{}"))
     )
 
-  test("must have no job of SQL behind a queue that is left", function* (servers) {
+  test("is refused for jobs in its inbox, even after a queue that is in `leave`", function* (servers) {
     yield* Effect.all([addBySql(servers, "bills"), addBySql(servers, "mails")])
     assert.include(yield* messageOf(copy(servers, { leave: ["bills"] })), 'SQL has added jobs to "mails"')
   })
 
-  test("closes its inbox, waits for SQL before it looks there, and opens its inbox after a failure", function* (servers) {
+  test("closes its inbox, waits for SQL before it reads the inbox, and reopens it after a failure", function* (servers) {
     const events: Array<string> = []
     const view = servers.through((store, name) => {
       const awaitOpen = Effect.sync(() => void events.push("wait"))
@@ -313,7 +317,7 @@ describe("the source", () => {
     assert.include(yield* messageOf(copy(served, {}, "ab")), "Name the database itself")
   })
 
-  test("counts as written if it is in memory and has forgotten its commits", function* (servers) {
+  test("counts as written if it is in memory and has truncated its commit log", function* (servers) {
     yield* servers.in("memory", balances.set(1, 1))
     const view = servers.through((store) => ({
       changes: (request) =>
@@ -325,14 +329,14 @@ describe("the source", () => {
     assert.include(yield* messageOf(copy(view, options, "01", "memory")), "has written to the source")
   })
 
-  test("is written, if it is in memory, also by a later commit, and by one that mixes collections", function* (servers) {
+  test("in memory counts as written if a later commit changes both copied and skipped collections", function* (servers) {
     yield* servers.in("memory", balances.set(1, 1))
     const writes = Effect.andThen(visits.add(1), Tx.transact(Effect.all([visits.add(1), balances.set(1, 2)])))
     const options = { ...during(servers.in("memory", writes)), leave: ["visits"] }
     assert.include(yield* messageOf(copy(servers, options, "01", "memory")), "has written to the source")
   })
 
-  test("is written by its own process, too, if it is a partition in memory", function* (servers) {
+  test("in memory counts as written even if the copying process is the writer", function* (servers) {
     const Old = servers.partitions(1, () => "memory")
     const inOld = Effect.provide(yield* Layer.build(Layer.provideMerge(Old.at(0), Old.layer)))
     yield* inOld(balances.set(1, 1))
@@ -341,7 +345,7 @@ describe("the source", () => {
     assert.include(yield* messageOf(inOld(copied)), "has written to the source")
   })
 
-  test("gets no index that it lacks", function* (servers) {
+  test("is copied through a handle that declares an index which it lacks", function* (servers) {
     const shape = { key: Int, value: Schema.Struct({ n: Int }), partitionBy: (key: number) => key }
     yield* servers.in("old", DMap.make("orders", shape).set(1, { n: 1 }))
     yield* copy(servers, { collections: [balances, DMap.make("orders", shape)] })
@@ -356,7 +360,7 @@ describe("the survey", () => {
       [...message.matchAll(/^- "([^"]+)": (\w+)/gm)].map((each) => `${each[1]} ${each[2]}`)
     )
 
-  test("takes no collection of `byName` that has another name", function* (servers) {
+  test("ignores a handle from `byName` that has another name", function* (servers) {
     const byName = () => DList.make("cart", { value: Int, partitionBy: () => "ada" })
     assert.deepStrictEqual(yield* listed(copy(servers, { collections: [], byName })), ["balances a"])
   })
@@ -380,7 +384,7 @@ describe("the survey", () => {
     assert.deepStrictEqual(yield* listed(copied), ["weft.latches latches", "weft.barriers barriers"])
   })
 
-  test("lets no option place a part of a workflow, but a map that is only named so", function* (servers) {
+  test("refuses the collections of workflows despite `at`, but not a map with a similar name", function* (servers) {
     const parts = ["ended", "inbox", "journal", "results", "unsettled", "waits", "watchers"].map(
       (part) => `flows/${part}`
     )
@@ -397,7 +401,7 @@ describe("the survey", () => {
     )
   })
 
-  test("passes a queue that has only what its workers write again", function* (servers) {
+  test("ignores a job queue that has only metadata which its workers recreate", function* (servers) {
     const mails = DJobs.make("mails", { value: Int })
     yield* servers.in(
       "old",
@@ -422,7 +426,7 @@ describe("the survey", () => {
     assert.deepStrictEqual(yield* servers.in("1", history.values()), yield* servers.in("1", balances.keys()))
   })
 
-  test("compares what goes everywhere by its values, and takes an outcome that only one source has", function* (servers) {
+  test("compares `everywhere` collections by value, and copies an outcome that only one source has", function* (servers) {
     const Old = servers.partitions(2, (index) => `old ${index}`)
     const migrations = [Migrations.migration(Int, String)]
     const prices = DMap.make("prices", { key: Text, value: Text, migrations, partitionBy: "local" })

@@ -1,4 +1,7 @@
-/** A process crashes after each of its commits: while it copies into partitions, and while it claims an address. */
+/**
+ * Crashes a process after each of its commits in turn: during `copyFrom`, and while it claims an email address that
+ * must be unique across partitions.
+ */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Layer, Option, Schema } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -40,7 +43,7 @@ const eachCommit = async <E>(test: (commits: number) => Effect.Effect<boolean, E
 }
 
 for (const hasChanged of [false, true])
-  it(`a copy that crashes is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, async () => {
+  it(`a crashed copy is unusable until a rerun completes it${hasChanged ? " with a changed source" : ""}`, async () => {
     const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
     const history = DList.make("history", { value: Int, partitionBy: "local" })
     const visits = DCounter.make("visits", { partitionBy: "local" })
@@ -73,7 +76,7 @@ for (const hasChanged of [false, true])
     assert.isAbove(await eachCommit(crashAfter), 7)
   })
 
-it("a copy that crashes goes on with what goes everywhere, also if that has changed or has an older Schema", async () => {
+it("a crashed copy resumes for `everywhere` collections, even if they have changed or have an older Schema", async () => {
   const partitionBy = "local"
   const older = DMap.make("prices", { key: Int, value: Int })
   const migrations = [Migrations.migration(Int, String)]

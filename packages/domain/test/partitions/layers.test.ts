@@ -1,4 +1,4 @@
-/** The option `layer` of `Partitions`. */
+/** The option `layer` of `Partitions.Service`, which builds services once for each partition. */
 import { Context, Deferred, Effect, Layer, Schema, Stream } from "effect"
 import { Activity, Workflow, type WorkflowEngine } from "effect/workflow"
 import { describe, expect, expectTypeOf, it } from "vitest"
@@ -137,7 +137,7 @@ describe("the Layer of a partition", () => {
     )
   })
 
-  it("fails with an advice if its build waits for the partitions, and can fork that work", () => {
+  it("fails with advice if its build waits for the partitions, and succeeds if it forks that work", () => {
     const shardsWith = (
       run: <R>(work: Effect.Effect<unknown, StoreError, R>) => Effect.Effect<unknown, StoreError, R>
     ) => {

@@ -1,4 +1,8 @@
-/** A process uses a store only as the partition that it is, however it has come to open it. In simulated time. */
+/**
+ * The first start writes a marker into each store: its set of partitions, their count, and its index. A process refuses
+ * a store with the wrong marker, at its start or later. A store that is down fails immediately, and a silent one never
+ * responds. In simulated time.
+ */
 import { assert, describe, it } from "vitest"
 import { Clock, Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
 import { partitionMarker, restoreMarker } from "../../src/core/SystemKeys.ts"
@@ -41,7 +45,7 @@ describe("a start", () => {
     assert.include(yield* messageOf(startOn(servers, "012")), "is down")
   })
 
-  test("is not let through by a wrong store, as it is by one that is down", function* (servers) {
+  test("fails for a wrong store, although it tolerates one that is down", function* (servers) {
     yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "ab"))
     assert.include(yield* messageOf(startOn(servers, "0b2")), "is one of 2 partitions")
   })
@@ -78,7 +82,7 @@ describe("a start", () => {
     assert.include(yield* messageOf(Layer.build(Shards.layer)), "a different set")
   })
 
-  test("accepts a first partition that another has marked after it had found it empty", function* (servers) {
+  test("succeeds if a concurrent start marks partition 0 after this one found it empty", function* (servers) {
     const { goOn, hasStalled, view } = servers.holding((request) => writesTo(partitionMarker, request))
     const late = yield* Effect.forkChild(startOn(view, "01"))
     yield* Effect.all([hasStalled.await, startOn(servers, "01"), goOn.open, Fiber.join(late)])
@@ -101,7 +105,7 @@ describe.each(["all were up", "another was down", "it was down"])("a partition, 
     return { store: Effect.provideContext(Layer.build(Shards.at(1)), process), swap }
   })
 
-  test("refuses running code once its store is of another set", function* (servers) {
+  test("fails the calls of a running process once its store belongs to another set", function* (servers) {
     const { store, swap } = yield* open(servers)
     const add = Effect.provideContext(visits.add(1), yield* store)
     yield* Effect.andThen(add, swap)
@@ -122,7 +126,7 @@ describe("a partition that was down at the start", () => {
     assert.include(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process)), "a different set")
   })
 
-  test("is opened and built once for all callers, and gets nothing of theirs", function* (servers) {
+  test("is opened and built once for all callers, without their services", function* (servers) {
     yield* startOn(servers, "01")
     const events: Array<string> = []
     const note = (what: string, index: number) =>

@@ -1,4 +1,7 @@
-/** A job in an outbox belongs to its queue. In simulated time. */
+/**
+ * A job that `send` has not delivered yet waits in the sender's outbox. Migrations, exports and drops of its queue must
+ * include it. In simulated time.
+ */
 import { assert, it } from "vitest"
 import { Effect, Schema, Stream } from "effect"
 import { Archive, DJobs, Migrations, Store } from "../../src/index.ts"
@@ -60,7 +63,7 @@ it("a job that can't be read fails check and migrate, holds up no other, and can
     })
   ))
 
-it("more than a batch of a newer release's jobs wait for that release, and the jobs behind them arrive", () =>
+it("an old worker skips more than a batch of a newer release's jobs, and delivers the jobs after them", () =>
   simulate(
     Effect.gen(function* () {
       const { leave, work } = setUp()

@@ -1,4 +1,6 @@
-/** Which partition has a key, which stores are refused, and what a transaction and a read may span. */
+/**
+ * `Partitions`: how keys map to partitions, which stores a start refuses, and what a transaction and a read may span.
+ */
 import { assert, it } from "vitest"
 import { Cause, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backup, DMap, Partitions, Store, Tx } from "../../src/index.ts"
@@ -66,7 +68,7 @@ for (const operation of ["get", "set"])
       })
     ))
 
-it("a partition moves with its backup, and a running process notices the backup of another one", () =>
+it("a partition can be restored into a new store, and a process notices a restore into the wrong one", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()

@@ -1,4 +1,6 @@
-/** In a partition, a collection is used only where `partitionBy` puts it. */
+/**
+ * A key, or a whole collection without keys, can be used only in the partition that `partitionBy` assigns (its home).
+ */
 import { assert, it } from "vitest"
 import { Context, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
 import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
@@ -93,7 +95,7 @@ it("a map or set must say where its entries live, but not in a single store", as
   assert.throws(() => DCounter.make("hits", shared as never), /a function without parameters/)
 })
 
-it("counters by key say where they live, too", () =>
+it("DCounter.byKey needs partitionBy too, and refuses the keys of other partitions", () =>
   inPartition((unchecked) =>
     Effect.gen(function* () {
       const hits = DCounter.byKey("hits", { key: Int, partitionBy: byKey, timeToLive: "1 hour" })
@@ -207,7 +209,7 @@ const writesOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Whol
   topic.publish(1)
 ]
 
-/** Calls that would wait for ever, or answer as if the collection were empty. */
+/** Calls that would wait forever, or behave as if the collection were empty. */
 const readsOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Wholes): ReadonlyArray<Call> => [
   list.values(),
   doc.get,
@@ -281,7 +283,7 @@ const errorsOf = (collections: ReadonlyArray<{ readonly name: string }>) =>
 const start = (collections: ReadonlyArray<{ readonly name: string }>) =>
   Effect.scoped(Layer.build(Migrations.layerCheck(collections)))
 
-it("a check and a migration pass a collection in all partitions, if it has data only in its home", () => {
+it("check and migrate succeed in all partitions for a collection that has data only in its home", () => {
   const servers = new Servers()
   const wholes = wholesOf(() => foreign)
   const all = Object.values(wholes)
@@ -326,7 +328,7 @@ it("a check names a collection that has data outside its home, until that is emp
     })
   ))
 
-it("a start fails for a collection that has no home", () =>
+it("layerCheck fails for a collection that has no home", () =>
   inPartition(() =>
     Effect.gen(function* () {
       assert.include(yield* refusalOf(start([wholesOf(undefined).list])), "does not say in which partition")
@@ -346,7 +348,7 @@ it("Tx.explain checks keys as the partition does, and can send", () => {
   return simulate(Effect.provide(test, Layer.provideMerge(Shards.at(0), Shards.layer)))
 })
 
-it("Weft's own maps need no option", () =>
+it("Weft's own maps need no partitionBy", () =>
   inPartition(() =>
     Effect.gen(function* () {
       yield* (yield* KeyValueStore.KeyValueStore).set("a", "b")
@@ -358,7 +360,7 @@ it("Weft's own maps need no option", () =>
     )
   ))
 
-it("a key that this process cannot read has no home, and neither a bug nor a unique index passes for one", () => {
+it("Placement tolerates an undecodable key, but not a unique index or a defect in partitionBy", () => {
   const partition = { count: 2, index: 0, label: "partition 0" }
   const schemaContext = Context.empty()
   const placementOf = (by: PartitionBy<number>, uniqueIndex?: string) =>

@@ -1,4 +1,7 @@
-/** A sender relays its jobs itself. Most tests run no worker, whose sweep would hide a job that stays behind. */
+/**
+ * `send` puts a job into an outbox, and the sender's relay delivers it to the target partition exactly once. Most tests
+ * run no worker, because a worker also scans the outboxes (its sweep), which would hide an undelivered job.
+ */
 import { assert, describe, it } from "vitest"
 import { Effect, Layer, Logger, References, Schema, type Scope } from "effect"
 import { denied, limitExceeded } from "../../src/backend/errors.ts"
@@ -52,7 +55,7 @@ test("a job arrives, at whichever step of a running relay it is sent", function*
   assert.deepStrictEqual(yield* servers.cells("0", (tx) => cells.oldest(tx)), [])
 })
 
-test("relays of other sources, targets and queues run side by side", function* (servers) {
+test("relays of other sources, targets and queues run concurrently", function* (servers) {
   const { at, Shards } = yield* start(servers)
   const others = DJobs.make("others", { value: Schema.String })
   const ways = [
@@ -88,7 +91,7 @@ test("the job of a slow transaction arrives after its commit", function* (server
   assert.strictEqual(yield* waitingIn(servers), 1)
 })
 
-test("a relay outlives the lock of its sender", function* (servers) {
+test("a relay still delivers after its sender has released the lock around `send`", function* (servers) {
   const { goOn, view } = servers.holding(isArrival)
   const { at, send } = yield* start(view)
   yield* at(0, Lock.write("/a").withLock(send("")))
@@ -97,11 +100,11 @@ test("a relay outlives the lock of its sender", function* (servers) {
   assert.deepStrictEqual(yield* servers.cells("0", (tx) => cells.oldest(tx)), [])
 })
 
-describe("a relay that is late with its batch", () => {
+describe("a relay that stalls before it delivers its batch", () => {
   const older = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int }) })
   const newer = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) }) })
 
-  /** Sends a job, whose relay stalls before the commit in the target. Returns what lets it go on. */
+  /** Sends a job, whose relay stalls before the commit in the target. Returns an effect that resumes it. */
   const sendLate = Effect.fnUntraced(function* <A>(servers: Servers, queue: DJobs.DJobs<A>, value: A) {
     const { goOn, hasStalled, view } = servers.holding(isArrival)
     const { at, Shards } = yield* start(view)
@@ -109,13 +112,13 @@ describe("a relay that is late with its batch", () => {
     return { goOn: Effect.delay(goOn.open, 100) }
   })
 
-  test("adds nothing that another has added", function* (servers) {
+  test("does not duplicate a job that another relay has delivered", function* (servers) {
     const { goOn } = yield* sendLate(servers, jobs, "late")
     yield* Effect.andThen((yield* start(servers)).send("early"), goOn)
     assert.strictEqual(yield* waitingIn(servers), 2)
   })
 
-  test("adds nothing that another has added, although a third source has sent since", function* (servers) {
+  test("delivers no job twice, although a third source has sent since", function* (servers) {
     const { at, send, Shards } = yield* start(servers)
     const fromThird = Effect.delay(at(2, Shards.send(jobs, { index: 1 }, "third")), 100)
     const { goOn, hasStalled, view } = servers.holding(
@@ -127,14 +130,14 @@ describe("a relay that is late with its batch", () => {
     assert.strictEqual(yield* waitingIn(servers), 3)
   })
 
-  test("adds what the other has skipped", function* (servers) {
+  test("delivers a job that a relay with an older Schema has skipped", function* (servers) {
     const { goOn } = yield* sendLate(servers, newer, { n: 1, note: "new" })
     const { at, Shards } = yield* start(servers)
     yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), goOn)
     assert.strictEqual((yield* Effect.delay(servers.in("1", newer.counts), 200)).waiting, 2)
   })
 
-  test("adds nothing that another has added before a batch of which it could read nothing", function* (servers) {
+  test("delivers no job twice if another relay has since skipped a whole batch", function* (servers) {
     const { goOn } = yield* sendLate(servers, newer, { n: 1 })
     const outbox = yield* outboxOf(newer)
     const { at, Shards } = yield* start(servers)
@@ -154,7 +157,7 @@ describe("a relay that is late with its batch", () => {
     assert.strictEqual((yield* Effect.delay(servers.in("1", newer.counts), 200)).waiting, 3)
   })
 
-  test("begins anew at once after a failover", function* (servers) {
+  test("retries immediately after a failover of the target", function* (servers) {
     const { goOn } = yield* sendLate(servers, jobs, "late")
     yield* Effect.andThen(servers.failOver("1"), goOn)
     assert.strictEqual(yield* waitingIn(servers), 1)
@@ -212,7 +215,7 @@ test("send refuses a job that leaves no room for its metadata, and a queue of an
 
 const idle = jobs.worker(() => Effect.void)
 
-test("a process waits for its own job at its end, although a sweep has found that job, too", function* (servers) {
+test("a closing process waits until its job is delivered, although a sweep has found that job too", function* (servers) {
   yield* Effect.forkChild(
     Effect.delay(
       Effect.sync(() => servers.down.clear()),
@@ -228,7 +231,7 @@ test("a process waits for its own job at its end, although a sweep has found tha
   assert.strictEqual(yield* waitingIn(servers), 1)
 })
 
-test("a sweep looks only every few seconds at a job that can't arrive", function* (servers) {
+test("a sweep retries an undeliverable job only every few seconds", function* (servers) {
   let looks = 0
   const view = servers.through((store) => ({
     read: (request) =>
@@ -240,7 +243,7 @@ test("a sweep looks only every few seconds at a job that can't arrive", function
   assert.isBelow(looks, 10)
 })
 
-test("a sweep outlives the lock of its newest worker", function* (servers) {
+test("a sweep continues after the lock around its newest worker is released", function* (servers) {
   const { at } = yield* start(servers)
   yield* Effect.forkChild(at(2, idle))
   yield* Effect.delay(at(0, Lock.write("/a").withLock(Effect.timeoutOption(idle, 100))), 100)

@@ -14,7 +14,7 @@ import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 export class Servers {
-  /** The stores that fail at once, and those that never answer. */
+  /** The stores that fail immediately, and those that never respond. */
   readonly down = new Set<string>()
   readonly silent = new Set<string>()
   /** The stores that don't say that they are in memory, so that a copy can close them. Add one before its first use. */
@@ -51,7 +51,7 @@ export class Servers {
     })
   }
 
-  /** The same stores, for a process whose calls take the way of `change`. */
+  /** The same stores, for a process whose backend methods `change` overrides. */
   through(change: (store: Backend["Service"], name: string) => Partial<Backend["Service"]>): Servers {
     const view = new Servers()
     view.layer = (name) => {
@@ -81,7 +81,7 @@ export class Servers {
     })
   }
 
-  /** Runs an effect in a new process that does not take the store for a partition. */
+  /** Runs an effect in a new process that opens the store directly, not as a partition. */
   in<A, E>(name: string, self: Effect.Effect<A, E, Store>): Effect.Effect<A, E | StoreError> {
     return Effect.provide(self, Store.layer(this.layer(name)), { local: true })
   }

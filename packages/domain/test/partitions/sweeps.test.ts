@@ -1,4 +1,7 @@
-/** A sent job arrives while any kind of worker of its queue runs, or before its sender ends. In simulated time. */
+/**
+ * A job of `send` is delivered before its sender exits, or else by a sweep: any kind of worker of its queue scans the
+ * outboxes of all partitions. In simulated time.
+ */
 import { assert, describe, it } from "vitest"
 import { Clock, Effect, Exit, Fiber, Layer, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -41,10 +44,10 @@ const workers: Record<string, Effect.Effect<unknown, unknown, Store>> = {
   "a process that never waits": Effect.forever(Effect.andThen(jobs.add(0), jobs.process(idle))),
   "a client's process": forClients.take(undefined),
   "a client's worker": forClients.schedule,
-  "a client's worker at rest": forClients.park(true)
+  "a client's parked worker": forClients.park(true)
 }
 
-describe("a job that its sender has left arrives", () => {
+describe("a job that its sender has left undelivered arrives", () => {
   for (const [name, worker] of Object.entries(workers))
     it(`while ${name} runs in a third partition`, () =>
       simulate(
@@ -58,7 +61,7 @@ describe("a job that its sender has left arrives", () => {
         })
       ))
 
-  it("while a worker of the option `layer` rests, although the source was down at its start", () =>
+  it("while a worker of the option `layer` is parked, although the source was down at its start", () =>
     simulate(
       Effect.gen(function* () {
         const { leave, servers, Shards } = setUp()
@@ -76,7 +79,7 @@ describe("a job that its sender has left arrives", () => {
       })
     ))
 
-  it("by the Schema of the newest worker, which follows an older one at once", () => {
+  it("with the Schema of the newest worker, which starts right after an older one", () => {
     const { leave, Shards, waitingIn } = setUp()
     const older = DJobs.make("jobs", { value: Schema.String })
     const test = Effect.gen(function* () {
@@ -91,7 +94,7 @@ describe("a job that its sender has left arrives", () => {
   })
 })
 
-it("each queue has a sweep of its own, in all partitions, which outlives a source that denies its reads", () => {
+it("each queue has a sweep of its own, in all partitions, which survives denied reads in a source", () => {
   const { servers, waitingIn } = setUp()
   let [isDenied, denials] = [false, 0]
   const view = servers.through((store, name) => ({
@@ -193,7 +196,7 @@ describe("a process that ends", () => {
     ))
 
   for (const fault of ["down", "silent"] as const) {
-    it(`waits for a target that is ${fault} only for its grace, and serves the others`, () =>
+    it(`waits for a target that is ${fault} only for its grace period, and serves the others`, () =>
       simulate(
         Effect.gen(function* () {
           const { send, servers, Shards, waitingIn } = setUp()

@@ -40,7 +40,7 @@ describe.each([
   })
 })
 
-it("a process without a free permit leaves a job to another process at once", () =>
+it("a process without a free permit leaves a job to another process immediately", () =>
   simulate(
     Effect.gen(function* () {
       const Shards = new Servers().partitions(4)
@@ -63,7 +63,7 @@ it("a process without a free permit leaves a job to another process at once", ()
     })
   ))
 
-it("a partition that is silent holds up neither the workers nor the jobs for others, and gets its own later", () => {
+it("an unresponsive partition blocks no worker and no job for other partitions, and gets its jobs later", () => {
   const servers = new Servers()
   const Shards = servers.partitions(3)
   const keys = keysOf(3)
@@ -86,7 +86,7 @@ it("a partition that is silent holds up neither the workers nor the jobs for oth
   return simulate(Effect.provide(test, Shards.layer))
 })
 
-it("a worker brings over the jobs that a sender has left behind, also more than one batch", () =>
+it("a worker delivers the jobs that a sender has left undelivered, even more than one batch", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()
@@ -118,7 +118,7 @@ it("jobs that are sent in one millisecond through different handles of a queue a
   return simulate(Effect.provide(test, Shards.layer))
 })
 
-it("batch workers that `merge` starts outlive a partition that is down at the start", () =>
+it("batch workers that `merge` starts survive a partition that is down at the start", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()

@@ -1,4 +1,7 @@
-/** Which interrupted commits are requeued, and which stay. Each caller is interrupted right after its commit. */
+/**
+ * Each caller is interrupted right after its commit. If that commit has only taken items, they are requeued, because
+ * the caller never received them. A commit with any other write by the user is preserved.
+ */
 import { Array, Effect, Exit, Fiber, Layer, Option, Schema } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -92,7 +95,7 @@ it.each<[string, Work]>([
   ["a write in a branch after a take", together(queue.take, together(counter.add(5)))],
   ["a take in a branch after a write", together(counter.add(5), together(queue.take))],
   ["a take with an onCommit", Tx.transact(Effect.andThen(queue.take, Tx.onCommit(Effect.void)))]
-])("an interrupted commit stays: %s", async (_, work) => {
+])("an interrupted commit is preserved: %s", async (_, work) => {
   let expected: unknown
   await play(function* () {
     expected = yield* Effect.andThen(Effect.all([fill, work]), contents)
@@ -107,8 +110,8 @@ it.each(
   Object.entries<Work>({
     "of several collections": together(map.takeFirst(), indexed.takeFirst(), set.takeFirst(), queue.take, other.poll),
     "in branches": together(queue.take, together(queue.take, together(other.take)), together(map.get(1))),
-    "beside a branch that has failed": together(failing(counter.add(1)), queue.take, failing(other.take)),
-    "beside a removal of nothing": together(queue.take, map.remove(7))
+    "together with a branch that has failed": together(failing(counter.add(1)), queue.take, failing(other.take)),
+    "together with the removal of an absent key": together(queue.take, map.remove(7))
   })
 )("interrupted takes are requeued: %s", (_, work) =>
   play(function* (interrupt) {
@@ -118,7 +121,7 @@ it.each(
   })
 )
 
-it("a take is requeued beside an operation that has failed after its first writes", () =>
+it("a take is requeued although another operation of its transaction has failed midway", () =>
   play(function* (interrupt) {
     const unique = DMap.indexed("unique", { ...numbers, indexes: { value: { ...byValue, unique: true } } })
     const refused = Effect.flip(unique.setMany([2, 3].map((key) => [key, 7] as const)))
@@ -136,7 +139,7 @@ it.each(
   play(function* (interrupt, elsewhere) {
     const life = { timeToLive: 100 }
     yield* Effect.andThen(fill, other.clear)
-    // This process would remove its own items as soon as they expire, and index its own entry at once.
+    // This process would remove its own items as soon as they expire, and index its own entry immediately.
     yield* elsewhere(together(other.offer(1, life), other.offer(2), map.set(0, 0, life)))
     yield* elsewhere(DMap.make("indexed", numbers).set(2, 2))
     yield* Effect.andThen(Effect.sleep(200), interrupt(work))
@@ -144,7 +147,7 @@ it.each(
   })
 )
 
-it("an entry whose key is in use again keeps no other item from returning", () =>
+it("an entry whose key was set again is skipped, and the other items are requeued", () =>
   play(function* (interrupt) {
     yield* Effect.andThen(fill, interrupt(together(map.takeFirst(), queue.take), map.set(1, 9)))
     expect(yield* Effect.all([map.entries(), map.size, queue.values()])).toEqual([[[1, 9]], 1, [1, 2]])
@@ -202,7 +205,7 @@ it("sizes, indexes and totals are right after each commit of a large requeue", (
     { requestBytes: 12_000 }
   ))
 
-it("an entry returns although its index keys fill most of a commit", () =>
+it("an entry is requeued although its index keys fill most of a commit", () =>
   play(
     function* (interrupt) {
       const of = (count: number) => Array.makeBy(count, (i) => `${i}`.padEnd(200))

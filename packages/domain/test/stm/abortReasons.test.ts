@@ -1,4 +1,7 @@
-/** What follows each ending of an attempt, and what participants hear of it. In simulated time. */
+/**
+ * Which aborts of an attempt count as conflicts for the retry Schedule, which only restart it, and which hooks of a
+ * participant run. In simulated time.
+ */
 import { Effect, Fiber, Option, Schedule, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -45,7 +48,7 @@ it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
   })
 )
 
-it("an outdated cache is no conflict while the process commits other keys", () =>
+it("an outdated cache is not a conflict while the process commits other keys", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     yield* other.run(deposit)
@@ -55,7 +58,7 @@ it("an outdated cache is no conflict while the process commits other keys", () =
     expect(own.stats).toMatchObject({ localConflicts: 0, foreignConflicts: 0 })
   }))
 
-it("an outdated view is no conflict", () =>
+it("an outdated view is not a conflict", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     const view = yield* own.run(View.make(accounts.get("ada")))
@@ -79,7 +82,7 @@ it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
   })
 )
 
-it("a new epoch and a new index are no conflicts", () =>
+it("a new epoch and a new index are not conflicts", () =>
   simulate(function* () {
     const { other, own, server } = yield* twoProcesses
     yield* server.raiseEpoch!(server.sync!.version)
@@ -93,7 +96,7 @@ it("a new epoch and a new index are no conflicts", () =>
     expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), never))).toHaveLength(1)
   }))
 
-it("the build of an index is no conflict for the other fibers of the transaction that needs it", () =>
+it("building an index is not a conflict for the other fibers of the transaction that needs it", () =>
   simulate(function* () {
     const open = farStore()
     const [own, other] = [yield* open({ hasCache: true }), yield* open()]
@@ -103,13 +106,13 @@ it("the build of an index is no conflict for the other fibers of the transaction
     // These reads notice that the first index is complete while the second one is being built.
     let read = 0
     const reads = Effect.forever(Effect.suspend(() => Effect.delay(indexed.get(`absent ${read++}`), 1)))
-    // After a first read from the cache, the conflict would pass as a wrong guess.
+    // After a first read from the cache, the conflict would count as a stale read.
     const body = Effect.all([indexed.get("unknown"), Effect.raceFirst(indexed.by.first.get(2), reads)])
     const [, found] = yield* own.run(Tx.transactWith(body, never))
     expect(found).toHaveLength(1)
   }))
 
-it("only one loss passes as a wrong guess, and the Schedule counts the others from 1", () =>
+it("only the first conflict counts as a stale read, and the Schedule counts the others from 1", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     const body = Effect.all([note, deposit, Tx.outside(other.run(deposit))])
@@ -118,7 +121,7 @@ it("only one loss passes as a wrong guess, and the Schedule counts the others fr
     expect(reasons).toEqual(["first", "restart", "conflict"])
   }))
 
-it("a loss to the same process is a conflict at once, although the read came from the cache", () =>
+it("a conflict with the same process counts immediately, although the read came from the cache", () =>
   simulate(function* () {
     const { note, own, reasons } = yield* twoProcesses
     const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, Tx.outside(deposit)]), never)))
@@ -153,7 +156,7 @@ it("restarts between conflicts don't add up to maxRestarts", () =>
     expect(yield* Effect.flip(run(yielding))).toMatchObject({ _tag: "RetriesExhausted" })
   }))
 
-it("a participant hears of each step of each attempt, and of none of a branch", () =>
+it("the hooks of a participant run for each attempt, but not for a branch", () =>
   simulate(function* () {
     const { other, own } = yield* twoProcesses
     const heard: Array<string> = []
@@ -176,7 +179,7 @@ it("a participant hears of each step of each attempt, and of none of a branch", 
     expect(heard).toEqual(outcomes.flatMap((outcome) => ["beforeBody", "afterBody", ...outcome]))
   }))
 
-it("an operation that runs again after a fetch has its `onCommit` once", () =>
+it("an operation that runs again after a fetch runs its `onCommit` once", () =>
   simulate(function* () {
     const { other } = yield* twoProcesses
     let calls = 0

@@ -80,7 +80,7 @@ it("an index that another process adds misses no write, and costs the writer no 
     })
   ))
 
-it("an entry that loses its time to live stays, and counts", () =>
+it("an entry that is set again without a time to live does not expire, and counts in the size", () =>
   simulate(
     Effect.fnUntraced(function* (open) {
       const { run } = yield* open

@@ -1,4 +1,4 @@
-/** Concurrent nested transactions, one promise per test. The collection suite has random ones. */
+/** Concurrent nested transactions (branches), one guarantee per test. The collection suite has randomized tests. */
 import * as Cause from "effect/Cause"
 import * as Data from "effect/Data"
 import * as Deferred from "effect/Deferred"
@@ -22,7 +22,7 @@ for (const setup of setups) {
     new Sim().run(Effect.provide(effect, setup.layer()))
 
   describe(`branches of one transaction, ${setup.name}`, () => {
-    it("a branch that failed leaves what its siblings wrote, and their onCommit", () =>
+    it("a failed branch does not roll back the writes or the onCommit of its siblings", () =>
       run(
         Effect.gen(function* () {
           const told: Array<string> = []
@@ -99,7 +99,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a branch takes what was appended around it since it appended itself", () =>
+    it("a branch takes an item that its parent appended meanwhile before its own item", () =>
       run(
         Effect.gen(function* () {
           const append = (item: string) => raw.run((tx) => tx.append("q", tx.nextIndex(), "", text(item)))
@@ -114,7 +114,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a race goes on with the side that need not wait", () =>
+    it("a race continues with the side that need not wait", () =>
       run(
         Effect.gen(function* () {
           const take = (key: string) =>
@@ -156,7 +156,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a branch adds to what the transaction around it has set, and an addition that cannot be leaves nothing", () =>
+    it("a branch adds to a counter that its parent has set, and an invalid addition rolls it back", () =>
       run(
         Effect.gen(function* () {
           const max = Number.MAX_SAFE_INTEGER
@@ -213,7 +213,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("used after its end by a forked fiber, a branch is a named defect, too", () =>
+    it("a forked fiber that uses a branch after its end dies with TransactionEnded", () =>
       run(
         Effect.gen(function* () {
           const gate = yield* Deferred.make<void>()

@@ -1,4 +1,4 @@
-/** What a process receives while others work, in simulated time. */
+/** The calls and the received bytes of a process don't grow with the work of other processes. In simulated time. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
@@ -19,7 +19,10 @@ const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema
 const [own, other] = [mapOf("own"), mapOf("other")]
 const mails = DJobs.make("mails", { value: Schema.Int })
 
-/** The calls and the bytes of a process that waits, works off jobs and updates two maps, beside others that write their own. */
+/**
+ * The calls and the bytes of a process that runs a live query, a worker and transactions on two maps, while `others`
+ * processes write other maps.
+ */
 const beside = (others: number) =>
   run(
     Effect.gen(function* () {
@@ -42,7 +45,7 @@ const beside = (others: number) =>
     })
   )
 
-it("a process makes as many calls and receives as many bytes beside 64 processes on other collections as beside 2", async () => {
+it("a process's calls and received bytes are the same whether 2 or 64 others write other collections", async () => {
   const [few, many] = [await beside(2), await beside(64)]
   expect([few.calls, many.calls]).toEqual([20, 20])
   expect(many.bytes).toBe(few.bytes)
@@ -72,7 +75,7 @@ it("a job costs 16 workers hardly more bytes than it costs one", async () => {
   expect(await bytesPerJob(16)).toBeLessThan(1.2 * (await bytesPerJob(1)))
 })
 
-it("waiters on more collections than a process has streams all wake", () =>
+it("all waiters wake even if they read more collections than the process has change streams", () =>
   run(
     Effect.gen(function* () {
       const open = farStore()

@@ -1,4 +1,4 @@
-/** Many takers on a store that answers late. They share commits instead of waiting for each other. */
+/** Many fibers take from one queue, on a store with latency. They share commits instead of waiting for each other. */
 import * as Effect from "effect/Effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"

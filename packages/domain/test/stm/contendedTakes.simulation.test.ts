@@ -1,4 +1,7 @@
-/** Consumers in several processes take from one queue. The store is 1 ms away, in simulated time. */
+/**
+ * Consumers in several processes take from one queue. Under contention they switch to two-phase takes, and each item
+ * must still arrive once. The store is 1 ms away, in simulated time.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -50,7 +53,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
       millis: sim.elapsedMillis - before.millis
     }
     expect(got.flat().sort((a, b) => a - b)).toEqual(items)
-    // The last acknowledgements may be on their way.
+    // The last acknowledgements may be in flight.
     yield* Effect.sleep(500)
     expect(yield* inLast(Effect.all([queue.size, ranked.size, queue.deadLetters()]))).toEqual([0, 0, []])
     expect(got.flat()).toHaveLength(items.length)
@@ -71,7 +74,7 @@ const expectAscending = (got: ReadonlyArray<ReadonlyArray<number>>): void => {
 it.each([
   ["take", take, 5],
   ["process", process, 8]
-])("%s: one consumer needs no allotment, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
+])("%s: one consumer needs no two-phase take, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
   expect(one.twoPhaseTakes).toBe(0)
   expect(many.conflicts).toBeLessThan(items.length / 10)
@@ -81,7 +84,7 @@ it.each([
   expectAscending(many.got)
 })
 
-it("allotments take by priority, and equal priorities in the order of their offers", async () => {
+it("two-phase takes go by priority, and by the order of offers within a priority", async () => {
   const priorities = Array.from({ length: items.length / 8 }, (_, i) => (i * 7) % (items.length / 8))
   const fill = Effect.forEach(priorities, (n) => ranked.offerAll(items.slice(8 * n, 8 * n + 8), { priority: n - 20 }))
   const consume: Consume = (got, index) =>
@@ -96,7 +99,7 @@ it("allotments take by priority, and equal priorities in the order of their offe
 it.each([
   ["queue", queue],
   ["priority queue", ranked]
-])("%s: allotments take no delayed item early, and pass over none that is due", async (_, source) => {
+])("%s: two-phase takes get no delayed item early, and skip none that is due", async (_, source) => {
   const [delayed, others] = [items.slice(0, 8), items.slice(8)]
   const urgent = { delay: 200, priority: source === ranked ? -1 : 0 }
   let dueMillis = 0
@@ -171,6 +174,6 @@ it("process loses no item and repeats none if it is interrupted before its handl
 it.each([
   ["take", take],
   ["process", process]
-])("%s: the allotment of a process that dies goes back to the queue", async (_, consume) => {
+])("%s: items are requeued if a process dies during a two-phase take", async (_, consume) => {
   expect((await drain(4, consume, { dying: 2 })).millis).toBeGreaterThan(10_000)
 })

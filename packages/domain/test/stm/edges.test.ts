@@ -1,4 +1,7 @@
-/** Guarantees at their edges, with default settings: long outages, slow links, deep nesting and long writers. */
+/**
+ * Transactions keep their guarantees in extreme conditions, with default settings: long outages, slow links, deep
+ * nesting and long writers.
+ */
 import { Array, Effect, Fiber, Logger, Option, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import type { Backend } from "../../src/backend/Backend.ts"
@@ -17,10 +20,10 @@ const visits = DCounter.make("visits")
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
   it(name, () => new Sim({ idleIterations: 1 }).run(Effect.scoped(Effect.gen(body))))
 
-describe("an outage in which a process uses more ids than the store remembers", () => {
+describe("an outage in which a process uses more commit ids than the store retains", () => {
   type Outcome = ReturnType<Backend["Service"]["outcome"]>
 
-  /** The outage begins when the next commit has taken effect. `answer` replaces the outcomes of the store. */
+  /** The outage begins when the next commit has taken effect. `link.outcome` replaces the outcomes of the store. */
   const setUp = Effect.gen(function* () {
     const server = MemoryBackend.make()
     const far = remote(server)
@@ -69,14 +72,14 @@ describe("an outage in which a process uses more ids than the store remembers", 
     expect(yield* run(Effect.all([Store.outcome(reason), visits.get]))).toMatchObject([{ _tag: "Committed" }, 13])
   })
 
-  test("stops no commit if the store refuses to tell outcomes", function* () {
+  test("blocks no later commit if the store denies requests for outcomes", function* () {
     const { link, outage, run } = yield* setUp
     yield* outage
     link.outcome = Effect.fail(denied("No right."))
     yield* run(visits.add(1))
   })
 
-  test("stops commits only once if the store has moved, and its old place is gone", function* () {
+  test("fails only one commit if the store has moved and its old location is gone", function* () {
     const { link, outage, run, server } = yield* setUp
     yield* outage
     link.outcome = Effect.fail(unavailable("The old place is gone."))
@@ -85,7 +88,7 @@ describe("an outage in which a process uses more ids than the store remembers", 
     yield* run(visits.add(1))
   })
 
-  test("is logged if the store has forgotten an interrupted take all the same", function* () {
+  test("logs a possible loss if the store has evicted the outcome of an interrupted take", function* () {
     const logs: Array<string> = []
     const logged = Effect.provide(Logger.layer([Logger.make(({ message }) => logs.push(String(message)))]))
     const { link, run } = yield* logged(setUp)
@@ -122,7 +125,7 @@ test("the priority of a partitioned process expires although some reads fail", f
   yield* Effect.timeout(lossy.run(Effect.eventually(Store.runLocked(numbers.set(0, 0)))), "3 seconds")
 })
 
-test("a long writer beside a busy one of the same map does not read all its cells again after each fetch", function* () {
+test("a long writer does not reread all its cells after each fetch while others write its map", function* () {
   const server = MemoryBackend.make()
   let cells = 0
   // Like the stores on a network, this one can't read old versions.
@@ -139,7 +142,7 @@ test("a long writer beside a busy one of the same map does not read all its cell
   expect(cells).toBeLessThan(10 * count)
 })
 
-test("transactions nest up to maxNestingDepth, and fail by type beyond it", function* () {
+test("transactions nest up to maxNestingDepth, and fail with LimitExceeded beyond it", function* () {
   const { run } = yield* openProcess(remote(MemoryBackend.make()))
   const innermost = Effect.andThen(numbers.set(1, 1), Effect.all([numbers.size, numbers.values()]))
   const nest = (depth: number): typeof innermost =>

@@ -131,7 +131,7 @@ it.effect("a conflict during the run hides no round trip", () =>
   }).pipe(Effect.provide(inMemory))
 )
 
-it.effect("a body that would wait returns at once, and one that fails gives its error", () =>
+it.effect("a body that would wait returns immediately, and one that fails gives its error", () =>
   Effect.gen(function* () {
     yield* fill
     const waiting = yield* Tx.explain(Effect.flatMap(visits.addAndGet(1), (count) => Tx.check(count > 5)))
@@ -141,7 +141,7 @@ it.effect("a body that would wait returns at once, and one that fails gives its 
   }).pipe(Effect.provide(inMemory))
 )
 
-it.effect("explains services that have kept the store, as they join a real transaction", () =>
+it.effect("includes the operations of services that have captured the Store, as a real transaction does", () =>
   Effect.gen(function* () {
     const [store, values] = yield* Effect.all([Store, KeyValueStore.KeyValueStore, fill])
     const body = Effect.andThen(Effect.provideService(transfer(30), Store, store), values.set("last", "ada"))
@@ -155,7 +155,7 @@ it.effect("explains services that have kept the store, as they join a real trans
 )
 
 it.effect.each(["fixed-window", "token-bucket"] as const)(
-  "a %s answers as it would, and keeps its tokens",
+  "a %s rate limiter returns its real result, but consumes no tokens",
   (algorithm) =>
     Effect.gen(function* () {
       const limiter = yield* RateLimiter.RateLimiter

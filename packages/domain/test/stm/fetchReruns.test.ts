@@ -45,7 +45,7 @@ describe.each([
   })
 })
 
-it("concurrent operations of one transaction each keep their own draws", async () => {
+it("concurrent operations of one transaction each keep their own values of tx.draw across reruns", async () => {
   let count = 0
   const next = () => count++
   const drawAround = (key: string) =>

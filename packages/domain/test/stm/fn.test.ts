@@ -49,7 +49,7 @@ describe("the forms of Tx.fn", () => {
     expect(reseat).toHaveLength(1)
   })
 
-  it("passes on this, or binds it", async () => {
+  it("forwards `this` to the body, or binds it to the option `self`", async () => {
     function body(this: { readonly seat: number }, more: number) {
       return Effect.succeed(this.seat + more)
     }
@@ -72,7 +72,7 @@ describe("the forms of Tx.fn", () => {
     ).toBe(1)
   })
 
-  it("asks for a name, and for an Effect", async () => {
+  it("throws without a name, and fails if the body returns no Effect", async () => {
     const untyped: any = Tx.fn
     expect(() => untyped(function* () {})).toThrow("Tx.fn needs a name")
     await expect(run(untyped("f")(() => {})())).rejects.toThrow('Tx.fn("f") did not return an Effect')

@@ -1,4 +1,7 @@
-/** The few callers of a busy process share their calls, and no reader pays for that. */
+/**
+ * `ReadsInStep`: a writer's first read waits briefly (at most `maxStepMillis`) for the commit in flight, so that the
+ * writers of a process fall into step and share round trips. Read-only transactions must not wait.
+ */
 import { Duration, Effect, Fiber, Latch, Option, References, Schema, type Scope } from "effect"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
@@ -71,7 +74,7 @@ it(
 )
 
 it(
-  "a writer's read waits for a silent commit only for maxStepMillis",
+  "a writer's read waits for a stalled commit only for maxStepMillis",
   simulate(
     Effect.fnUntraced(function* (sim) {
       let syncMillis = 1
@@ -89,7 +92,7 @@ it(
 )
 
 it(
-  "a reader in a Tx.versioned without a name does not wait either",
+  "a reader in an unlabelled Tx.versioned does not wait for the writers",
   simulate(
     Effect.fnUntraced(function* (sim) {
       const { run, seen, timedRead } = yield* besideWriters(sim, () => 5)
@@ -103,7 +106,7 @@ it(
   )
 )
 
-/** Returns a writer, each call of which reads a new key and then tells `onRead`. */
+/** Returns a writer, each call of which reads a new key and then calls `onRead`. */
 const makeWriter = () => {
   let keys = 0
   return Tx.fn("write")(function* (onRead: () => void = () => {}) {

@@ -27,7 +27,7 @@ class Points {
     this.at = at
   }
 
-  /** A suspension point: whoever waits here gives way for an iteration. */
+  /** A suspension point: the fiber yields here for one iteration of the event loop. */
   readonly pass = (name: string): Effect.Effect<void> =>
     Effect.suspend(() => {
       this.seen.push(name)
@@ -69,7 +69,10 @@ interface Seen {
   readonly after: number
 }
 
-/** A millisecond passes in each 50 iterations of the event loop. So the grace is as long on a busy machine. */
+/**
+ * A millisecond passes in each 50 iterations of the event loop. So the grace period does not depend on the machine's
+ * load.
+ */
 const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(1), waitIterations(50)))
 
 const interruptAt = (at: number, options: { readonly sync: boolean; readonly hangs: boolean }): Promise<Seen> => {
@@ -128,7 +131,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
       )
       const seen = points.seen.slice()
       points = new Points(-1)
-      // Nothing is left behind that would hold up the next one: no place in a queue, no waiter, no guard.
+      // Nothing is left behind that would block the next transaction: no position in a queue, no waiter, no priority.
       yield* Tx.transactWith(
         Effect.flatMap(raw.get("a"), (n) => raw.set("a", n + 100)),
         { timeout: "5 seconds" }
@@ -164,7 +167,7 @@ const courses = [
     ]
   },
   {
-    name: "answering after the grace",
+    name: "responding after the grace period",
     sync: false,
     hangs: true,
     verdicts: [

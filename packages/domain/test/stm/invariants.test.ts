@@ -24,7 +24,7 @@ const defects: Readonly<Record<string, (groupCommit: any) => unknown>> = {
 }
 
 for (const [rule, plant] of Object.entries(defects)) {
-  it(`the store stops, and nobody waits for ever, unless ${rule}`, async () => {
+  it(`the store stops and no caller hangs if this invariant breaks: ${rule}`, async () => {
     const memory = MemoryBackend.make()
     const slow = Backend.of({
       ...later(memory),

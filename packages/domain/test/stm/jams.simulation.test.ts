@@ -1,4 +1,7 @@
-/** Requests for hot data arrive at random, whether or not the earlier ones have ended. `test/recovery` has the general law. */
+/**
+ * Latency on hot keys must recover after a burst, a pause of the store or a slow body. The load is open-loop: requests
+ * arrive at random, whether or not earlier ones have ended. `test/recovery` tests this in general.
+ */
 import { Array, Effect, identity, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap, Store, Tx } from "../../src/index.ts"
@@ -22,12 +25,12 @@ interface Plan {
   readonly work: (id: number) => Effect.Effect<unknown, unknown, Store>
   readonly perSecond: number
   readonly millis: number
-  /** After 500 ms, so many further requests come together, and the store answers nobody for so long. */
+  /** After 500 ms, `burst` more requests arrive together, and the store stops responding for `pauseMillis`. */
   readonly burst?: number
   readonly pauseMillis?: number
 }
 
-/** Eight processes serve a plan. Returns its requests. One that stays open takes for ever. */
+/** Eight processes serve a plan. Returns its requests. An unfinished request has infinite latency. */
 const requestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
   const [sim, random] = [new Sim({ seed, taskDuration: 0.0001, idleIterations: 1 }), new Prng(seed)]
   const times = Array.makeBy(burst + (perSecond * millis) / 1000, (i) => (i < burst ? 500 : random.below(millis)))
@@ -57,7 +60,7 @@ const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) =>
   Math.max(...requests.map(({ millis }) => millis))
 
 describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
-  it("a key is as fast as ever soon after a pause of the store", async () => {
+  it("latency on a key returns to normal soon after a pause of the store", async () => {
     const work = (buyer: number) => Tx.transactWith(Effect.andThen(add(buyer), add(-1)), { label: "buy" })
     expect(longestOf(await lastRequestsOf({ work, perSecond: 400, millis: 3_500, pauseMillis: 2_000 }))).toBeLessThan(
       100
@@ -78,7 +81,7 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     expect(total).toBeLessThan(2 * bodyMillis + 100)
   })
 
-  it("the members of a turn don't fetch their seats one by one", async () => {
+  it("a burst of buyers of the first free seat shares the fetches of a turn", async () => {
     const work = Tx.fn("buy")(function* () {
       const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
       yield* seats.set(seat!, { isFree: false })
@@ -86,7 +89,7 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     expect(longestOf(await requestsOf({ work, perSecond: 120, millis: 1_500, burst: 200 }))).toBeLessThan(250)
   })
 
-  it("slow bodies that find an article sold out don't do so one by one", async () => {
+  it("slow bodies that only read a hot key are not serialized", async () => {
     const work = Tx.fn("buy")(function* () {
       yield* Option.contains(yield* numbers.get(0), 60) ? Effect.sleep(20) : add(0)
     })

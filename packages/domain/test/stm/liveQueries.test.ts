@@ -1,4 +1,4 @@
-/** What live queries cost writers, and how they go on after an outage or a new epoch. */
+/** What live queries cost writers, and how they continue after an outage or a new epoch. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -74,7 +74,7 @@ it.live("a live query outlasts an outage of its store, and has what was written 
   }).pipe(Effect.provide(storeOn({ ...memory, sync: undefined, read })))
 })
 
-it.live("a member whose reads lag gives no result older than one that the consumer has", () => {
+it.live("a live query on a lagging replica never emits a result older than its last one", () => {
   const memory = MemoryBackend.make()
   let staleReads = 0
   const read: typeof memory.read = (request) =>

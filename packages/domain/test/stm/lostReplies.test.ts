@@ -32,7 +32,8 @@ const withoutReplies = (inner: Backend["Service"]): Backend["Service"] => ({
 it("a transaction that got no reply to its request for priority has written nothing, and says so", () =>
   new Sim().run(
     Effect.gen(function* () {
-      // With CommitUnknown, the caller would ask for the outcome, and take the priority for its own commit.
+      // With CommitUnknown, the caller would ask for the outcome, and mistake the request for priority for its own
+      // commit.
       const error = yield* Effect.flip(Store.runLocked(raw.set("a", 1)))
       expect(error.message).toMatch(/^Unavailable: .*Nothing was written/)
       expect(yield* raw.get("a")).toBe(0)
@@ -72,7 +73,7 @@ it("the outcome of a commit that was answered too late is known as long as its c
         const error = Exit.isFailure(exit) ? exit.cause.reasons.find(Cause.isFailReason)?.error : undefined
         if (error?.reason._tag !== "CommitUnknown") return expect.fail(String(exit))
         for (let i = 0; i < 6; i++) {
-          // The store may forget a commit once a later one says that its outcome is known.
+          // The store may evict an outcome once a later one says that its outcome is known.
           yield* raw.set("b", i)
           expect((yield* Store.outcome(error.reason))._tag).toBe("Committed")
         }

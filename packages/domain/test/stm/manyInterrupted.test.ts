@@ -1,4 +1,4 @@
-/** Many requests that give up while the store does not answer. */
+/** Interrupting many queued commits while the store does not respond takes linear time. */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -11,7 +11,7 @@ import { later, number, raw } from "./support.ts"
 
 const count = 300
 
-it("a commit that is withdrawn costs no look at all others", async () => {
+it("withdrawing a queued commit does not scan all other queued commits", async () => {
   const mayRespond = Deferred.makeUnsafe<void>()
   const backend = later(MemoryBackend.make())
   const silent = {

@@ -1,4 +1,6 @@
-/** Transactions with many operations. */
+/**
+ * In a transaction with many operations, range reads still see its own writes, and its read set grows only linearly.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { describe, expect, it } from "vitest"
@@ -9,7 +11,7 @@ import * as Tx from "../../src/stm/Tx.ts"
 import { later, raw, text } from "./support.ts"
 
 describe("many operations in one transaction", () => {
-  it("show what they write in a range that was empty before", async () => {
+  it("see their own writes in a part of a range that was empty before", async () => {
     const program = Effect.gen(function* () {
       for (let i = 0; i < 12; i++) yield* raw.set(`m${100 + i}`, 1)
       const before = [yield* raw.keys("a", "z", 1), yield* raw.keys("a", "z", 1, true)]
@@ -21,7 +23,7 @@ describe("many operations in one transaction", () => {
     expect(seen).toEqual([["m100"], ["m111"], ["b"], ["y"]])
   })
 
-  it("cost as much as they take, not the square of it", async () => {
+  it("send a read set that is linear in the number of takes, not quadratic", async () => {
     const backend = MemoryBackend.make()
     let entries = 0
     const counting = Layer.succeed(Backend, {

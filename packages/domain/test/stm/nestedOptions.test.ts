@@ -10,7 +10,7 @@ const price = DRef.make("price", { value: Schema.Int, initial: 0 })
 const note = DRef.make("note", { value: Schema.String, initial: "" })
 const orders = DQueue.make("orders", { value: Schema.String })
 
-/** A body whose first `losses` attempts have a conflict. */
+/** A body whose first `conflicts` attempts have a conflict. */
 const losing = (elsewhere: Elsewhere, conflicts: number) => {
   const counts = { runs: 0 }
   const body = Effect.gen(function* () {
@@ -26,27 +26,27 @@ const outcomeOf = <R>(call: Effect.Effect<unknown, { readonly _tag: string }, R>
 
 const twice = Schedule.upTo(Schedule.spaced("10 seconds"), { times: 2 })
 const rows = [
-  { name: "a schedule goes on", options: { retry: twice }, conflicts: 2, ends: ["committed", 3, 20] },
+  { name: "retries within the schedule commit", options: { retry: twice }, conflicts: 2, ends: ["committed", 3, 20] },
   {
-    name: "a schedule ends",
+    name: "an exhausted schedule fails with RetriesExhausted",
     options: { retry: twice, escalate: false },
     conflicts: 9,
     ends: ["RetriesExhausted", 3, 20]
   },
   {
-    name: "time ends in a delay",
+    name: "the timeout fires during a retry delay",
     options: { retry: twice, timeout: 15_000 },
     conflicts: 9,
     ends: ["TransactionTimeout", 2, 15]
   },
   {
-    name: "time ends in the body",
+    name: "the timeout fires in the body",
     options: { timeout: 5_000 },
     last: Effect.never,
     ends: ["TransactionTimeout", 1, 5]
   },
-  { name: "time ends in a wait", options: { timeout: 5_000 }, last: orders.take, ends: ["TransactionTimeout", 1, 5] },
-  { name: "time suffices", options: { timeout: 5_000 }, conflicts: 1, ends: ["committed", 2, 0] }
+  { name: "the timeout fires in a wait", options: { timeout: 5_000 }, last: orders.take, ends: ["TransactionTimeout", 1, 5] },
+  { name: "a retry within the timeout commits", options: { timeout: 5_000 }, conflicts: 1, ends: ["committed", 2, 0] }
 ]
 
 describe.each(storeKinds)("options %s", (storeKind) => {
@@ -63,7 +63,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
     )
   })
 
-  it("a nested schedule replaces the program's, but not that of the outer transaction", () =>
+  it("a nested schedule replaces the default RetryPolicy, but not that of the outer transaction", () =>
     runOn(storeKind, function* (elsewhere) {
       const nested = (conflicts = 2) => Tx.transactWith(losing(elsewhere, conflicts).body, { retry: twice })
       const retry = RetryPolicy.times(0)
@@ -72,7 +72,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
       expect(yield* outcomeOf(Tx.transactWith(Effect.ignore(nested(3)), { retry }))).toBe("RetriesExhausted")
     }))
 
-  it("each call of one function has its own time", () =>
+  it("each call of one function has its own timeout", () =>
     runOn(storeKind, function* (elsewhere) {
       const next = Effect.option(Tx.transactWith(orders.take, { timeout: "10 seconds" }))
       yield* Effect.forkChild(Effect.delay(elsewhere(orders.offer("tea")), "15 seconds"))

@@ -1,4 +1,7 @@
-/** The pure rules of contention, as tables of cases. */
+/**
+ * The pure rules of contention, as tables of cases: the strategy that `nextMove` picks for the next attempt, the
+ * backoff, how waiters are grouped into turns, and how long a key stays hot.
+ */
 import { expect, it } from "vitest"
 import { rangeOf } from "../../src/core/commits/Reads.ts"
 import { maxTurnKeys } from "../../src/core/commits/Turns.ts"
@@ -24,31 +27,31 @@ const [isHot, isUrgent] = [true, true]
 it.for<[string, Strategy, Partial<Facts>, Move]>([
   ["a first conflict", "new", { local: 1 }, "queued"],
   ["too many keys for queues", "new", { local: 1, conflictKeys: 65 }, "optimistic"],
-  ["two conflicts in the process", "queued", { local: 2 }, "queued"],
-  ["three of them", "queued", { local: 3 }, "localPriority"],
-  ["two of them on many keys", "optimistic", { local: 2, conflictKeys: 65 }, "localPriority"],
-  ["three of them with a slow body", "queued", { local: 3, isSlow: true }, "sharedPriority"],
-  ["11 conflicts on ever new keys", "queued", { foreign: 11 }, "queued"],
-  ["12 of them", "queued", { foreign: 12 }, "sharedPriority"],
-  ["one of them if it is urgent", "new", { foreign: 1, isUrgent }, "queued"],
-  ["two of them if it is urgent", "queued", { foreign: 2, isUrgent }, "sharedPriority"],
-  ["a wrong guess", "queued", { isStaleRead: true, local: 3 }, "queued"],
-  ["a wrong guess with priority", "localPriority", { isStaleRead: true }, "stay"],
+  ["two local conflicts", "queued", { local: 2 }, "queued"],
+  ["three local conflicts", "queued", { local: 3 }, "localPriority"],
+  ["two local conflicts on many keys", "optimistic", { local: 2, conflictKeys: 65 }, "localPriority"],
+  ["three local conflicts with a slow body", "queued", { local: 3, isSlow: true }, "sharedPriority"],
+  ["11 foreign conflicts, always on new keys", "queued", { foreign: 11 }, "queued"],
+  ["12 foreign conflicts", "queued", { foreign: 12 }, "sharedPriority"],
+  ["one foreign conflict if urgent", "new", { foreign: 1, isUrgent }, "queued"],
+  ["two foreign conflicts if urgent", "queued", { foreign: 2, isUrgent }, "sharedPriority"],
+  ["a stale read", "queued", { isStaleRead: true, local: 3 }, "queued"],
+  ["a stale read with priority", "localPriority", { isStaleRead: true }, "stay"],
   ["hot data", "new", { isHot }, "turn"],
   ["hot data after any number of conflicts", "turn", { isHot, isUrgent, local: 99, foreign: 99 }, "turn"],
   ["hot data and a body that only seems slow", "queued", { isHot, isSlow: true, local: 3 }, "turn"],
   ["hot data with local priority", "localPriority", { isHot }, "turn"],
   ["hot data with shared priority", "sharedPriority", { isHot }, "sharedPriority"],
   ["hot data and unknown reads", "new", { isHot, needsTrialRun: true }, "optimistic"],
-  ["a loss early in a turn", "turn", { isHot, canWinInTurn: true, local: 9 }, "stay"],
-  ["two lost turns", "turn", { isHot, missedTurns: 2 }, "turn"],
-  ["three lost turns", "turn", { isHot, missedTurns: 3 }, "sharedPriority"],
-  ["one lost turn if it is urgent", "turn", { isHot, missedTurns: 1, isUrgent }, "sharedPriority"],
-  ["a body that fits into no turn", "turn", { isHot, exceedsTurn: true }, "sharedPriority"],
-  ["that body without `escalate`", "turn", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
-  ["that body with SQL", "turn", { isHot, exceedsTurn: true, limit: "turn" }, "optimistic"],
-  ["many lost turns with SQL", "turn", { isHot, missedTurns: 99, limit: "turn" }, "turn"],
-  ["a user who gives way", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]
+  ["a conflict early in a turn", "turn", { isHot, canWinInTurn: true, local: 9 }, "stay"],
+  ["two missed turns", "turn", { isHot, missedTurns: 2 }, "turn"],
+  ["three missed turns", "turn", { isHot, missedTurns: 3 }, "sharedPriority"],
+  ["one missed turn if urgent", "turn", { isHot, missedTurns: 1, isUrgent }, "sharedPriority"],
+  ["a body too long for a turn", "turn", { isHot, exceedsTurn: true }, "sharedPriority"],
+  ["a body that outlasts a turn, without `escalate`", "turn", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
+  ["a body that outlasts a turn, with SQL", "turn", { isHot, exceedsTurn: true, limit: "turn" }, "optimistic"],
+  ["many missed turns with SQL", "turn", { isHot, missedTurns: 99, limit: "turn" }, "turn"],
+  ["any conflicts of a yielding caller", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]
 ])("the move after %s", ([, strategy, facts, move]) => expect(nextMove(strategy, { ...plain, ...facts })).toBe(move))
 
 it("the backoff doubles up to a limit, and begins later on a remote store", () => {
@@ -59,8 +62,8 @@ it("the backoff doubles up to a limit, and begins later on a remote store", () =
 it.for([
   ["unrelated waiters get a turn each", "a b a", "", 9, "a b"],
   ["a waiter links two groups", "a b c ab", "", 9, "c ab"],
-  ["a busy spot delays only its waiters", "a b", "a", 9, "b"],
-  ["no waiter passes an older one", "ab b c", "a", 9, "c"],
+  ["a busy key delays only its waiters", "a b", "a", 9, "b"],
+  ["no waiter overtakes an older one", "ab b c", "a", 9, "c"],
   ["an older waiter does not wait for a later one", "b ab", "a", 9, "b"],
   ["the last free turn takes all the rest", "a b c d", "", 2, "a bcd"],
   ["no turn is free", "a", "", 0, ""]
@@ -73,20 +76,20 @@ it.for([
   ).toBe(groups)
 })
 
-it("a turn has at most maxTurnKeys spots", () => {
+it("a turn has at most maxTurnKeys keys", () => {
   const wanted = Array.from({ length: 100 }, (_, i) => [-1, i])
   expect(groupsOf(wanted, [], 9).map(({ size }) => size)).toEqual([maxTurnKeys])
 })
 
 /** Each sign is a turn of 10 ms. Before one with "+", another process has changed the key. */
 it.for([
-  ["a spot is hot for a moment", "", 0, 50, true],
-  ["it cools without turns", "", 0, 200, false],
-  ["it stays hot for its waiters", "", 1, 60_000, true],
-  ["needed turns keep it hot", "++++", 0, 500, true],
-  ["so do those between needless ones", "+--+--+--+--", 0, 500, true],
-  ["a series of needless turns cools it", "++++------", 0, 10, false],
-  ["no series keeps it hot for long", "+".repeat(999), 0, 6_000, false]
+  ["a key stays hot for a moment", "", 0, 50, true],
+  ["a hot key cools without turns", "", 0, 200, false],
+  ["a key stays hot while it has waiters", "", 1, 60_000, true],
+  ["turns after foreign changes keep a key hot", "++++", 0, 500, true],
+  ["occasional foreign changes keep a key hot", "+--+--+--+--", 0, 500, true],
+  ["a series of turns without foreign changes cools a key", "++++------", 0, 10, false],
+  ["a key cools even after a long series of needed turns", "+".repeat(999), 0, 6_000, false]
 ] as const)("%s", ([, turns, users, laterMillis, isStillHot]) => {
   const hotRanges = new HotRanges()
   const range = Object.assign(hotRanges.heat(rangeOf("a"), 0), { users })

@@ -1,4 +1,7 @@
-/** What a transaction promises holds wherever the scheduler pauses its fiber. */
+/**
+ * The guarantees of priority, timeouts and `onCommit` hold at whichever operation the scheduler preempts a
+ * transaction's fiber.
+ */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -92,7 +95,7 @@ for (const { layer, name } of setups) {
     const test = (title: string, body: Effect.Effect<void, unknown, Store>) =>
       it(title, () => Effect.runPromise(Effect.provide(body, layer())))
 
-    test("a commit held back by priority goes on", Effect.forEach(range(2, 62), endPriority, { discard: true }))
+    test("a commit blocked by a priority continues when that ends", Effect.forEach(range(2, 62), endPriority, { discard: true }))
 
     test(
       "an interrupted transaction leaves no priority cell",

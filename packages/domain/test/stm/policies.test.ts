@@ -13,7 +13,7 @@ import * as RetryPolicy from "../../src/stm/RetryPolicy.ts"
 import * as Tx from "../../src/stm/Tx.ts"
 import { later, raw, text } from "./support.ts"
 
-/** Whoever else commits: another engine's write, as far as the tested one can tell. */
+/** Commits a write directly at the backend. To the tested engine, it is a foreign commit. */
 const foreign = (backend: Backend["Service"], key: string, n: number) =>
   Effect.gen(function* () {
     const { version } = yield* backend.read({ keys: [], ranges: [] })
@@ -32,7 +32,7 @@ const foreign = (backend: Backend["Service"], key: string, n: number) =>
 let sequence = 0
 
 describe("retry policies", () => {
-  /** A store that another engine writes to before each of our commits, so that we always lose. */
+  /** A store that another engine writes to before each of our commits, so that we always conflict. */
   const losing = (sync: boolean) => {
     const inner = MemoryBackend.make()
     const backend = sync ? inner : later(inner)
@@ -76,9 +76,9 @@ describe("retry policies", () => {
     })
   }
 
-  it("a schedule begins anew after a wait", async () => {
+  it("the retry schedule is reset after a wait", async () => {
     const inner = MemoryBackend.make()
-    // Loses in every other attempt, and waits in the others.
+    // Conflicts in every other attempt, and waits in the others.
     const body = Effect.gen(function* () {
       const n = yield* raw.get("k")
       if (n === 6) return n
@@ -112,7 +112,7 @@ describe("retry policies", () => {
 
   it("a timeout never ends a commit in flight, whose outcome counts", async () => {
     const slow = later(MemoryBackend.make())
-    // The time is over while the commit is on its way.
+    // The timeout fires while the commit is in flight.
     const commit: typeof slow.commit = (requests) =>
       Effect.andThen(TestClock.adjust("10 millis"), slow.commit(requests))
     const layer = Store.layer(Layer.succeed(Backend, { ...slow, commit }))
@@ -173,7 +173,7 @@ describe("retry policies", () => {
     expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "requestWrites", max: 2, actual: 3 })
   })
 
-  it("a store that is down is Unavailable at once, never a conflict", async () => {
+  it("a store that is down is Unavailable immediately, never a conflict", async () => {
     const inner = later(MemoryBackend.make())
     const down = Effect.fail(unavailable("down")) as Effect.Effect<never, StoreError>
     const layer = Store.layer(Layer.succeed(Backend, { ...inner, commit: () => down }))

@@ -1,4 +1,7 @@
-/** A transaction with priority does not block the work that it waits for. All times are simulated. */
+/**
+ * A transaction with priority (such as `Store.runLocked`) does not block the work that it waits for: opening a
+ * collection, building an index, or `Tx.outside`. That work inherits its priority. All times are simulated.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
@@ -39,14 +42,14 @@ test("runLocked opens a map with a new index, in its first attempt", function* (
   expect(yield* one(Store.runLocked(Effect.all([count, Tx.attempt])))).toMatchObject([3, { number: 1 }])
 })
 
-test("runLocked joins an opening that it has blocked so far", function* (one, other) {
+test("runLocked does not deadlock with a reader that is opening the same collection", function* (one, other) {
   yield* other(writeOrders(3))
   const reader = yield* Effect.forkChild(one(Effect.delay(count, 20)))
   expect(yield* one(Store.runLocked(Effect.delay(count, 100)))).toBe(3)
   expect(yield* Fiber.join(reader)).toBe(3)
 })
 
-test("an opening passes the priority of another process that waits in line", function* (one, other) {
+test("opening a collection bypasses the queued priority of another process", function* (one, other) {
   yield* other(writeOrders(3))
   const locked = Store.runLocked(Effect.delay(count, 100))
   expect(yield* Effect.all([one(locked), other(locked)], { concurrency: 2 })).toEqual([3, 3])
@@ -69,7 +72,7 @@ test("Tx.outside writes under the runLocked of its caller, but not under another
   expect(yield* one(Store.runLocked(Effect.andThen(write, Effect.delay(Tx.outside(visits.get), 100))))).toBe(1)
 })
 
-test("other writers continue while runLocked waits for a build, and then wait again", function* (one, other) {
+test("other writers continue while runLocked waits for an index build, and then wait again", function* (one, other) {
   yield* other(writeOrders(1_500))
   let writes = 0
   yield* Effect.forkChild(one(keepDoing(Effect.map(visits.increment, () => writes++))))
@@ -100,7 +103,7 @@ test("a transaction that has earned priority catches up with a batch of an old r
   expect(yield* one(visits.get)).toBe(600)
 })
 
-test("work that inherits priority asks for none of its own, however often it loses", function* (one) {
+test("work that inherits priority asks for none of its own, however often it conflicts", function* (one) {
   let attempts = 0
   const rival = Effect.suspend(() => (++attempts <= 20 ? Tx.outside(visits.increment) : Effect.void))
   const conflicting = Tx.transact(Effect.flatMap(Effect.tap(visits.get, rival), (n) => visits.set(2 * n)))

@@ -1,4 +1,7 @@
-/** Paths of the engine that only a mistake of the caller, a long outage or a long life of the process reaches. */
+/**
+ * Rarely reached paths of transactions: late or lost replies, interruptions in wait queues, lost snapshots, hanging
+ * bodies and mistakes of the caller.
+ */
 import { assert, it } from "@effect/vitest"
 import { Array, Clock, Duration, Effect, Fiber, Latch, Logger, Schedule, Schema, type Scope, Stream } from "effect"
 import { storeError } from "../../src/backend/errors.ts"
@@ -106,7 +109,7 @@ test("a long transaction sees one state, although it loses the version that it h
   assert.deepStrictEqual(Array.dedupe(seen), [2])
 })
 
-test("a transaction with priority that hangs loses it, and one that has left the queue for it gets none", function* () {
+test("a transaction with priority that hangs loses it, and interrupted waiters never get it", function* () {
   const { maxPriorityMillis } = (yield* Store).engine.options
   const hang = Effect.forkChild(Store.runLocked(Effect.never), { startImmediately: true })
   const waiting = (yield* Effect.replicateEffect(hang, 5)).slice(1)
@@ -150,7 +153,7 @@ test("an operation that needs a transaction of its own dies inside another one",
     assert.include(String(yield* Effect.catchDefect(Tx.transact(inner), Effect.succeed)), "inside a transaction")
 })
 
-test("a counter is not read as a wrong number if it has overflowed, or is another value", function* () {
+test("reading a counter fails if it has overflowed, or if its cell is not a counter", function* () {
   yield* Effect.andThen(Cells.add("large", Number.MAX_SAFE_INTEGER), Cells.set("text", "a"))
   const seen: Array<number> = []
   for (const name of ["large", "text"]) {

@@ -1,4 +1,7 @@
-/** The law of readers in simulated time: on distant stores, and through a move, a loss of commits, a gap and the limit. */
+/**
+ * `ReaderSuite` checks that a long read-only transaction sees one consistent state. Here it runs in simulated time on
+ * distant stores, and through a move, a restore, a gap in the change stream, and `maxSnapshotBytes`.
+ */
 import { Effect, Latch, Layer, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -43,7 +46,7 @@ const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown
 
 const worldOf = (backend: Options["backend"], storeOptions = {}) => World.make({ backend, storeOptions }, subjects)
 
-test("readers are right through a move, and after it", function* () {
+test("readers stay consistent through a move, and after it", function* () {
   const stores = new Locations()
   const layerOf = (name: string) => new Link().layer(stores.locations[name]!)
   const moveTwice = Effect.gen(function* () {
@@ -60,7 +63,7 @@ test("readers are right through a move, and after it", function* () {
 it.for([
   ["in memory", MemoryBackend.make],
   ["with a read cache", makeLocation]
-] as const)("readers are right through a restore, %s", ([, make]) =>
+] as const)("readers stay consistent through a restore, %s", ([, make]) =>
   Effect.gen(function* () {
     const world = yield* worldOf(Layer.succeed(Backend, make()))
     const chunks = yield* world.inOther(Stream.runCollect(Backup.stream()))
@@ -69,7 +72,7 @@ it.for([
   }).pipe(Effect.scoped, Effect.runPromise)
 )
 
-test("readers whose stream falls behind the log end with SnapshotLost, or are right", function* () {
+test("readers whose stream falls behind the log fail with SnapshotLost, or stay consistent", function* () {
   const gate = Latch.makeUnsafe(true)
   const world = yield* worldOf(distant(MemoryBackend.make({ limits: { recentCommits: 40 } }), gate))
   const fault = Effect.all([gate.close, world.writeMany(120, subjects), gate.open])
@@ -77,7 +80,7 @@ test("readers whose stream falls behind the log end with SnapshotLost, or are ri
   yield* playRounds(world, subjects, 4)
 })
 
-test("readers beyond maxSnapshotBytes end with LimitExceeded, or are right", function* () {
+test("readers beyond maxSnapshotBytes fail with LimitExceeded, or stay consistent", function* () {
   const world = yield* worldOf(distant(MemoryBackend.make()), { maxSnapshotBytes: 20_000 })
   const failed = yield* throughFault(world, {
     fault: world.writeMany(120, subjects),

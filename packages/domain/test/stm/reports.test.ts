@@ -1,4 +1,7 @@
-/** What processes report, what that costs them, and the size of the history. In simulated time. */
+/**
+ * Each process periodically writes metrics of its transactions to the store (a report), and rollups merge the reports
+ * into a history. Tests their contents, their cost and the history's size. In simulated time.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import {
   Array,
@@ -76,7 +79,7 @@ const watched = (server: Service) => {
 }
 
 describe("a report", () => {
-  it.effect("has the calls, errors, times, round trips and lost keys of all processes", () =>
+  it.effect("has the calls, errors, times, round trips and conflicting keys of all processes", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const [far, near] = [yield* open(remote(server)), yield* open(server)]
@@ -93,7 +96,7 @@ describe("a report", () => {
     })
   )
 
-  it.effect("leaves out the time of a wait, and has the runs of jobs", () =>
+  it.effect("excludes the time in Tx.retry, and includes the runs of jobs", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const { run } = yield* open(server)
@@ -123,7 +126,7 @@ describe("a report", () => {
     })
   )
 
-  it.effect("rides with the next commit, wakes no waiter, and is not sent by an idle process", () =>
+  it.effect("shares the batch of the next commit, wakes no waiter, and is not sent by an idle process", () =>
     Effect.gen(function* () {
       const { backend, batches } = watched(MemoryBackend.make())
       const { run, stats } = yield* open(backend)
@@ -151,7 +154,7 @@ describe("a report", () => {
     })
   )
 
-  it.effect("costs busy transactions no attempt and no round trip, and one that is refused fails none", () =>
+  it.effect("costs busy transactions no attempt and no round trip, and its refusal fails none of them", () =>
     Effect.gen(function* () {
       const workWith = Effect.fnUntraced(function* (millis: number, refuses: boolean) {
         const server = MemoryBackend.make()
@@ -195,7 +198,7 @@ describe("a report", () => {
     })
   )
 
-  it.live("is on by default, unless the option or the variable switches it off, and is no data", () =>
+  it.live("is on by default, unless the option or the variable disables it, and does not count as user data", () =>
     Effect.gen(function* () {
       const namesWith = Effect.fnUntraced(function* (env: Record<string, string>, reportInterval?: number) {
         const server = MemoryBackend.make()
@@ -233,7 +236,7 @@ describe("the history", () => {
     }).pipe(Random.withSeed(1))
   )
 
-  it.effect("has each report of 64 processes, whose transactions lose no attempt to reports or rollups", () =>
+  it.effect("has each report of 64 processes, and neither reports nor rollups cause conflicts", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const processes = yield* Effect.replicateEffect(open(remote(server)), 64)
@@ -246,7 +249,7 @@ describe("the history", () => {
     }).pipe(Random.withSeed(1))
   )
 
-  it.effect("comes back with a backup, and is gone after clearing or a reset, also for a reader that knew it", () =>
+  it.effect("is restored from a backup, and deleted by clearReports or a reset, even for a reader that cached it", () =>
     Effect.gen(function* () {
       const { engine, run } = yield* open(MemoryBackend.make())
       const read = InspectHistory.reader()
@@ -377,7 +380,7 @@ describe("a store that closes", () => {
     })
   )
 
-  it.effect("loses no report that waits for a commit or is on its way", () =>
+  it.effect("loses no report that waits for a commit or is in flight", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       // The report is due after 20 ms, and leaves alone 5 ms later.

@@ -1,4 +1,7 @@
-/** Requeues what a commit has taken if its caller was interrupted before the result arrived. */
+/**
+ * `requeueTaken` puts back the items that a commit has taken, if its caller was interrupted before the result arrived.
+ * `eventually` retries such work in the background until it has taken effect once.
+ */
 import { assert, describe, it } from "vitest"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -30,7 +33,7 @@ import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
 const later = Store.layer(withoutSyncMethods(MemoryBackend.layer()))
 
-/** What the transaction around this has taken. */
+/** Returns the items that the enclosing transaction has taken. */
 const taken = Effect.withFiber((fiber) => Effect.succeed(itemsTakenBy(attemptOf(fiber)!)))
 
 describe("items of a caller that was interrupted before its result arrived", () => {
@@ -139,7 +142,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       assert.strictEqual((yield* Effect.flip(map.by.value.entries())).reason._tag, "Undecodable")
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("stay where the transaction has written them, if it has", () =>
+  it("are not requeued if the transaction has also written something", () =>
     Effect.gen(function* () {
       yield* items.set("a", 1)
       const moved = Tx.transact(Effect.andThen(items.takeFirst(), Effect.andThen(items.set("b", 1), taken)))
@@ -210,7 +213,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       yield* sturdy(queue.offerAll(items))
       const received: Array<number> = []
       while (received.length < items.length) {
-        // A store that does not answer has what comes back later.
+        // If the store does not respond, the item is requeued later.
         const taker = yield* Effect.forkChild(Effect.map(sturdy(queue.take), (item) => void received.push(item)))
         yield* waitIterations(random.below(60))
         yield* Fiber.interrupt(taker)
@@ -226,10 +229,10 @@ describe("items of a caller that was interrupted before its result arrived", () 
   })
 })
 
-describe("work that is finished in the background", () => {
+describe("`eventually`, after CommitUnknown,", () => {
   const count = DCounter.make("count")
 
-  /** A transaction that the store takes or not, and whose outcome its caller does not learn the first time. */
+  /** Runs a transaction whose first run fails with `CommitUnknown`, whether or not it has taken effect. */
   const doubtful = (takesEffect: boolean) =>
     Effect.gen(function* () {
       const { engine } = yield* Store

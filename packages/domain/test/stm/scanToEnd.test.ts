@@ -1,4 +1,4 @@
-/** A scan whose pages come from servers that have reached different versions. */
+/** `scanToEnd` reads a range in pages, which may come from replicas at different versions. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Schema } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -26,7 +26,7 @@ it.effect("a scan gives up if a later page is older than its first one", () =>
   })
 )
 
-it.effect("a scan has the time before its last page, however long that takes to convert", () =>
+it.effect("a scan's nowMillis is taken before its last page, however long converting that page takes", () =>
   Effect.gen(function* () {
     const store = MemoryBackend.make()
     yield* (yield* openProcess(store)).run(numbers.setMany(Array.makeBy(1_500, (n) => [n, n] as const)))

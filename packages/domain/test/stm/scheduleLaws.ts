@@ -13,8 +13,8 @@ import { raw, type StoreSetup } from "./support.ts"
 const hours = Schedule.exponential("1 hour").pipe(Schedule.upTo({ times: 2 }))
 
 /**
- * Makes a body that loses to another fiber of its process in each attempt, and a clock that skips sleeps of hours. `log`
- * gets these sleeps, and the attempts.
+ * Makes a body that conflicts with another fiber of its process in each attempt, and a clock that skips sleeps of
+ * hours. `log` gets these sleeps, and the attempts.
  */
 const conflicting = Effect.gen(function* () {
   const log: Array<string> = []

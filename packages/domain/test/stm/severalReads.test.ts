@@ -1,6 +1,6 @@
 /**
- * An operation that waits for the store several times sees one version, whenever its reads and the commits of the same
- * process are answered. `WEFT_SEED=n` runs one seed.
+ * An operation that waits for the store several times sees one version, no matter when the store responds to its reads
+ * and to the commits of the same process. `WEFT_SEED=n` runs one seed.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -1,4 +1,7 @@
-/** A slow or large writer beside busy ones: whether it ends, and who waits for it. */
+/**
+ * A slow or large writer competes with frequent short ones. It must commit by getting priority, and block only the
+ * writers of what it has read, for at most `maxPriorityTime`.
+ */
 import { Array, Clock, Effect, Fiber, Schedule, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"

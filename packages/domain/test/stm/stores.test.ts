@@ -42,7 +42,7 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(seen).toEqual({ one: [1, 0], two: [0, 2], hold: true })
     })
 
-    it("a nested Layer of another backend is another store, and of the same one the same store", async () => {
+    it("a nested Layer is a separate store for another backend, and the same store for the same one", async () => {
       const outer = Store.layer(backend())
       const inner = Store.layer(backend())
       const shared = backend()
@@ -56,7 +56,7 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(Store.layer(shared)).toBe(Store.layer(shared))
     })
 
-    it("a Layer that requires a backend has one store for each that it is given", async () => {
+    it("a Layer that requires a backend makes one store for each backend that it is given", async () => {
       const [store, shared] = [Store.layer({ keyHoldTime: 9 }), backend()]
       await Effect.runPromise(
         Effect.gen(function* () {
@@ -87,7 +87,7 @@ for (const [name, backend] of Object.entries(backends)) {
         expect(() => Store.layer(backend(), options)).toThrow(RangeError)
     })
 
-    it("effects that are provided side by side have their own stores, even if the Layer is the same", async () => {
+    it("effects that are provided separately have their own stores, even if the Layer is the same", async () => {
       const store = Store.layer(backend())
       const count = Effect.flatMap(raw.get("n"), (n) => Effect.as(raw.set("n", n + 1), n + 1))
       const apart = Effect.provide(count, store)
@@ -109,7 +109,7 @@ for (const [name, backend] of Object.entries(backends)) {
       )
     })
 
-    it("a transaction that reads nothing has the version of the store, whoever made it", async () => {
+    it("a transaction that reads nothing returns the store's latest version, even a foreign one", async () => {
       const service = name === "in memory" ? MemoryBackend.make() : later(MemoryBackend.make())
       const open = () => Store.layer(Layer.succeed(Backend, service))
       await Effect.runPromise(
@@ -120,7 +120,7 @@ for (const [name, backend] of Object.entries(backends)) {
       )
     })
 
-    it("a fiber that waits for another transaction goes on when the store is closed", () =>
+    it("a fiber that waits for another transaction is released when the store is closed", () =>
       Effect.runPromise(
         Effect.gen(function* () {
           const scope = yield* Scope.make()
@@ -159,7 +159,7 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(seen).toEqual([1, 2])
     })
 
-    it("a transaction names its store", async () => {
+    it("the option `store` runs a transaction on a named store", async () => {
       // The raw operations are typed for the default store.
       const bills = rawOn(Billing) as unknown as {
         readonly get: (key: string) => Effect.Effect<number, never, Billing>

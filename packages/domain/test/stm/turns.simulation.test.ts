@@ -115,7 +115,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(calls).toBeLessThan(0.8)
   })
 
-  test("a turn brings all that a trial run has read", function* () {
+  test("the grant of a turn prefetches all that a trial run has read", function* () {
     const files = DMap.make("files", { key: Schema.Int, value: Schema.String })
     // No response brings so large a value by itself.
     const large = "x".repeat(maxSentValueBytes)
@@ -155,7 +155,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   const unsuited: Record<string, (random: Prng, process: number) => Work> = {
-    "seldom meet": (random) => add(numbers, random.below(100)),
+    "seldom conflict": (random) => add(numbers, random.below(100)),
     "mostly only read a key that a few of them change": (random, process) =>
       Tx.transact(Effect.all([random.chance(0.1) ? oneKey() : numbers.get(0), add(stock, process)]))
   }
@@ -182,7 +182,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
         expect(yield* millisOf(run(work))).toBeLessThan(12)
   })
 
-  test("a wait for a turn asks no Schedule, and Tx.explain names its key", function* () {
+  test("a wait for a turn consults no Schedule, and Tx.explain names its key", function* () {
     const { processes } = yield* start(4, oneKey)
     const { loops, run, stats } = processes[0]!
     const before = stats.turns
@@ -194,7 +194,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(`${explanation}`).toContain("waits for its turn on numbers: 0")
   })
 
-  test("the line is served oldest first, and a time limit ends a wait in it", function* () {
+  test("the turn queue is served oldest first, and a time limit ends a wait in it", function* () {
     const { processes } = yield* start(2, oneKey)
     const sell = (timeout: number) =>
       processes[0]!.run(Tx.transactWith(Effect.tap(oneKey(), Effect.sleep(30)), { timeout }))
@@ -206,14 +206,14 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(processes[0]!.stats.localConflicts).toBeLessThan(timeouts.length)
   })
 
-  test("a writer that loses each turn on a key outside of that turn gets priority", function* () {
+  test("a writer gets priority if it conflicts in each turn on a key that the turn does not cover", function* () {
     const { run } = (yield* start(3, oneKey)).processes[0]!
     yield* Effect.forkScoped(run(Effect.forever(Effect.delay(stock.set(0, 0), 5))))
     const body = Effect.all([oneKey(), stock.get(0), Effect.sleep(40)])
     yield* run(Tx.transactWith(body, { timeout: 2 * turnLeaseMillis }))
   })
 
-  test("a writer that is beaten in each turn gets priority", function* () {
+  test("a writer gets priority if a blind write invalidates each of its turns", function* () {
     const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : oneKey(), 5))
     const { run } = processes[0]!
     const slow = Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
@@ -244,7 +244,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     [100, 6],
     [700, 8]
   ] as const)
-    test(`a body of ${millis} ms commits beside processes that take turns`, function* () {
+    test(`a body of ${millis} ms commits while other processes take turns`, function* () {
       const { open } = yield* start(4, oneKey)
       const { run, stats } = yield* open()
       yield* run(numbers.get(1))
@@ -265,7 +265,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(conflicts()).toBe(before)
   })
 
-  test("the grant of a turn brings the priorities that have begun during its wait", function* () {
+  test("the request for a turn also reads the priorities that have begun during its wait", function* () {
     const { open } = yield* start(1, oneKey)
     const grants: Array<ReadRequest> = []
     const { run } = yield* open({
@@ -314,7 +314,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(10))
     })
 
-  test("a process that gets no turns from the store commits beside those that do", function* () {
+  test("a process that gets no turns from the store still commits while others take turns", function* () {
     const { open } = yield* start(4, oneKey)
     const { run } = yield* open({ hasCache: false })
     for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)

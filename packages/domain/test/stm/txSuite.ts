@@ -184,7 +184,7 @@ export const txSuite = (setup: StoreSetup): void => {
         })
       ))
 
-    it("a body that waits without having read anything dies at once, with advice", () =>
+    it("a body that waits without having read anything dies immediately, with advice", () =>
       run(
         Effect.gen(function* () {
           const dies = (body: Effect.Effect<unknown, unknown, Tx.Transaction | Store>) =>
@@ -306,7 +306,7 @@ export const txSuite = (setup: StoreSetup): void => {
         })
       ))
 
-    it("a forked fiber that uses a transaction after its end gets a named defect", () =>
+    it("a forked fiber that uses a transaction after its end dies with TransactionEnded", () =>
       run(
         Effect.gen(function* () {
           const gate = yield* Deferred.make<void>()
@@ -318,7 +318,7 @@ export const txSuite = (setup: StoreSetup): void => {
         })
       ))
 
-    it("an operation of another store inside a transaction is a named defect", () =>
+    it("an operation of another store inside a transaction dies with StoreMismatch", () =>
       run(
         Effect.gen(function* () {
           const elsewhere = Effect.provide(raw.get("x"), Store.layer(MemoryBackend.layer()))

@@ -1,4 +1,7 @@
-/** Live views of a collection. */
+/**
+ * `View.make` keeps the result of a read in memory, and updates it when the data changes. Tests its errors, its use in
+ * transactions, and `maxAge`.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -31,7 +34,7 @@ for (const setup of setups) {
             Effect.sync(() => void seen.push(value))
           )
           yield* Effect.forkChild(follow)
-          // Two changes at once would be one.
+          // Two quick changes could be merged into one.
           yield* until(() => seen.length >= 1)
           yield* raw.set("elsewhere", 1)
           yield* raw.set("a2", 1)
@@ -43,7 +46,7 @@ for (const setup of setups) {
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
       ))
 
-    it("goes on after a value that its program cannot read", () =>
+    it("recovers after a value that its Schema cannot decode", () =>
       Effect.runPromise(
         Effect.gen(function* () {
           const [older, newer] = [Schema.Int.check(Schema.isLessThan(0)), Schema.Int].map((b) =>
@@ -78,7 +81,7 @@ for (const setup of setups) {
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
       ))
 
-    it("goes on after its read has thrown an exception", () =>
+    it("recovers after its read has thrown an exception", () =>
       Effect.runPromise(
         Effect.gen(function* () {
           yield* raw.set("a", 1)
@@ -98,7 +101,7 @@ for (const setup of setups) {
   })
 }
 
-describe("a view in a transaction, answering later", () => {
+describe("a view in a transaction, on an asynchronous store", () => {
   it("answers without a call to the store, and a decision based on an old view does not commit", async () => {
     const inner = later(MemoryBackend.make())
     let reads = 0
@@ -129,7 +132,7 @@ describe("a view in a transaction, answering later", () => {
         reads = 0
         expect(yield* decide).toEqual({ limit: 5, attempts: 1 })
         expect(reads).toBe(0)
-        // The view does not hear of this one.
+        // The view is not notified of this write.
         isDeaf = true
         yield* Effect.provide(raw.set("limit", 9), other)
         expect(yield* View.current(view)).toBe(5)

@@ -20,7 +20,7 @@ import { maxWaitersTests } from "./locks/maxWaiters.ts"
 export interface Options {
   /** Returns a new instance at each call, in which no name is used yet. */
   readonly coordination: () => Effect.Effect<Coordination, unknown, Scope.Scope>
-  /** Waits until every request that can be granted has been granted. For stores that answer later. */
+  /** Waits until every request that can be granted has been granted. For stores that respond asynchronously. */
   readonly settle?: Effect.Effect<void> | undefined
   /** Distance between two moments at which a caller is interrupted. Default 1: at every one. */
   readonly momentStep?: number | undefined

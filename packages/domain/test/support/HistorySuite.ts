@@ -1,6 +1,6 @@
 /**
- * Tests what happens after the history of a store has changed, for each way in which it can change. The rule is in
- * docs/internals/HISTORY.md.
+ * Tests what happens after a store has lost commits or been restored, for each way in which its history can change. The
+ * rule is in docs/internals/HISTORY.md.
  *
  * ```ts
  * HistorySuite.suite("mine", { layer: () => layer({}) })
@@ -176,7 +176,7 @@ const reader = <A, E>(inProcess: InProcess, stream: Stream.Stream<A, E, Store>) 
 
 /** Readers that run all the time. */
 const readerTests = (test: Test, loss: WayToLose): void => {
-  test("a running stream of a topic is told once", (a, b) =>
+  test("a running stream of a topic gets `hasMissed` once", (a, b) =>
     Effect.gen(function* () {
       const goBack = yield* b(loss)
       const next = yield* reader(a, news.messages({ from: "start" }))
@@ -218,7 +218,7 @@ const readerTests = (test: Test, loss: WayToLose): void => {
       assert.propertyVal(yield* Effect.flatten(reader(a, prices.changes({ from: lost }))), "_tag", "Gap")
     }))
 
-  test("a view forgets what was lost, and goes on", (a, b) =>
+  test("a view drops the lost entries, and continues", (a, b) =>
     Effect.gen(function* () {
       const goBack = yield* b(loss)
       yield* a(prices.set("lost", 1))
@@ -336,7 +336,7 @@ const lossTests = (test: Test, loss: WayToLose): void => {
       }
     }))
 
-  test("a subscription that begins at a lost position of a topic, or seeks it, is told once", (a, b) =>
+  test("a subscription that begins at a lost position of a topic, or seeks it, gets `hasMissed` once", (a, b) =>
     Effect.gen(function* () {
       const goBack = yield* b(loss)
       const { position } = yield* a(Effect.andThen(news.publish(1), firstMessage("start")))
@@ -348,7 +348,7 @@ const lossTests = (test: Test, loss: WayToLose): void => {
       assert.deepStrictEqual([yield* next, yield* next], ["2 true", "3 false"])
     }))
 
-  test("readers of a topic are told once", (a, b) =>
+  test("readers of a topic get `hasMissed` once", (a, b) =>
     Effect.gen(function* () {
       const take = Tx.transact((yield* a(news.subscribe("mailer"))).take)
       yield* a(news.publish(1))

@@ -1,7 +1,7 @@
 /**
  * Small scenarios in which a model checker visits every possible state of the lock protocol (`npm run model`). Clients
  * lock paths, and a lock covers everything below its path. The scenarios are pairs of requests with all faults, three
- * clients at once, upgrades, downgrades, nested requests and semaphores.
+ * concurrent clients, upgrades, downgrades, nested requests and semaphores.
  */
 import type { Use } from "../../src/core/locks/FenceRules.ts"
 import type { Demand } from "../../src/core/locks/TicketsAhead.ts"

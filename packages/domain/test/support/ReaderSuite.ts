@@ -46,7 +46,7 @@ const scale = isFullScale ? 20 : 1
 /** How many commits the log keeps in the test of a long snapshot. */
 const recentCommits = 40
 
-/** A stream that falls behind the log has a gap by right, so the writers let it keep up. */
+/** A stream that falls behind the log is allowed to have a gap, so the writers let it keep up. */
 const awaitStream = Effect.fnUntraced(function* (world: World) {
   const { needsStreams, streams } = world.tap
   const increment = { ...counterSubject.fill(world.random), subject: counterSubject }
@@ -74,7 +74,7 @@ const fileBytes = 2_500_000
 /** Replacing both files takes 10 MB of a log. Most logs have 64 MiB. */
 const setFiles = (round: number) => files.setMany([-1, 0].map((id) => [id, new Uint8Array(fileBytes).fill(round)]))
 
-/** The reports first read most of their collections when the log has long forgotten the changes there. */
+/** The reports first read most of their collections long after the log has truncated the changes to them. */
 const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
   const after = subjects.slice(0, 4)
   const { bytes } = world.tap
@@ -102,7 +102,7 @@ const shareOneStream = Effect.fnUntraced(function* (world: World) {
       after: [subjects[i % subjects.length]!]
     })
   )
-  // Those that end must not take the past from the others.
+  // Readers that end must not release the old versions that the others still need.
   for (const end of world.random.shuffle(ends)) yield* Effect.andThen(world.writeMany(1, subjects), end)
   const { streams } = world.tap
   assert.ok(streams.maxOpen <= 1, `${streams.maxOpen} streams were open at once`)

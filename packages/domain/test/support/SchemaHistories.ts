@@ -1,7 +1,7 @@
 /**
  * Tests that data survives change, on a store of your choice. Each generated history writes a collection under one
- * Schema, changes the Schema or the index, runs old and new processes side by side and at the same time, migrates, exports, imports, rolls
- * back and drops. A model in plain JavaScript (`evolution/Model.ts`) checks each result against the law:
+ * Schema, changes the Schema or the index, runs old and new processes alternately and concurrently, migrates, exports,
+ * imports, rolls back and drops. A model in plain JavaScript (`evolution/Model.ts`) checks each result against the law:
  *
  * **A value reads back as it was written, or as a migration says, or the read fails with a typed error. An index or a
  * page gives exactly the right entries, or a typed error. So does a `View` or a `follow`, once it has caught up. No update

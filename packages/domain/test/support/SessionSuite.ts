@@ -86,7 +86,7 @@ const livingSessionTests = (options: Options): void => {
     Effect.gen(function* () {
       const session = yield* inProcess(a)(Sessions.make())
       yield* inProcess(b)(Sessions.make())
-      // Four heartbeats take a lease.
+      // A lease lasts four heartbeats.
       yield* until(Effect.map(inProcess(b)(heartbeatsOf(session.id)), (heartbeats) => heartbeats >= 12))
       assert.isFalse(session.isLost())
       assert.isTrue(yield* inProcess(b)(sessionExists(session.id)))

@@ -16,8 +16,8 @@ export class Situations<const Name extends string> {
   }
 
   /**
-   * Throws if a situation never came, with all counts. Only the fixed seeds must reach each one. A replay or a search
-   * (`WEFT_SEED`) may miss one by luck, so it always passes.
+   * Throws an error with all counts if a situation was never reached. Only the fixed seeds must reach each one. A
+   * replay or a search (`WEFT_SEED`) may miss one by luck, so it always passes.
    */
   assertAllReached(hasFixedSeeds = process.env["WEFT_SEED"] === undefined): void {
     const rarestFirst = [...this.counts].sort(([, a], [, b]) => a - b)

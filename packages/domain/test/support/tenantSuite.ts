@@ -1,4 +1,7 @@
-/** The life cycle of a tenant, for each kind of store. A *process* is a `layer` of the class, on a shared directory. */
+/**
+ * Tests creating and removing tenants, for each kind of store. A *process* is one `layer` of the `Tenants` class. All
+ * processes share a directory, the store that lists the tenants.
+ */
 import { Context, Deferred, Effect, Fiber, Layer, Logger, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -28,7 +31,7 @@ export const openElsewhere = Effect.fnUntraced(function* (backend: BackendOf, na
   return <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provideContext(self, context)
 })
 
-/** The keys that a store has, besides its markers and the cells of its place. */
+/** The keys that a store has, besides its markers and the cells that identify its location. */
 export const keysIn = (backend: Layer.Layer<Backend, StoreError>) =>
   Backend.use(({ read }) => read({ keys: [], ranges: [{ start: "", end: prefixEnd("") }] })).pipe(
     Effect.map(({ ranges }) => ranges[0]!.map(({ key }) => key)),
@@ -167,7 +170,7 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
         hasDied = yield* isKilled("remove", name, at)
         expect(yield* Effect.flip(openElsewhere(backend, name))).toMatchObject(noSuchTenant)
         expect(yield* Effect.flip(Orgs.create(name))).toMatchObject(noSuchTenant)
-        // Two calls at once must not stop each other.
+        // Two concurrent calls must not stop each other.
         yield* Effect.all([Orgs.remove(name), Orgs.remove(name)], { concurrency: 2 })
         expect(yield* Effect.flip(inTenant(tickets.set("b", "b")))).toMatchObject(noSuchTenant)
         expect(yield* keysIn(backend(name))).toEqual([])

@@ -1,6 +1,6 @@
 /**
  * Leases and time limits for tests on the real clock. A busy machine may stall a process for longer than any default.
- * So a test takes them from here, unless their end is its subject.
+ * So a test takes them from here, unless it tests their expiry.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

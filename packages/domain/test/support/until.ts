@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 
 export interface Options {
-  /** Runs between two looks. Default: a sleep that grows from 1 to 10 ms, on the clock of the test. */
+  /** Runs between two polls. Default: a sleep that grows from 1 to 10 ms, on the clock of the test. */
   readonly pause?: Effect.Effect<unknown>
   /** After this many pauses, the wait ends with a defect. By default, the time limit of the test ends it. */
   readonly maxPauses?: number

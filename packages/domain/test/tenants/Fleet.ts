@@ -1,4 +1,8 @@
-/** Processes that share a directory and its tenants, in simulated time. A process can be paused, cut off or killed. */
+/**
+ * Simulated processes that share a `Tenants` directory and its tenants. In a process, `Orgs` is the `Tenants` class,
+ * `use` runs an effect in a tenant, and `seen` records which tenants it has opened. A process can be paused, cut off or
+ * killed.
+ */
 import { Clock, type Context, type Duration, Effect, Exit, Latch, Layer, Logger, Scope, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
@@ -33,7 +37,7 @@ export class Fleet {
     return this.servers.get(name)!
   }
 
-  /** Uses a store past `Tenants`. */
+  /** Uses a store directly, bypassing `Tenants`. */
   directly(name: string) {
     return Effect.provide(Store.layer(Layer.succeed(Backend, this.server(name))))
   }

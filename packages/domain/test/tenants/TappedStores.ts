@@ -1,4 +1,6 @@
-/** Stores in memory. A test sees each opening, and can act before a call, or let it fail. */
+/**
+ * Instrumented stores in memory. A test sees each time that one is opened, and can act before a call, or let it fail.
+ */
 import { Effect, Layer } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import { MayCreate } from "../../src/backend/MayCreate.ts"
@@ -50,7 +52,7 @@ export class TappedStores {
     )
   }
 
-  /** Uses a store past `Tenants`. */
+  /** Uses a store directly, bypassing `Tenants`. */
   directly(name: string) {
     return Effect.provide(Store.layer(Layer.succeed(Backend, this.server(name))))
   }

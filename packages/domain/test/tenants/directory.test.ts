@@ -1,4 +1,7 @@
-/** `Tenants` with a directory, in memory. */
+/**
+ * Tests `get`, `create`, `adopt` and `remove` of `Tenants` with a directory (the store that lists the tenants), in
+ * memory. The marker is the cell that says which tenant owns a store. `classOn` makes a `Tenants` class on a backend.
+ */
 import { Effect, Layer, Stream } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -44,7 +47,7 @@ const wrapped = (
 describe("in memory", () => tenantSuite(MemoryBackend.byName))
 
 describe("get", () => {
-  test("keeps the data of a closed tenant, and opens nothing for another name", (stores) =>
+  test("keeps the data of a closed tenant, and opens no store for an unknown name", (stores) =>
     Effect.gen(function* () {
       const opened = new Set<string>()
       const backend = (name: string) => Layer.tap(stores(name), () => Effect.sync(() => opened.add(name)))
@@ -74,7 +77,7 @@ describe("get", () => {
       expect(yield* Stream.runCollect(Orgs.names)).toEqual(["a", "b"])
     }))
 
-  test("goes on while the directory is down, and an idle tenant makes no call to its store", () =>
+  test("works for an open tenant while the directory is down, and an idle tenant makes no calls", () =>
     Effect.gen(function* () {
       let [calls, isDown] = [0, false]
       const counted = <A>(call: Effect.Effect<A, StoreError>) =>
@@ -102,7 +105,7 @@ describe("get", () => {
       }).pipe(Effect.provide(Layer.provideMerge(Orgs.layer, Shared.layer(directory, { reportInterval: 0 }))))
     }))
 
-  test("tries a tenant that fails to open again with a backoff", (backend) =>
+  test("retries a tenant that fails to open, with a backoff", (backend) =>
     Effect.gen(function* () {
       let [openings, isBroken] = [0, true]
       const layer = Layer.effectDiscard(
@@ -152,7 +155,7 @@ describe("get", () => {
 })
 
 describe("the marker", () => {
-  test("keeps a second tenant out of a store, and its removal too", (backend) =>
+  test("stops a second tenant from creating, opening or removing the same store", (backend) =>
     Effect.gen(function* () {
       const slip = () => backend("a")
       yield* Effect.forEach(["a", "b"], classOn(backend).create)
@@ -172,7 +175,7 @@ describe("the marker", () => {
       expect(yield* Stream.runCollect(classOn(backend).names)).toEqual(["a", "b"])
     }))
 
-  test("is written into a store with data only by adopt, which also ends the backoff", (backend) =>
+  test("is written into a store with data only by adopt, after which `get` works immediately", (backend) =>
     Effect.gen(function* () {
       const Orgs = classOn(backend)
       yield* Effect.provide(tickets.set("old", "a"), Store.layer(backend("a")))
@@ -190,7 +193,7 @@ describe("the marker", () => {
       }).pipe(Effect.provide(Orgs.layer))
     }))
 
-  test("stops a running tenant whose store gets another's backup, until it adopts that", (backend) =>
+  test("stops a running tenant whose store is restored from another tenant's backup, until `adopt`", (backend) =>
     Effect.gen(function* () {
       const Orgs = classOn(backend)
       yield* Effect.forEach(["a", "clone"], Orgs.create)
@@ -204,7 +207,7 @@ describe("the marker", () => {
       expect(yield* inClone(tickets.keys())).toEqual(["a"])
     }))
 
-  test("stops a running tenant whose store another has adopted, also if that call was stopped once", () =>
+  test("stops a running tenant whose store another has adopted, also if `adopt` first failed midway", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const backend = () => wrapped(store, (call) => call)
@@ -231,7 +234,7 @@ describe("remove", () => {
       expect(yield* Stream.runCollect(Orgs.names)).toEqual(["a"])
     }))
 
-  test("goes on if a second call overtakes it", () =>
+  test("succeeds if a concurrent `remove` finishes first", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const Orgs = classOn(() => wrapped(store, (call) => call))
@@ -243,7 +246,7 @@ describe("remove", () => {
       yield* Slow.remove("a")
     }))
 
-  test("ends a create that has failed, or that still runs", (backend) =>
+  test("removes a tenant whose `create` has failed or still runs", (backend) =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const Orgs = classOn((name) => (name === "running" ? wrapped(store, (call) => call) : backend(name)))
@@ -256,7 +259,7 @@ describe("remove", () => {
       for (const name of ["failed", "running"]) expect(yield* messageOf(Orgs.create(name))).toContain("was removed")
     }))
 
-  test("keeps out the reports that a process still has to write", (backend) =>
+  test("stops a running process from writing its pending metric reports", (backend) =>
     Effect.gen(function* () {
       const options = { directory: Shared, backend, store: { reportInterval: 1000 } }
       class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
@@ -270,7 +273,7 @@ describe("remove", () => {
       expect(yield* keysIn(backend("a"))).toEqual([])
     }))
 
-  test("says that data may remain if it fails in the middle, and can end on an empty store", (backend) =>
+  test("says that data may remain if it fails in the middle, and a retry succeeds on an empty store", (backend) =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const Orgs = classOn(() => wrapped(store, (call, kind) => (kind === "raiseEpoch" ? unavailable("down") : call)))

@@ -1,4 +1,7 @@
-/** The keys that jobs and steps give to other systems: where they differ, and what keeps them. */
+/**
+ * Tests the idempotency keys of jobs and workflow steps. They must differ between tenants and partitions, and survive
+ * retries, restores and `adopt`. A tenant's keys have a prefix, which those of a plain store lack.
+ */
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
@@ -71,7 +74,7 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
       expect(new Set(keys).size).toBe(12)
     }))
 
-  test("is the same when it is added again, however the store was opened, and after a restore", (stores, Orgs) =>
+  test("is the same for work that is added again, however the store was opened, and after a restore", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const restore = yield* stores.directly("a")(backUp)
@@ -82,7 +85,7 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
       expect(yield* stores.directly("elsewhere")(Effect.andThen(restore, key))).toBe(first)
     }))
 
-  test("stays when a tenant joins a directory, and when that loses its entries", (stores, Orgs) =>
+  test("is preserved when a tenant joins a directory, and when the directory is lost", (stores, Orgs) =>
     Effect.gen(function* () {
       const first = yield* withoutDirectory(stores, "a")(key)
       expect(yield* withoutDirectory(stores, "a", "a", "Workers")(key)).toBe(first)
@@ -91,7 +94,7 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
       expect(yield* stores.directly("a")(key)).toBe(first)
     }))
 
-  test("stays through the adoption of a plain store, whose running process then uses the prefix", (stores, Orgs) =>
+  test("is preserved when a plain store is adopted, and only new work gets the tenant's prefix", (stores, Orgs) =>
     Effect.gen(function* () {
       const before = yield* key
       yield* Effect.all([add, Orgs.adopt("a")])
@@ -101,7 +104,7 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
       expect(yield* Effect.provide(key, Orgs.store("a"))).toBe(after)
     }).pipe(Effect.provide(Store.layer(Layer.sync(Backend, () => remote(stores.server("a")))))))
 
-  test("stays in a clone, whose new work gets its own", (stores, Orgs) =>
+  test("is preserved in a cloned tenant, where new work gets different keys", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const restore = yield* stores.directly("a")(Effect.andThen(add, backUp))
@@ -140,7 +143,7 @@ test("the jobs of a cloned schedule have the same id, and different keys", (stor
     expect(a.idempotencyKey).not.toBe(b.idempotencyKey)
   }))
 
-test("a child that starts again keeps the key of a failed step, and renews that of an undone one", (stores, Orgs) =>
+test("a restarted child keeps the key of a failed step, and a compensated step gets a new key", (stores, Orgs) =>
   Effect.gen(function* () {
     const keys = { book: [] as Array<string>, pay: [] as Array<string> }
     const call = (name: keyof typeof keys) => Effect.map(Activity.idempotencyKey(name), (key) => keys[name].push(key))
@@ -173,13 +176,13 @@ test("a child that starts again keeps the key of a failed step, and renews that 
   }))
 
 describe("a tenant without a directory", () => {
-  test("has a fixed format, also if it can't store its prefix", (stores) =>
+  test("has keys of a fixed format, also if it can't store its prefix", (stores) =>
     Effect.gen(function* () {
       stores.before("commit", "a", denied("Only for administrators"))
       expect(yield* withoutDirectory(stores, "a")(jobKey)).toMatchInlineSnapshot(`"1vjlckr0mvkio00r6gkob:fees:1"`)
     }))
 
-  test("has the same keys under equal names, and others under another secret", (stores) =>
+  test("has the same keys under equal names, and different keys if a secret in the name differs", (stores) =>
     Effect.gen(function* () {
       const [a, b] = [Redacted.make("a"), Redacted.make("b")]
       const names = [a, b, { url: a, port: 1 }, { url: b, port: 1 }, { port: 1, url: a }]
@@ -187,7 +190,7 @@ describe("a tenant without a directory", () => {
       expect(keys.map((key) => keys.indexOf(key))).toEqual([0, 1, 2, 3, 2])
     }))
 
-  test("still counts as empty, and keeps its keys when it gets the backup of another", (stores) =>
+  test("counts as empty for a restore, and keeps its keys after restoring another's backup", (stores) =>
     Effect.gen(function* () {
       const chunks = yield* withoutDirectory(stores, "a")(Stream.runCollect(Backup.stream()))
       const key = yield* withoutDirectory(
@@ -209,7 +212,7 @@ test("an add in a tenant needs no more round trips than in a plain store, even w
     expect(yield* timeIn("a")).toEqual(yield* timeIn("plain"))
   }))
 
-test("the key of a job keeps its queue and its id apart", (stores) =>
+test("the key of a job escapes the separator in its queue name and its id", (stores) =>
   Effect.gen(function* () {
     const jobs = DJobs.make("a:b", { value: Schema.String })
     yield* jobs.add("", { id: "c:é" })

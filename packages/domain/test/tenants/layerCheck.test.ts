@@ -1,4 +1,7 @@
-/** A tenant's `layerCheck` reads entries only until the store has passed it with the same declarations. */
+/**
+ * Tests that a tenant's store caches a successful `Migrations.layerCheck`. Opening the tenant again with the same
+ * collections, Schemas and indexes does not scan the entries again.
+ */
 import { Duration, Effect, Layer, Logger, Schema } from "effect"
 import { expect, it } from "vitest"
 import { isBackedUp } from "../../src/admin/backup/Restorer.ts"
@@ -118,14 +121,14 @@ test("a release that has passed builds a dropped index again, and is refused for
     expect(yield* Effect.flip(world.open(check))).toMatchObject({ reason: { _tag: "SchemaMismatch" } })
   }))
 
-test("a release that has passed is refused if its index has other keys under the same text", (world) =>
+test("a release that has passed is refused if its index gives other keys with the same source text", (world) =>
   Effect.gen(function* () {
     const withSuffix = (suffix: string) => layerCheck([indexed(({ text }) => [text + suffix])])
     yield* world.open(withSuffix("a"))
     expect(yield* Effect.flip(world.open(withSuffix("b")))).toMatchObject({ reason: { _tag: "SchemaMismatch" } })
   }))
 
-test("a pass counts neither outside a tenant, nor for a restricted user, nor after a restore", (world) =>
+test("a cached check is not used outside a tenant, for a restricted user, or after a restore", (world) =>
   Effect.gen(function* () {
     const check = layerCheck([plain()])
     yield* world.open(check)
@@ -135,7 +138,7 @@ test("a pass counts neither outside a tenant, nor for a restricted user, nor aft
     expect(isBackedUp(passedChecks)).toBe(false)
   }))
 
-test("twelve maps that have passed open in as many round trips as one", (world) =>
+test("with a cached check, twelve maps open in as many round trips as one", (world) =>
   Effect.gen(function* () {
     const maps = Array.from({ length: 12 }, (_, i) => indexed(byText, `map ${i}`))
     const roundTrips = (check: Check) =>

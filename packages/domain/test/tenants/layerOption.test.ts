@@ -1,4 +1,4 @@
-/** The option `layer` of `Tenants`. */
+/** Tests the option `layer` of `Tenants`: a Layer that is built on each tenant's store, and closes with it. */
 import { Context, Duration, Effect, Layer, Logger, Option, References, Schema } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -18,7 +18,7 @@ const visits = Layer.effect(
 const visit = Visits.use(({ add }) => add)
 const backend = (_tenant: string) => MemoryBackend.layer()
 
-describe("the Layer of a namespace", () => {
+describe("the Layer of a tenant", () => {
   it.each([
     ["a constant", visits],
     ["built by another Layer", Layer.effectContext(Layer.build(visits))]
@@ -31,7 +31,7 @@ describe("the Layer of a namespace", () => {
     expect(await new Sim().run(Effect.provide(test, all))).toEqual([1, 1, 1, 2, 2])
   })
 
-  it("has its name and what is provided from outside, but nothing of the first caller", async () => {
+  it("gets the tenant's name and the shared services, but no service of the first caller", async () => {
     const seen: Array<unknown> = []
     const look = (name: string) =>
       Effect.map(Effect.all([Pool, Effect.serviceOption(Request)]), (found) => seen.push([name, ...found]))
@@ -49,7 +49,7 @@ describe("the Layer of a namespace", () => {
     expect(seen).toEqual([["a", "shared", Option.none()]])
   })
 
-  it("closes before its store, at once if it fails, and is built again by the next call", async () => {
+  it("closes before its store, immediately if it fails, and is built again by the next call", async () => {
     const events: Array<string> = []
     const closing = (what: string) => Effect.addFinalizer(() => Effect.sync(() => events.push(what)))
     const failsOnce = Effect.suspend(() => (events.length === 0 ? Effect.fail("broken") : Effect.void))
@@ -70,7 +70,7 @@ describe("the Layer of a namespace", () => {
     await new Sim().run(Effect.provide(test, Orgs.layer))
   })
 
-  it("names its namespace in what its workers log, but leaves the logs of callers alone", async () => {
+  it("annotates the logs of its workers with the tenant's name, but not those of callers", async () => {
     const jobs = DJobs.make("jobs", { value: Schema.String })
     const layer = Layer.effectDiscard(Effect.forkScoped(jobs.worker((text) => Effect.log(text))))
     class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
@@ -89,7 +89,7 @@ describe("the Layer of a namespace", () => {
     ])
   })
 
-  it("closes at the same time as those of the others", async () => {
+  it("closes concurrently with the Layers of other tenants", async () => {
     const layer = Layer.effectDiscard(Effect.addFinalizer(() => Effect.sleep("10 seconds")))
     class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
     const openAll = Effect.forEach(["a", "b", "c"], (name) => Effect.provide(Effect.void, Orgs.get(name)))

@@ -1,4 +1,7 @@
-/** Creates, uses and removes tenants in three processes, with kills, pauses and outages of the directory. */
+/**
+ * Creates, uses and removes tenants in three processes, with kills, pauses and outages of the directory. No write may
+ * follow a removal, and all jobs of the other tenants must run.
+ */
 import { Effect, Fiber, Layer, Schedule, Schema, Stream } from "effect"
 import { afterAll, expect, it } from "vitest"
 import { DJobs, DSet, Sessions, Tx } from "../../src/index.ts"
@@ -182,7 +185,7 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
   for (let i = 0; i < 30; i++) yield* world.step
   yield* Fiber.joinAll(world.background)
 
-  // No caller comes any more. The second wake-up after a lost lease takes an hour.
+  // There are no more requests. The second wake-up after a lost lease takes an hour.
   yield* Effect.sleep("80 minutes")
   for (const name of world.alive) expect(yield* fleet.directly(name)(pending.values()), name).toEqual([])
   for (const [name, cells] of world.removed) expect(yield* cellsOf(fleet, name), name).toEqual(cells)

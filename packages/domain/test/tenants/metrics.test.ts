@@ -22,7 +22,7 @@ const waiting = Effect.map(Metric.snapshot, (all) =>
 const run = <E>(test: Effect.Effect<void, E, Scope.Scope>) =>
   new Sim().run(Effect.provideService(Effect.scoped(test), Metric.MetricRegistry, new Map()))
 
-it("keeps apart tenants, classes and names that are objects, and leaves no series", () => {
+it("has a series for each class and tenant, also for object names, and removes it at the close", () => {
   const options = { backend, idleTimeToLive: "1 minute" } as const
   class Shops extends Tenants.Service<Shops>()("Shops", { ...options, layer: Layer.effectDiscard(report(1)) }) {}
   class Teams extends Tenants.Service<Teams>()("Teams", options) {}
@@ -52,7 +52,7 @@ it("keeps the series of a tenant that has opened again before it had closed", ()
   }).pipe(Effect.provide(Shops.layer), run)
 })
 
-it("removes only the series of the tenant that closes, also in a script", () => {
+it("removes only the series of the tenant that closes, also if it was opened by `store(name)`", () => {
   const Orgs = classOn(MemoryBackend.byName())
   return Effect.gen(function* () {
     yield* Effect.forEach(["a", "b"], Orgs.create)

@@ -1,4 +1,6 @@
-/** What `Tenants` refuses, and what a refusal or a removal leaves behind. */
+/**
+ * Tests which stores `create`, `adopt` and `remove` of `Tenants` refuse, and what a refusal or a removal leaves behind.
+ */
 import { Effect, Layer, Logger, Schema, Stream } from "effect"
 import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
@@ -29,7 +31,7 @@ const observed = (real: Backend["Service"], before: Effect.Effect<unknown, Store
     commit: (requests) => Effect.andThen(before, real.commit(requests))
   })
 
-test("no tenant gets the store of a directory or a partition", () =>
+test("create, adopt and remove refuse the store of a directory or a partition", () =>
   Effect.gen(function* () {
     const backend = MemoryBackend.byName()
     const Orgs = classOn(backend)
@@ -79,7 +81,7 @@ const work = Layer.mergeAll(
 )
 
 for (const isGuarded of [true, false])
-  test(`work stops quietly at a removal, ${isGuarded ? "inside get" : "in a plain store"}`, () =>
+  test(`workers stop quietly when their tenant is removed, ${isGuarded ? "inside get" : "in a plain store"}`, () =>
     Effect.gen(function* () {
       let calls = 0
       const logs: Array<string> = []

@@ -1,4 +1,7 @@
-/** A removal that has begun finishes without its caller. */
+/**
+ * Tests that `remove` of a tenant finishes even if its caller dies. It leaves a job in the directory, which any process
+ * can run. The simulated processes are from `Fleet.ts`.
+ */
 import { Effect, Fiber, Layer, Option } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -63,7 +66,7 @@ test("a removal outlasts an outage of the tenant's store", (fleet) =>
   }))
 
 for (const millis of [29_995, 30_005, 30_020])
-  test(`a slow removal succeeds beside its job: ${millis} ms`, (fleet) =>
+  test(`a removal that races with its own job succeeds, after a pause of ${millis} ms`, (fleet) =>
     Effect.gen(function* () {
       const [slow] = yield* Effect.all([fleet.start(), fleet.start()])
       const removal = yield* Effect.andThen(fill(slow), beginRemoval(fleet, slow))
@@ -77,7 +80,7 @@ test("a removal that succeeds leaves no job", (fleet) =>
     expect(yield* stateIn(fleet)).toEqual({ state: "removed", hasJob: false })
   }))
 
-test("a stray job removes no tenant", (fleet) =>
+test("a removal job does nothing if the tenant is not being removed", (fleet) =>
   Effect.gen(function* () {
     const { create, run } = yield* fleet.start()
     yield* Effect.all([create("a"), run(directory.removals.add("a", { id: "a" })), Effect.sleep("5 seconds")])

@@ -2,7 +2,7 @@
  * The law of tenants: a random program runs each handler as often in a tenant that closes as in a store that stays
  * open, and at most a minute later.
  *
- * A tenant starts its work a moment later. So the programs have no race that this moment could decide: requests come at
+ * A tenant starts its work a moment later. So the programs avoid races that this delay could decide: requests come at
  * whole minutes, schedules tick in between, and a handler's duration depends only on its queue.
  */
 import { type Context, Cron, Effect, Layer, Record, Schedule, Schema, type Scope } from "effect"

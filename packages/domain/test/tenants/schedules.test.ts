@@ -1,4 +1,7 @@
-/** A tenant declares no schedules. The guide's recipe runs one for all tenants from the shared store. */
+/**
+ * Tests that a tenant refuses `declareSchedules`, and tests the recipe that docs/guide/tenants.md gives instead: one
+ * schedule in the shared store adds a job for each tenant.
+ */
 import { Deferred, Effect, Layer, Schema, Scope, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
@@ -17,7 +20,7 @@ it("a tenant refuses to declare schedules, and an empty list ends the earlier on
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { run, Orgs, use } = yield* fleet.start()
-      // Elsewhere, the empty list would now have to win a challenge.
+      // Outside a tenant, the empty list would now count as a rollback, and take effect only after a wait.
       yield* fleet.directly("a")(Effect.all([declare(), declare("daily")]))
       yield* run(Orgs.adopt("a"))
       for (const refused of [use("a", declare("daily")), fleet.directly("a")(declare("new"))])
@@ -27,7 +30,7 @@ it("a tenant refuses to declare schedules, and an empty list ends the earlier on
     })
   ))
 
-it("an empty list whose scope outlives its tenant logs nothing", () =>
+it("an empty list of schedules whose scope outlives its tenant logs nothing", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { create, use } = yield* fleet.start()
@@ -38,7 +41,7 @@ it("an empty list whose scope outlives its tenant logs nothing", () =>
     })
   ))
 
-it("a tenant whose queue is paused wakes for a time of its schedule, if the last job has expired by then", () =>
+it("a tenant whose queue is paused wakes when its schedule is due, if the last job has expired by then", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { create, use } = yield* fleet.start({

@@ -1,4 +1,7 @@
-/** Tenants get the limit `recentMillis`. `ageLaws.ts` has what a store does with it. */
+/**
+ * Tests that a tenant's commit log is truncated by age: `recentMillis` defaults to a day. `ageLaws.ts` tests how stores
+ * apply that limit.
+ */
 import { Effect, Layer } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"

@@ -1,4 +1,8 @@
-/** What keeps a tenant open, what bounds that, and what a tenant must not forget when it closes. */
+/**
+ * Tests that running jobs keep a tenant open, that `maxBusy` limits how many such tenants a process has, and that a
+ * closed tenant reopens for its pending work. A tenant drains if it takes no new jobs, so that it can close. `web` is a
+ * process without workers, and `use` runs a request in a tenant (`Fleet.ts`).
+ */
 import { Clock, type Duration, Effect, Layer, Option, Schedule, Schema, type Scope } from "effect"
 import { ClusterSchema } from "effect/cluster"
 import { Activity, DurableClock, Workflow } from "effect/workflow"
@@ -60,7 +64,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
       expect([begun, done, seen.openings, seen.open.size]).toEqual([["a"], ["a"], ["a"], 0])
     })
 
-  test("runs once, whenever its request leaves, and however slowly the Layer closes", function* (fleet) {
+  test("runs once, whenever its request ends, and however slowly the Layer closes", function* (fleet) {
     const slow: Application = (handler) => Layer.provide(atClose(Effect.sleep(500)), application(handler))
     const { begun, use } = yield* start(fleet, slow)
     for (let millis = 0; millis < 16; millis += 2)
@@ -90,7 +94,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
     expect(done).toEqual(["a"])
   })
 
-  test("ends at maxBusy, and then the oldest tenant gives way", function* (fleet) {
+  test("finishes at maxBusy, and then the oldest tenant closes for a waiting one", function* (fleet) {
     const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
     yield* web.create("b", "c")
     for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(times(40, 40))), Effect.sleep(10_000))
@@ -98,7 +102,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
     expect([begun.slice(0, 3), begun.length, seen.mostOpen]).toEqual([[..."abc"], 6, 2])
   })
 
-  test("starts in the oldest tenant again once no other waits", function* (fleet) {
+  test("starts in a draining tenant again once no other tenant waits", function* (fleet) {
     const { begun, web } = yield* start(fleet, (it) => Layer.merge(application(it), application(it)), { maxBusy: 2 })
     yield* web.create("b", "c")
     yield* web.use("a", jobs.addMany(times(100, 10, 0)))
@@ -141,7 +145,7 @@ describe("a running job", () => {
 
   const opensSlowly: Application = (it) => Layer.merge(workers.worker(it), Layer.effectDiscard(Effect.sleep(2_000)))
 
-  test("outlasts a caller that leaves while the Layer is built", function* (fleet) {
+  test("survives a caller that leaves while the Layer is built", function* (fleet) {
     const { done, seen, use, web } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
     yield* web.use("a", jobs.add(20))
     yield* Effect.andThen(Effect.timeoutOption(use("a", Effect.void), 1_000), Effect.sleep("25 seconds"))
@@ -155,7 +159,7 @@ describe("a running job", () => {
     expect([begun, done]).toEqual([["a"], []])
   })
 
-  test("ends if it is the last caller after `invalidate`", function* (fleet) {
+  test("finishes, and closes its tenant, if it is the last user after `invalidate`", function* (fleet) {
     const underGet: Application = (it) => workers.worker((time) => Effect.orDie(process.use("a", it(time))))
     const process = yield* start(fleet, underGet)
     yield* process.use("a", Effect.andThen(begin(5), process.Orgs.invalidate("a")))
@@ -186,7 +190,7 @@ describe("a running job", () => {
     expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
   })
 
-  test("keeps its tenant open in no other process, which takes over if its worker has left", function* (fleet) {
+  test("does not keep its tenant open in another process, which takes over if the worker stops", function* (fleet) {
     const { done, run, seen, Orgs } = yield* start(fleet, workers.worker)
     const work = Effect.timeoutOption(
       jobs.worker(() => Effect.never),
@@ -203,7 +207,7 @@ describe("a running job", () => {
 describe("at maxBusy", () => {
   const warnings = (fleet: Fleet) => fleet.logs.filter((line) => line.includes("maxBusy"))
 
-  test("a process names its oldest busy tenants after a minute, even if no other waits", function* (fleet) {
+  test("a process warns of its oldest busy tenants after a minute, even if no other waits", function* (fleet) {
     const { create, use } = yield* start(fleet, workers.worker, { maxBusy: 2 })
     yield* Effect.all([create("b"), use("b", begin(200)), Effect.sleep("70 seconds"), use("a", begin(200))])
     yield* Effect.sleep("58 seconds")
@@ -237,7 +241,7 @@ describe("at maxBusy", () => {
     expect(begun).toEqual([..."abb"])
   })
 
-  test("a process leaves its wake-ups to one that has room", function* (fleet) {
+  test("a process leaves its wake-ups to one that has capacity", function* (fleet) {
     const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
     yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0))])
     const { done } = yield* start(fleet, workers.worker)
@@ -245,7 +249,7 @@ describe("at maxBusy", () => {
     expect(done).toEqual(["b"])
   })
 
-  test("two full processes make room, and don't pass a wake-up back and forth", function* (fleet) {
+  test("two full processes drain a tenant, and don't pass a wake-up back and forth", function* (fleet) {
     const both = yield* Effect.replicateEffect(start(fleet, workers.worker, { maxBusy: 1 }), 2)
     const { web } = both[0]!
     yield* web.create("0", "1")
@@ -257,7 +261,7 @@ describe("at maxBusy", () => {
     expect(both.flatMap(({ done }) => done)).toContain("a")
   })
 
-  test("a tenant takes jobs for a caller", function* (fleet) {
+  test("a draining tenant still takes jobs while a request uses it", function* (fleet) {
     const both: Application = (handler) => running(jobs.worker(handler, { concurrency: 2 }))
     const { done, use, web } = yield* start(fleet, both, { maxBusy: 1 })
     yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0)), Effect.sleep(10_000)])
@@ -272,7 +276,7 @@ describe("at maxBusy", () => {
   )
   const calls = { job: Effect.andThen(other.add(0, { id: "1" }), other.awaitResult("1")), workflow: Child.execute({}) }
   for (const [what, call] of Object.entries<Effect.Effect<unknown, unknown, any>>(calls))
-    test(`a handler gets the result of a ${what}`, function* (fleet) {
+    test(`a handler in a draining tenant gets the result of a ${what}`, function* (fleet) {
       const application: Application = (handler) =>
         running(jobs.worker((time) => Effect.andThen(handler(time), call))).pipe(
           Layer.provide(Layer.provideMerge(children, WeftWorkflow.layer()))
@@ -303,14 +307,14 @@ describe("at maxBusy", () => {
     Activity.make({ name: "step", execute: DurableClock.sleep({ name: "sleep", duration }) })
   const sleepers = { "between steps": polling, "in a step": inStep("5 minutes"), "briefly in a step": inStep(30_000) }
   for (const [where, body] of Object.entries(sleepers))
-    test(`a tenant does not count while its run sleeps ${where}`, function* (fleet) {
+    test(`a tenant does not count as busy while its workflow sleeps ${where}`, function* (fleet) {
       const { done, seen, use, web } = yield* start(fleet, tracking(body), { maxWoken: 1, maxBusy: 1 })
       yield* Effect.all([web.create("b"), use("a", Track.execute({}, { discard: true })), Effect.sleep(10_000)])
       yield* web.use("b", begin(0))
       expect([done, seen.open.has("a")]).toEqual([["b"], true])
     })
 
-  test("a run that sleeps does not hold up a tenant that drains", function* (fleet) {
+  test("a sleeping workflow does not keep a draining tenant open", function* (fleet) {
     const { done, seen, use, web } = yield* start(fleet, tracking(polling), { maxBusy: 1 })
     yield* use("a", Effect.andThen(Track.execute({}, { discard: true }), begin(10)))
     yield* Effect.all([web.create("b"), web.use("b", begin(0)), Effect.sleep("15 seconds")])
@@ -348,7 +352,7 @@ describe("a step that waits for data", () => {
       expect(done).toEqual(["a"])
     })
 
-  test("is taken over although the tenant closes as soon as it has opened", function* (fleet) {
+  test("continues although the tenant closes as soon as it has opened", function* (fleet) {
     const { done, use } = yield* start(fleet, ordering())
     yield* Effect.all([use("a", order), fleet.directly("a")(payments.offer(1)), use("a", Effect.void)])
     yield* Effect.sleep("5 seconds")
@@ -425,7 +429,7 @@ describe("after a clock was a year ahead", () => {
     "a rate limit": limited.addMany(times(0, 0))
   }
   for (const [what, add] of Object.entries<Effect.Effect<unknown, unknown, Store>>(work))
-    test(`a closed tenant repairs ${what}`, function* (fleet) {
+    test(`a closed tenant wakes to correct ${what}`, function* (fleet) {
       const before = Effect.flatMap(start(fleet, withLimit), ({ use }) =>
         use("a", Effect.andThen(add, Effect.sleep(2_000)))
       )
@@ -435,7 +439,7 @@ describe("after a clock was a year ahead", () => {
       expect(done).toContain("a")
     })
 
-  test("a process without workers wakes the tenant for a repair", function* (fleet) {
+  test("a process without workers wakes the tenant to correct a delay", function* (fleet) {
     const { done, web } = yield* start(fleet, withLimit)
     yield* Effect.all([ahead(fleet.directly("a")(work["a delay"])), web.use("a", Effect.void), Effect.sleep(65_000)])
     expect(done).toEqual(["a"])

@@ -1,4 +1,7 @@
-/** Each step of `create`, `adopt`, `remove` and `get`, with a failure or another call at that step. */
+/**
+ * Tests `create`, `adopt`, `remove` and `get` of `Tenants`, with a failure or a concurrent call injected at each step
+ * (`stores.before`, see `TappedStores.ts`). `Orgs` is the `Tenants` class.
+ */
 import { Clock, Deferred, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -99,7 +102,7 @@ test("a create that ends after a removal does not revive its tenant", (stores, O
   }))
 
 describe("adopt", () => {
-  test("takes a store that no tenant had without an epoch, whatever its collections are called", (stores, Orgs) =>
+  test("needs no new epoch for a store that had no tenant, whatever its collections are called", (stores, Orgs) =>
     Effect.gen(function* () {
       for (const name of ["a", "weft.tenants", "z"])
         yield* stores.directly("a")(DRef.make(name, { value: Schema.Int, initial: 0 }).set(1))
@@ -107,7 +110,7 @@ describe("adopt", () => {
       yield* Orgs.adopt("a")
     }))
 
-  test("stops the namesake of another directory", (stores, Orgs) =>
+  test("stops the store's running tenant of the same name in another directory", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const inA = yield* openElsewhere(stores.backend, "a")
@@ -165,7 +168,7 @@ describe("remove", () => {
       expect(yield* stateOf("a")).toBe("ready")
     }))
 
-  test("counts for the next get of its process, before the store has told it", (stores, Orgs) =>
+  test("makes the next get in its process fail, without a notification from the store", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const backend = () => Layer.succeed(Backend, { ...stores.server("a"), changes: () => Stream.never })
@@ -200,14 +203,14 @@ describe("remove", () => {
 describe("get", () => {
   const visit = (Orgs: ReturnType<typeof classOn>, name: string) => Effect.provide(Effect.void, Orgs.get(name))
 
-  test("gives a failure to no other tenant", (stores, Orgs) =>
+  test("opens other tenants after one has failed to open", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Effect.forEach(["a", "b"], Orgs.create)
       stores.before("open", "a", down)
       yield* Effect.all([Effect.flip(visit(Orgs, "a")), visit(Orgs, "b")])
     }).pipe(Effect.provide(Orgs.layer)))
 
-  test("opens a tenant at once whose last opening was interrupted", (stores, Orgs) =>
+  test("opens a tenant without a backoff if its last opening was interrupted", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       stores.before("open", "a", Effect.interrupt)
@@ -246,7 +249,7 @@ for (const maxWoken of [0, 1])
 describe("the options", () => {
   const work = Effect.andThen(Tx.transactWith({ label: "work" })(tickets.set("a", "a")), Effect.sleep("5 seconds"))
 
-  test("of the store hold without a directory, and a script writes no reports", (stores) =>
+  test("in `store` apply without a directory, but `store(name)` writes no reports", (stores) =>
     Effect.gen(function* () {
       const options = { backend: stores.backend, store: { reportInterval: 1000 } }
       class Plain extends Tenants.Service<Plain>()("Plain", options) {}

@@ -1,4 +1,7 @@
-/** The rules by which wake-ups are set, listed and taken, one at a time. */
+/**
+ * Tests the rules of `WakeUps.ts` and `nextWork` one by one. A wake-up is a job in the directory that opens a closed
+ * tenant when its work is due. The simulated processes are from `Fleet.ts`.
+ */
 import { Effect, Exit, Layer, Option, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -23,7 +26,7 @@ const dueIn = (name: string) =>
   Effect.zipWith(wakeUpOf(name), seconds, (job, now) => job && Math.max(0, Math.round(job.readyMillis / 1000 - now)))
 
 describe("a wake-up", () => {
-  test("that is due is not put off, and is not written again", function* (fleet) {
+  test("that is due is not postponed, and is not written again", function* (fleet) {
     const { run } = yield* fleet.start()
     const later = yield* inSeconds(100)
     yield* run(wakeUps.wakeBy("a", later))
@@ -36,8 +39,8 @@ describe("a wake-up", () => {
   })
 
   for (const [what, times, runs] of [
-    ["is followed by the next", [20], [1, 2]],
-    ["is followed by the earlier of two", [0, 20], [2, 2]]
+    ["is followed by one that is set meanwhile", [20], [1, 2]],
+    ["is followed by the earlier of two that are set meanwhile", [0, 20], [2, 2]]
   ] as const)
     test(`that runs ${what}`, function* (fleet) {
       const [{ run }, started] = [yield* fleet.start(), [] as Array<unknown>]
@@ -55,7 +58,7 @@ describe("a wake-up", () => {
       }
     })
 
-  test("ends for a tenant that is gone, and stays for one whose store is down", function* (fleet) {
+  test("is dropped for a tenant that is gone, and kept for one whose store is down", function* (fleet) {
     const { create, run } = yield* fleet.start({ layer: withWorker })
     yield* create("down")
     fleet.down.add("down")
@@ -72,7 +75,7 @@ describe("a wake-up", () => {
     expect(yield* run(dueIn("a"))).toBe(60)
   })
 
-  test("follows the work of a tenant that is open without workers, and then rests", function* (fleet) {
+  test("tracks the first job of an open tenant without workers, and is set only on a change", function* (fleet) {
     const { create, run, use } = yield* fleet.start({ idleTimeToLive: "1 hour" })
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       use("a", Effect.andThen(Effect.andThen(change, Effect.sleep("2 seconds")), dueIn("a")))
@@ -101,7 +104,7 @@ describe("the list of open tenants", () => {
     Scope.provide(wakeUps.whileOpen(name, Effect.succeed(Infinity)), scope)
   const waiting = Effect.map(wakeUps.jobs.counts, (counts) => counts.waiting)
 
-  test("has a tenant until its last opening has closed, and no other", function* (fleet) {
+  test("lists a tenant until its last opening has closed, and no other tenant", function* (fleet) {
     const [{ run }, first, second] = [yield* fleet.start(), yield* Scope.make(), yield* Scope.make()]
     const areClosed = Effect.forEach(["a", "b"], (name) => Effect.map(wakeUps.closedFor(name), Number.isFinite))
     yield* run(Effect.all([wakeUps.wakeBy("a"), wakeUps.wakeBy("b"), open("a", first), open("a", second)]))
@@ -123,7 +126,7 @@ describe("the list of open tenants", () => {
     expect(yield* run(Effect.all([waiting, listed]))).toEqual([101, ["alive"]])
   })
 
-  test("has a tenant again whose process has lost its session", function* (fleet) {
+  test("lists a tenant again after its process has lost its session", function* (fleet) {
     const [first, { run }] = [yield* fleet.start({ idleTimeToLive: "1 hour" }), yield* fleet.start()]
     yield* Effect.all([first.create("a"), first.use("a", Effect.void), run(open("b", yield* Effect.scope))])
     first.cutOff.add(directory)
@@ -147,7 +150,7 @@ describe("the next work", () => {
     expect(yield* fleet.directly("a")(Effect.andThen(jobs.add(0, { delay: "40000 days" }), next))).toEqual([])
   })
 
-  test("is put off only for the jobs that are stuck", function* (fleet) {
+  test("is postponed only for the jobs that are stuck", function* (fleet) {
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       Effect.map(fleet.directly("a")(Effect.andThen(change, next) as typeof next), ([first]) => first![1])
     expect(yield* after(Effect.all([jobs.add(0, { id: "stuck" }), putOffFirst]))).toBe(60)
@@ -157,7 +160,7 @@ describe("the next work", () => {
     expect(yield* after(Effect.all([jobs.remove("stuck"), jobs.add(0)]))).toBe(0)
   })
 
-  test("is now for a job that a worker can't read, whenever that tries it again", function* (fleet) {
+  test("is due now for a job that a worker can't read, whenever that worker would retry it", function* (fleet) {
     const strict = DJobs.make("jobs", { value: Schema.Number.check(Schema.makeFilter((time) => time >= 0)) })
     const work = Effect.timeoutOption(
       strict.worker(() => Effect.void),
@@ -187,7 +190,7 @@ describe("a woken tenant", () => {
     expect(seen.open.size).toBe(0)
   })
 
-  test("is not stuck while its job runs", function* (fleet) {
+  test("is not marked as stuck while its job runs", function* (fleet) {
     const { create, run, Orgs } = yield* fleet.start({ layer: withWorker })
     yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(40)), run(Orgs.wake("a"))])
     yield* Effect.sleep("35 seconds")

@@ -1,4 +1,7 @@
-/** A closed tenant wakes when it has work due. */
+/**
+ * Tests that a closed tenant is opened (woken) when it has work due. The simulated processes are from `Fleet.ts`: `use`
+ * runs a request in a tenant, and `seen.openings` lists the tenants that a process has opened.
+ */
 import { type Duration, Effect, Layer, Option, Schedule, Schema } from "effect"
 import { ClusterSchema } from "effect/cluster"
 import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
@@ -130,7 +133,7 @@ describe("a closed tenant wakes", () => {
       )
   )
 
-  it("by `wake`, for work that was added past `get`", () =>
+  it("by `wake`, for work that was added directly to its store", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const { create, done, run, Orgs } = yield* withWorker(fleet)
@@ -143,7 +146,7 @@ describe("a closed tenant wakes", () => {
       })
     ))
 
-  it("for a row of the inbox, also if its name is as long as may be", () =>
+  it("for a row of the inbox, also if the tenant's name has the maximum length", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const [{ done }, web, name] = [yield* withWorker(fleet), yield* fleet.start(), "界".repeat(255)]
@@ -171,8 +174,8 @@ describe("a closed tenant wakes", () => {
     ))
 })
 
-describe("work that is not due", () => {
-  it("is that of a paused queue, and of a held one until the hold ends", () =>
+describe("work that can't run", () => {
+  it("wakes no tenant while its queue is paused or held", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const { create, done, seen, use } = yield* withWorker(fleet)
@@ -187,7 +190,7 @@ describe("work that is not due", () => {
   it.each([
     ["has no worker", unserved.add(0), { warnings: 1, hours: 200 * 24, mostOpenings: 24, isGivenUp: true }],
     ["can't be read", jobsFrom(-1).add(-1), { warnings: 0, hours: 1, mostOpenings: 9, isGivenUp: false }]
-  ])("is a job that %s. It is tried less and less often, and hides no other", (_, add, expected) =>
+  ])("is retried with a backoff, and hides no other job, if it %s", (_, add, expected) =>
     simulate((fleet) =>
       Effect.gen(function* () {
         const { create, done, run, seen, use } = yield* withWorker(fleet)
@@ -263,7 +266,7 @@ describe("woken tenants", () => {
         yield* web.use("a", jobs.add(0))
         yield* Effect.sleep("1 hour")
         expect(seen.openings.splice(0).length).toBeLessThan(20)
-        // A caller's try does not start the backoff anew.
+        // A failed request does not reset the backoff.
         yield* Effect.andThen(Effect.flip(use("a", Effect.void)), Effect.sleep("2 minutes"))
         expect(seen.openings.length).toBeLessThan(3)
         isBroken = false
@@ -300,7 +303,7 @@ describe("after a failure", () => {
       })
     ))
 
-  it("of the directory, open tenants have gone on, and are listed again", () =>
+  it("of the directory, open tenants keep working, and are listed as open again", () =>
     simulate(
       Effect.fnUntraced(function* (fleet) {
         const first = yield* withWorker(fleet, openFor)

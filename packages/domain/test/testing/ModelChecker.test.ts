@@ -6,7 +6,7 @@ import { retry } from "../../src/stm/kernel/TxView.ts"
 import { check, type Model, render } from "../support/internal/ModelChecker.ts"
 import { markStale, canonicalText, applyRequest, ModelStore, runOperation } from "../support/internal/ModelStore.ts"
 
-/** Two who each read a counter and write it back by one more, with or without looking again before they write. */
+/** Two clients that each increment a counter, either atomically or by a separate read and write. */
 interface Counting {
   readonly count: number
   readonly read: ReadonlyArray<number | "done" | undefined>
@@ -36,7 +36,7 @@ describe("ModelChecker", () => {
     )
   })
 
-  it("returns the shortest way to a violation", () => {
+  it("returns the shortest trace to a violation", () => {
     const { complete, violation } = check(counting(false))
     assert.isFalse(complete)
     assert.strictEqual(violation!.what, "two counted to 1")

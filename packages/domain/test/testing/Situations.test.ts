@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
 import { Situations } from "../support/Situations.ts"
 
-it("fixed seeds fail until each situation has come", () => {
+it("`assertAllReached` throws for the fixed seeds until each situation was reached", () => {
   const situations = new Situations(["a join", "a gap"])
   situations.note("a join")
   situations.note("a join")
@@ -11,6 +11,6 @@ it("fixed seeds fail until each situation has come", () => {
   expect(() => situations.assertAllReached(true)).not.toThrow()
 })
 
-it("other seeds may miss a situation", () => {
+it("`assertAllReached` lets other seeds miss a situation", () => {
   expect(() => new Situations(["a gap"]).assertAllReached(false)).not.toThrow()
 })

@@ -1,4 +1,6 @@
-/** Simulated nodes: they find a bug that needs a crash at the wrong moment, replay it, and accept the correct program. */
+/**
+ * Tests that `SimCluster` finds a bug that needs a crash at the wrong moment, replays it, and accepts the fixed code.
+ */
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -97,7 +99,7 @@ describe("SimCluster", () => {
     expect(lines).toBeGreaterThan(0)
   })
 
-  it("says why a node starts again and again", async () => {
+  it("says why a node keeps restarting", async () => {
     const node = () => Effect.fail("no such account")
     const failed = SimCluster.run({ node, check: Effect.void, seed: 1, timeout: 60_000 })
     await expect(failed).rejects.toThrow("because it failed: no such account")

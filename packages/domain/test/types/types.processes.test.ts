@@ -57,11 +57,11 @@ describe("programs that the compiler rejects", () => {
   const cases = casesOf(source.split("\n"))
   const errors = compile(source)
 
-  it("has the 51 cases at least", () => {
+  it("the fixture has at least 51 cases", () => {
     expect(cases.length).toBeGreaterThanOrEqual(51)
   })
 
-  it("refuses nothing before the first case", () => {
+  it("the fixture has no error before its first case", () => {
     expect(errors.filter((error) => error.line < cases[0]!.line)).toEqual([])
   })
 

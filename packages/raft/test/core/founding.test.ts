@@ -1,4 +1,7 @@
-/** When empty nodes found a cluster: missing founders, crashes and lost disks at each step, and different lists. */
+/**
+ * Tests how empty nodes bootstrap (found) a cluster: missing founders, crashes and lost disks at each step, and
+ * different lists of initial members.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../src/core/membership/Configurations.ts"
 import type { Message, RaftOptions } from "../../src/core/Types.ts"
@@ -18,7 +21,7 @@ const site = (lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" }, 
     )
   })
   const node = (id: string) => nodes.find((one) => one.id === id)!
-  /** Runs for ten election timeouts, or until so many messages are delivered. */
+  /** Runs for ten election timeouts, or until this many messages are delivered. */
   const run = (messages = Infinity): void => {
     for (let ticks = 0; ticks < 200; ticks++) {
       while (queue.length > 0) {
@@ -58,7 +61,7 @@ describe("founding", () => {
     assert.lengthOf(leaders(), 1)
   })
 
-  it("needs only a majority if the option says so", () => {
+  it("needs only a majority with the option `founding: majority`", () => {
     const { assertOneCluster, away, leaders, run } = site(undefined, { founding: "majority" })
     away.add("c")
     run()
@@ -94,7 +97,7 @@ describe("founding", () => {
     }
   })
 
-  it.each(["all", "majority"] as const)("gets no vote from a node with another list, by %s", (founding) => {
+  it.each(["all", "majority"] as const)("elects no leader if the member lists differ (founding: %s)", (founding) => {
     const { leaders, run } = site({ a: "ab", b: "abc", c: "bc" }, { founding })
     run()
     assert.isEmpty(leaders())

@@ -1,4 +1,4 @@
-/** Limits of a driver in bytes and time, and what keeps two clusters apart. */
+/** Tests `Driver`: its limits in bytes and time, the check of cluster names, its clock, and its graceful stop. */
 import { assert, describe, it } from "@effect/vitest"
 import { systemClock } from "../../src/driver/Clock.ts"
 import { makeEntry } from "../../src/core/replication/Log.ts"
@@ -21,7 +21,7 @@ describe("forwarded commands", () => {
     assert.isUndefined(cluster.propose(follower, big), "the first one has timed out")
   })
 
-  it("are refused at once if the transport has no room for them, and reads are, too", () => {
+  it("are refused immediately if the transport is full, as are reads", () => {
     const cluster = new Cluster(() => new Words())
     const { follower, leader } = cluster
     cluster.full.add(leader!.raft.id)
@@ -76,7 +76,7 @@ describe("every request", () => {
     assert.deepNestedInclude(outcome, { "applied.repeated": true })
   })
 
-  it("can be cancelled: before its cycle it has no effect, later only its response is dropped", () => {
+  it("can be cancelled: before the driver processes it, it has no effect; later only its response is dropped", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const results: Array<unknown> = []
@@ -179,7 +179,7 @@ describe("the clock of a real node", () => {
     assert.isAtLeast(systemClock(1).ticks(), 0)
   })
 
-  it("so a leader that was suspended does not read by its old lease", () => {
+  it("keeps a leader that was suspended from reading with its old lease", () => {
     const time = { monotonic: 0, wall: 0 }
     const clock = systemClock(1, { monotonic: () => time.monotonic, wall: () => time.wall })
     const cluster = new Cluster(() => new Words(), {}, { leaseDriftBound: 0.1 })
@@ -207,7 +207,7 @@ describe("the clock of a real node", () => {
     assert.deepStrictEqual(results, [])
   })
 
-  it("so a follower whose wall clock is set forward still respects the lease of its leader", () => {
+  it("makes a follower respect its leader's lease, although the wall clock jumps forward", () => {
     const time = { now: 0, forward: 0 }
     const raft = { leaseDriftBound: 0.1 }
     const cluster = new Cluster(() => new Words(), {}, raft)
@@ -234,7 +234,7 @@ describe("the clock of a real node", () => {
 })
 
 describe("a graceful stop", () => {
-  it("hands over first: the next leader needs no election timeout", () => {
+  it("transfers leadership first: the next leader needs no election timeout", () => {
     const cluster = new Cluster(() => new Words())
     const old = cluster.leader!
     let stopped = false

@@ -1,4 +1,7 @@
-/** The driver's own guarantees, each on one node: when it reports disk writes and the time to its core. */
+/**
+ * The driver's own guarantees, each on one node: when it reports disk writes and the time to its core. A cycle is one
+ * pass of the driver over its pending inputs and outputs.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import type { Configuration, Limits, Message } from "../../src/core/Types.ts"
 import { Driver } from "../../src/driver/Driver.ts"

@@ -1,4 +1,7 @@
-/** One request, or one callback, must not harm the nodes or other requests. */
+/**
+ * Tests that `Driver` isolates faults. A malformed proposal, a throwing callback or a faulty state machine must not
+ * harm the nodes or other requests. Invalid limits are refused at the start.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { encodeNumber } from "../../src/core/membership/Configurations.ts"
 import { Replica } from "../../src/core/clients/Replica.ts"
@@ -10,17 +13,17 @@ import { Cluster, command, Words } from "../support/cluster.ts"
 /** Proposals that some replica could not store, send or apply. */
 const malformed: ReadonlyArray<readonly [string, Partial<Record<keyof Proposal, unknown>>]> = [
   ["a session that is not a number", { session: NaN }],
-  ["an endless sequence number", { session: 1, sequence: Infinity }],
+  ["an infinite sequence number", { session: 1, sequence: Infinity }],
   ["a negative sequence number", { session: 1, sequence: -1 }],
-  ["half a sequence number", { session: 1, sequence: 1.5 }],
+  ["a fractional sequence number", { session: 1, sequence: 1.5 }],
   ["a confirmation beyond the safe integers", { session: 1, sequence: 1, resolved: 2 ** 53 }],
   ["a command without bytes", { data: undefined }],
-  ["a text as command", { data: "text" }],
+  ["a string as command", { data: "text" }],
   ["a version of 3 bytes", { kind: "version", data: new Uint8Array(3) }],
   ["an expiry without its number", { kind: "expireSessions", data: new Uint8Array(0) }],
   ["an expiry beyond the safe integers", { kind: "expireSessions", data: new Uint8Array(8).fill(255) }],
-  ["a session opened with a long text", { kind: "openSession", data: new Uint8Array(1 << 20) }],
-  ["an entry of the leader's own", { kind: "configuration", data: new Uint8Array(3) }],
+  ["a session opened with 1 MB of data", { kind: "openSession", data: new Uint8Array(1 << 20) }],
+  ["a kind that only the leader may append", { kind: "configuration", data: new Uint8Array(3) }],
   ["a kind that does not exist", { kind: "unheard" }]
 ]
 
@@ -48,7 +51,7 @@ describe("a malformed proposal", () => {
     })
   }
 
-  it("names and addresses that no disk or message has room for are refused as members", () => {
+  it("a membership change with an empty or oversized name or address is refused", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const results: Array<unknown> = []
@@ -138,7 +141,7 @@ describe("a callback that throws", () => {
     assert.deepStrictEqual(cluster.thrown, [bug, bug, bug])
   })
 
-  it("at the end of the node does not keep the others from their responses", () => {
+  it("while the node shuts down does not keep other requests from their responses", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const results: Array<unknown> = []
@@ -181,7 +184,7 @@ describe("a callback that throws", () => {
 })
 
 describe("a state machine", () => {
-  /** Answers a command with whatever `answers` has for it. */
+  /** Returns or throws whatever `results` has for a command. */
   class Odd extends Words {
     static results: Record<string, () => unknown> = {
       nothing: () => undefined,
@@ -218,7 +221,7 @@ describe("a state machine", () => {
     assert.deepStrictEqual([cluster.fatal, words(cluster)], [[], ["fine", "fine", "fine"]])
   })
 
-  it("whose snapshot fails keeps its node, which tries again later", () => {
+  it("whose snapshot fails does not stop its node, which tries again later", () => {
     class Moody extends Words {
       static works = false
       override snapshot(): Uint8Array | Iterable<Uint8Array> {
@@ -235,7 +238,7 @@ describe("a state machine", () => {
     assert.isAbove(cluster.leader!.raft.snapshotIndex, 0)
   })
 
-  it("gives its state in chunks, which are taken one by one while the node works on", () => {
+  it("can yield its snapshot in chunks, which are pulled lazily while the node keeps working", () => {
     let taken = 0
     let fails = false
     class Large extends Words {
@@ -277,7 +280,7 @@ describe("a state machine", () => {
     assert.deepStrictEqual(restored.snapshot().bytes, bytes)
   })
 
-  it("whose later chunks are no bytes keeps its node, too", () => {
+  it("that yields a chunk that is not bytes fails the snapshot, but not its node", () => {
     class Wrong extends Words {
       override snapshot(): Iterable<Uint8Array> {
         return [new Uint8Array(50), JSON.parse('"text"')]

@@ -1,9 +1,12 @@
-/** Large states: made, sent, installed and restored in chunks, while the nodes do their other work. */
+/**
+ * Tests that `Driver` makes, sends, installs and restores large snapshots in chunks, while the nodes do their other
+ * work.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import type { ChunkRestore } from "../../src/core/Types.ts"
 import { Cluster, command, Words } from "../support/cluster.ts"
 
-/** Gives and takes its state word by word. */
+/** A state machine that writes and restores its snapshot with one chunk for each word. */
 class Chunks extends Words {
   /** For each chunk taken: the steps that the cluster had done, and the words that a reader saw. */
   readonly taken: Array<{ readonly step: number; readonly seen: number }> = []
@@ -31,7 +34,7 @@ class Chunks extends Words {
 
 const long = (letter: string): string => letter.repeat(100_000)
 
-describe("a state machine that takes its state in chunks", () => {
+describe("a state machine with restoreChunks", () => {
   const expected = ["first", ..."bcdefghijkl"].map((word) => (word.length > 1 ? word : long(word)))
 
   /** A follower has missed most of the log, and gets a snapshot instead. */
@@ -52,7 +55,7 @@ describe("a state machine that takes its state in chunks", () => {
     return { cluster, id, machine }
   }
 
-  it("gets the chunks that it gave, one by one, and reads see the old state until the end", () => {
+  it("receives the leader's chunks one by one, and reads see the old state until the end", () => {
     const { cluster, id, machine } = make()
     cluster.cut.clear()
     cluster.tick(20)
@@ -60,7 +63,7 @@ describe("a state machine that takes its state in chunks", () => {
     assert.deepStrictEqual(new Set(machine.taken.map(({ seen }) => seen)), new Set([1]))
     const steps = machine.taken.map(({ step }) => step)
     assert.lengthOf(steps, expected.length)
-    assert.isAtLeast(new Set(steps).size, 4, "the cluster works on in between")
+    assert.isAtLeast(new Set(steps).size, 4, "the cluster keeps working in between")
     assert.propertyVal(cluster.propose(cluster.drivers.get(id)!, command("after")), "_tag", "Applied")
   })
 

@@ -1,4 +1,7 @@
-/** A store closes for good when its node hears that it was removed. So no member may hear that. */
+/**
+ * Tests how a node learns that it was removed from the cluster. Its store then closes permanently, so a node that is
+ * still a member must never be told so.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import * as TestClock from "effect/testing/TestClock"
@@ -9,7 +12,7 @@ import { awaitEvent, startNode, tickInterval } from "../support/nodes.ts"
 
 const members = { a: "a", b: "b", c: "c" }
 
-it.live("a deposed leader does not say that a newer member is gone", () =>
+it.live("a deposed leader does not say that a newer member was removed", () =>
   Effect.gen(function* () {
     const transport = new LocalNetwork()
     // Like a paused process, "a" does not notice that it has lost its majority.

@@ -1,6 +1,6 @@
 /**
- * The life of a cluster, as the tests of PySyncObj have it: nodes on TCP with logs on disk, which stop, start again, join
- * and get new programs.
+ * The lifecycle of a cluster, modelled on the tests of PySyncObj: nodes on TCP with logs on disk stop, restart, join
+ * and are upgraded.
  *
  * The short form uses states of some megabytes, `WEFT_SCALE=full` 50 MB and commands of 20 MB.
  */
@@ -123,13 +123,13 @@ describe("clusters on disk", () => {
     })
   )
 
-  it.live("a node that starts alone has its state, and waits with commands for the others", () =>
+  it.live("a node that starts alone restores its state, and holds commands until a majority is back", () =>
     Effect.gen(function* () {
       const { members, start } = yield* makeNodes(["a", "b"])
       yield* Effect.scoped(
         Effect.gen(function* () {
           const [a] = yield* Effect.forEach(["a", "b"], (id) => start(id, { members }))
-          // A log says that an entry is committed when it gets a later one.
+          // The log on disk records an entry as committed only when a later entry is written.
           for (const number of [150, 200, 0]) yield* a!.objects.counter.add(number)
         })
       )
@@ -188,7 +188,7 @@ describe("clusters under load", () => {
     })
   )
 
-  it.live("go on when an observer disappears", () =>
+  it.live("continue when an observer disappears", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* Effect.forEach(ids, (id) => startNode(id, objects, { transport }))
@@ -205,7 +205,7 @@ describe("clusters under load", () => {
     })
   )
 
-  it.live("get a new program node by node, without a pause or a lost command", () =>
+  it.live("take a rolling upgrade, without a pause or a lost command", () =>
     Effect.gen(function* () {
       const New = Replicated.define({
         state: Schema.Number,

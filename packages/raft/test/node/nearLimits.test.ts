@@ -20,7 +20,7 @@ it("a node warns from 80% of a limit of memory, and two weeks before its certifi
   expect(levelsAt(79, 800, -1)).toEqual([undefined, "error", "error"])
 })
 
-it("each node logs a near limit once, sets its gauge, and tells the others", async () => {
+it("each node logs an expiring certificate once, sets its gauge, and reports it to its peers", async () => {
   const logs: Array<string> = []
   const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
   const gauge = Metric.gauge("weft_raft_near_limit", { description: "1 if a node is near this limit, else 0" })
@@ -47,7 +47,7 @@ it("each node logs a near limit once, sets its gauge, and tells the others", asy
   expect(await Effect.runPromise(ofB)).toMatchObject({ value: 0 })
 })
 
-it("a connected member that can't be asked is a warning, and one that is down is none", () =>
+it("nearLimits warns of a connected member that can't be queried, but not of one that is down", () =>
   Effect.gen(function* () {
     const [network, members] = [new LocalNetwork(), { a: "a", b: "b", c: "c" }]
     const transport: Transport = {

@@ -65,7 +65,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("refuse commands without a majority, and say so", () =>
+  it.live("refuse commands without a majority, with NotLeader", () =>
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const transport = network
@@ -76,7 +76,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("say whom they wait for to found a cluster, in their log and their status", () =>
+  it.live("report which initial members they wait for, in their log and their status", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const warning = yield* Deferred.make<string>()
@@ -103,7 +103,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("a leader that stops hands over first", () =>
+  it.live("a leader that stops transfers leadership first", () =>
     Effect.gen(function* () {
       const nodes = yield* startThree(new LocalNetwork())
       const leader = yield* awaitLeader(nodes)
@@ -161,7 +161,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("look for corruption on their disk once a day", () =>
+  it.live("scrub their disk once a day", () =>
     Effect.gen(function* () {
       const node = yield* startNode({ id: "a", transport: new LocalNetwork(), members: { a: "a" } })
       yield* node.add(1)
@@ -181,7 +181,7 @@ describe("nodes", () => {
   }
   const cases = Object.entries(corruptions).flatMap(([name, corruption]) => [
     { name, corruption, isWrittenFirst: false },
-    { name: `${name}, after a write has met it,`, corruption, isWrittenFirst: true }
+    { name: `${name}, after a write has hit it,`, corruption, isWrittenFirst: true }
   ])
   for (const { corruption, isWrittenFirst, name } of cases)
     it.live(`repair ${name} in a SQLite file that is open`, () =>
@@ -242,7 +242,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("do not start with a tick that is no time", () =>
+  it.live("do not start unless tickInterval is positive and finite", () =>
     Effect.gen(function* () {
       for (const tickInterval of [0, -1, NaN, Infinity]) {
         const options = { id: "a", transport: new LocalNetwork(), members: { a: "a" }, tickInterval }
@@ -273,14 +273,14 @@ describe("members", () => {
     ["an observer stays a learner", { ...join, observer: true }, undefined],
     ["a voter is replaced", { ...join, replaces: "b" }, { voters: ["a", "c"], learners: [] }],
     ["a new node becomes a learner", { ...join, id: "d" }, { voters: ["a", "b"], learners: ["c", "d"] }],
-    ["a node that was a member and is none is not added", { ...join, id: "d", wasMember: true }, undefined],
+    ["a removed member is not added again", { ...join, id: "d", wasMember: true }, undefined],
     ["a new address is announced first", { ...join, address: "4" }, { learners: ["c"], addresses: { a: "1", c: "4" } }],
-    ["a voter has nothing to do", { ...join, id: "a", address: "1" }, undefined],
+    ["a voter that joins again changes nothing", { ...join, id: "a", address: "1" }, undefined],
     ["a learner is removed", { _tag: "Remove", id: "c" }, { voters: ["a", "b"], learners: [] }],
-    ["a stranger cannot be removed", { _tag: "Remove", id: "d" }, undefined]
+    ["an unknown node cannot be removed", { _tag: "Remove", id: "d" }, undefined]
   ]
   for (const [name, request, expected] of cases) {
-    it(`${name}, when asked for`, () => {
+    it(`requestedChange: ${name}`, () => {
       const change = requestedChange(configuration, request)
       if (expected === undefined) assert.isUndefined(change)
       else assert.deepInclude(change, expected)
@@ -310,7 +310,7 @@ describe("members", () => {
     })
   )
 
-  it.live("a node joins although it also knows the first members, but does not start a cluster of others", () =>
+  it.live("a node that is not in `members` starts with `join`, and fails without it", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       yield* startThree(transport)
@@ -327,8 +327,8 @@ describe("members", () => {
       const [seed] = yield* startThree(transport)
       const joining = yield* startNode({ id: "d", transport, join: ["a"] })
       yield* awaitEvent(joining, "ConfigurationChanged", ({ configuration }) => configuration.voters.includes("d"))
-      // Its log says that it is a member permanently when it gets an entry after the commit of that, as surely the
-      // second one.
+      // Its log records its membership as committed only with an entry written after that commit. The second command
+      // surely is one.
       yield* Effect.andThen(joining.add(1), joining.add(1))
       yield* joining.stop
       yield* seed!.remove("d")
@@ -340,7 +340,7 @@ describe("members", () => {
     })
   )
 
-  it.live("a node that was removed while it could not be reached says so", () =>
+  it.live("a node that was removed while it was unreachable fails commands with that reason", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* startThree(transport)
@@ -381,7 +381,7 @@ describe("failing disks", () => {
     ["broken", ({ disk }: TestNode) => disk.failNext("sync")],
     ["hanging", ({ disk }: TestNode) => disk.setManual(true)]
   ] as const) {
-    it.live(`a leader whose disk is ${kind} loses its office`, () =>
+    it.live(`a leader whose disk is ${kind} is replaced`, () =>
       Effect.gen(function* () {
         const nodes = yield* startThree(new LocalNetwork())
         const leader = yield* awaitLeader(nodes)

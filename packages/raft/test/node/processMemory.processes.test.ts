@@ -13,7 +13,7 @@ const node = (flags: string, args: ReadonlyArray<string>, options = "") =>
 const source = JSON.stringify(join(import.meta.dirname, "../../src/node/processMemory.ts"))
 const printLimit = `import(${source}).then((memory) => console.log(String(memory.oldGenerationLimit() / 2 ** 20)))`
 
-it("the limit of the old generation leaves out the young one, wherever it is set", () => {
+it("the limit of the old generation excludes the young one, whether set by flags, NODE_OPTIONS or a Worker", () => {
   expect(oldGenerationLimit()).toBeLessThan(getHeapStatistics().heap_size_limit)
   const limitWith = (flags: string, options?: string) => Number(node(flags, ["-e", printLimit], options))
   expect(limitWith("", "--max_old_space_size=80")).toBe(80)
@@ -35,6 +35,6 @@ it("a node warns of live data and of resident memory, but not of garbage", () =>
   expect(garbage).toBeLessThan(used - 0.2)
 })
 
-it("a container without a limit has none, in both versions of cgroups", () => {
+it("containerLimit is Infinity for an unlimited container, in cgroups v1 and v2", () => {
   expect([0, 2 ** 63 - 4096, 2 ** 64, 2 ** 31].map(containerLimit)).toEqual([Infinity, Infinity, Infinity, 2 ** 31])
 })

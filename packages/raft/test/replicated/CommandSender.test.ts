@@ -12,7 +12,7 @@ const prices = Replicated.define({
   apply: { set: (self, price) => void (self.state = [...self.state, price]) }
 })
 
-/** Sets prices in one entry on a follower that is cut off, and returns when that entry has been proposed. */
+/** Sets prices in one entry on a partitioned follower, and returns when that entry has been proposed. */
 const setInOutage = Effect.fnUntraced(function* (...values: ReadonlyArray<number>) {
   const transport = new LocalNetwork()
   const { open } = transport

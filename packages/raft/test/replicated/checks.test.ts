@@ -33,7 +33,7 @@ class Note extends Schema.Class<Note>("Note")({ text: Timely }) {}
 const Tagged = Schema.TaggedStruct("A", { text: Short })
 const Tree: Schema.Codec<any> = Schema.Struct({ text: Timely, next: Schema.optionalKey(Schema.suspend(() => Tree)) })
 
-describe("a replica decodes what the sender decodes, after a check has changed its mind", () => {
+describe("a replica decodes what the sender decodes, even if a check now fails", () => {
   it.effect.each<readonly [string, Codec<any>]>([
     ["members that a check tells apart", fromText(Schema.Union([labelled("Short", Short), labelled("Any", Timely)]))],
     [

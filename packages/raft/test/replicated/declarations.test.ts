@@ -1,4 +1,7 @@
-/** Releases of an application whose objects differ. `releases.simulation.test.ts` has random ones. */
+/**
+ * Tests upgrades and rollbacks between releases that declare their replicated objects differently. Compatible changes
+ * lose no data, and incompatible ones are refused. `releases.simulation.test.ts` has random ones.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Order, Schema, SchemaGetter, SchemaTransformation } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
@@ -75,7 +78,7 @@ describe("a new optional field", () => {
   )
 })
 
-it.live("a refusal names the members that can't read the command, and what they lack of it", () =>
+it.live("a refusal names the members that can't read the command, and the part that they don't know", () =>
   Effect.gen(function* () {
     const Roles = Schema.Struct({ ...Before.fields, role: Schema.Literals(["guest", "member"]) })
     const More = Schema.Struct({ ...After.fields, role: Schema.Literals(["guest", "member", "admin"]) })
@@ -147,7 +150,7 @@ describe("a node does not start", () => {
     )
   }
 
-  it.live("with other limits of sessions", () =>
+  it.live("with session limits that differ from the cluster's", () =>
     Effect.gen(function* () {
       const options = { transport: new LocalNetwork(), disk: new MemoryDisk(), members: { a: "a" }, tickInterval: 2 }
       yield* Effect.scoped(Effect.flatMap(startNode("a", before, options), ({ objects }) => objects.users.set(eve)))
@@ -171,11 +174,11 @@ describe("a node does not start", () => {
   )
 })
 
-describe("a second error of a command", () => {
+describe("a new error type of a command", () => {
   class Full extends Schema.TaggedError<Full>()("Full", {}) {}
   class Closed extends Schema.TaggedError<Closed>()("Closed", {}) {}
 
-  it.live("runs beside the old release, and is used after the switch of the version", () =>
+  it.live("coexists with the old release, and is used after the version switch", () =>
     Effect.gen(function* () {
       const release = (error: Codec<any>) => ({
         room: Replicated.define({
@@ -205,7 +208,7 @@ describe("a second error of a command", () => {
     ["a struct without a tag", Before, eve.value],
     ["a union with null", Schema.NullOr(Schema.Int), null],
     ["nothing", Schema.Void, undefined]
-  ])("leaves the bytes of %s as they were", (_, error, value) => {
+  ])("preserves the encoding of the old error, if that is %s", (_, error, value) => {
     const commands = [{ error }, { error: Schema.Union([Closed, error]) }]
     const [old, next] = commands.map((command) => shapeOf(errorSchemaOf(command).ast))
     assert.isUndefined(conflict(old!, next!, "error"))
@@ -225,7 +228,7 @@ it.live("a payload that no node could decode is not sent", () =>
   })
 )
 
-describe("shapes", () => {
+describe("the compatibility rules for Schemas", () => {
   const A = Schema.TaggedStruct("A", { n: Schema.Int })
   const B = Schema.TaggedStruct("B", {})
   class Old extends Schema.Class<Old>("Old")(Before.fields) {}

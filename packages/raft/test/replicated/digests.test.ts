@@ -1,4 +1,7 @@
-/** Nodes notice when their states differ, and only then. */
+/**
+ * Tests the digests (hashes) by which nodes detect that their replicated states have diverged. Equal states must have
+ * equal digests.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import {
   Duration,
@@ -37,7 +40,7 @@ const adding = (step: number) => ({
 })
 
 describe("nodes with different states", () => {
-  it.live("the one that differs from the majority answers no more, and works again with an empty log", () =>
+  it.live("the one that differs from the majority stops, and recovers from an empty log", () =>
     Effect.gen(function* () {
       const options = { transport: new LocalNetwork(), digestInterval: 10, limits: { keepEntries: 0 } }
       const [a, b, c] = yield* Effect.forEach(ids, (id) => startNode(id, adding(id === "c" ? 2 : 1), options))
@@ -50,7 +53,7 @@ describe("nodes with different states", () => {
       assert.isTrue(Exit.hasDies(yield* Effect.exit(read("local"))))
       assert.strictEqual((yield* Effect.flip(Stream.runHead(changes))).reason._tag, "Stopped")
       yield* c!.node.stop
-      // Either node may lead when the third returns. A leader keeps its log until it takes that node for gone.
+      // Either node may lead when the third returns. A leader keeps its log until it considers that node dead.
       for (const { node } of [a!, b!])
         while ((yield* Effect.andThen(node.compact, node.status)).firstIndex <= 2) yield* Effect.sleep(20)
       // Its function would give another result again, so the state comes from a snapshot.
@@ -59,7 +62,7 @@ describe("nodes with different states", () => {
     })
   )
 
-  it.live("without a majority, all report it and go on", () =>
+  it.live("without a majority, all report it and continue", () =>
     Effect.gen(function* () {
       const options = { transport: new LocalNetwork(), digestInterval: 10 }
       const lines: Array<string> = []
@@ -160,7 +163,7 @@ describe("a digest", () => {
     assert.strictEqual(digestWith({ at: Schema.optional(at), notes: Schema.optionalKey(notes) }), digestWith({}))
   })
 
-  it("ends at a cycle, and leaves out the caches of a class", () => {
+  it("terminates on a cyclic value, and ignores the caches of a class", () => {
     const digestWith = (cache: number) => {
       const user = Object.assign(new User({ name: "a" }), { cache })
       const ring: Array<unknown> = [user]

@@ -1,5 +1,5 @@
 /**
- * Programs on three nodes use one replicated map while the leader is partitioned again and again. Their history must be
+ * Clients on three nodes use one replicated map while the leader is partitioned again and again. Their history must be
  * linearizable. With local reads it must not be, which shows that the test notices stale reads.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -76,7 +76,7 @@ const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consist
   return recorder.history()
 })
 
-describe("the history of programs on three nodes", () => {
+describe("the history of clients on three nodes", () => {
   it.live("is linearizable, with leased reads, too", () =>
     Effect.gen(function* () {
       const history = yield* record(["linearizable", "leased"])

@@ -55,7 +55,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("are released when their program ends", () =>
+  it.effect("are released when their holder's scope closes", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const scope = yield* Scope.make()
@@ -74,7 +74,7 @@ describe("locks", () => {
       yield* acquire(c!, "c")
       transport.isolated.add("a")
       yield* acquire(b!, "a")
-      // The old holder knew it before, without hearing from the others.
+      // The old holder already knows that its lease has ended, without any message.
       assert.isFalse(yield* a!.isAcquired("a"))
       assert.deepStrictEqual(yield* b!.tryAcquire("c"), Option.none())
       transport.isolated.delete("a")
@@ -97,7 +97,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a program goes on renewing its locks while another command has no response", () =>
+  it.effect("a holder keeps renewing its locks while another command has no response", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -185,7 +185,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a program gets another lock although its renewals overlap", () =>
+  it.effect("a holder gets another lock although its renewals overlap", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -197,12 +197,12 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a program with a short lease leaves the locks of one with a long lease", () =>
+  it.effect("a holder with a short lease does not expire the locks of one with a long lease", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       yield* acquire(holders[0]!, "x")
       yield* tables[1]!.acquire({ lock: "y", holder: "gone" })
-      // It releases the locks of all that it takes for gone at the same time.
+      // This holder releases, in one pass, the locks of all holders that it considers dead.
       yield* Locks.make(tables[1]!, { lease: "100 millis" })
       let { locks } = yield* tables[1]!.read()
       while (locks.has("y")) locks = (yield* Effect.delay(tables[1]!.read(), 20)).locks

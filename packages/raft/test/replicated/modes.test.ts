@@ -1,5 +1,6 @@
 /**
- * What the response to a command promises: that a majority has it, that all voters have applied it, or only the leader.
+ * Tests the acknowledgement modes of replicated objects. By default, a command returns when a majority has it. With
+ * `all`, it waits until all voters have applied it. With `bestEffort`, it waits only for the leader.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"

@@ -14,7 +14,7 @@ await ReplicatedThread.serve(
     transport,
     storage: layer(new MemoryDisk(id)),
     supports: 1,
-    // Two threads on a busy machine miss shorter times again and again, and each miss ends a term.
+    // Two threads on a busy machine would keep missing shorter timeouts, and each miss ends a term.
     tickInterval: 200,
     leaderWaitTimeout: 60_000,
     founderWaitTimeout: 0,

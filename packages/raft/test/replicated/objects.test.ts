@@ -107,7 +107,7 @@ describe("ready-made objects", () => {
     })
   )
 
-  it.live("queue: put, get, and a largest size", () =>
+  it.live("queue: put, get, and maxSize", () =>
     Effect.gen(function* () {
       const { queue } = yield* one
       assert.deepStrictEqual([yield* queue.put(3), yield* queue.put(1), yield* queue.put(2)], [true, true, false])

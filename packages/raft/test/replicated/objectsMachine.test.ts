@@ -18,7 +18,7 @@ import { isFullScale } from "../support/scale.ts"
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/objectsMachine.test.ts`
 const commandCount = isFullScale ? 200_000 : 5000
 
-/** Few values, so that the commands meet the same elements. */
+/** Few values, so that commands often touch the same elements. */
 const Small = Schema.Literals([1, 2, 3, 4, 5, 6, 7, 8])
 const definitions = {
   counter: Objects.counter,
@@ -51,7 +51,7 @@ const restored = (chunks: Iterable<Uint8Array>): ObjectsMachine => {
 }
 
 describe("replicas of objects", () => {
-  it("can't begin with elements that a snapshot would add again", () => {
+  it("with inChunks refuse an initial state whose elements a restore would duplicate", () => {
     const begin = (initial: ReadonlyArray<number>, empty?: ReadonlyArray<number>) => {
       const add = (before: ReadonlyArray<number>, more: ReadonlyArray<number>) => [...before, ...more]
       const state = Replicated.inChunks(Schema.Int, add, empty)

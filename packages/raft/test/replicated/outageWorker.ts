@@ -1,4 +1,7 @@
-/** The thread of a follower, with the rest of its cluster. The test cuts it off through the channel that it names. */
+/**
+ * The thread of a follower, with the rest of its cluster. The test partitions the follower through the
+ * `BroadcastChannel` named in the argument.
+ */
 import { BroadcastChannel } from "node:worker_threads"
 import { Effect } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"

@@ -1,4 +1,7 @@
-/** Replicated objects whose node runs in a worker thread, or in the steps of the caller's loop. */
+/**
+ * Tests `ReplicatedThread`, which runs a node of replicated objects in a worker thread. Also tests a `stepped` node,
+ * which works only when its caller runs `node.step`.
+ */
 import { randomUUID } from "node:crypto"
 import { once } from "node:events"
 import { BroadcastChannel } from "node:worker_threads"
@@ -88,7 +91,7 @@ describe("a node in a thread", () => {
     })
   )
 
-  it.live("must have the same Schemas as its program", () =>
+  it.live("must have the same Schemas as the main thread", () =>
     Effect.gen(function* () {
       const error = yield* Effect.flip(ReplicatedThread.make({ module, objects: { visits: Objects.set(Schema.Int) } }))
       assert.include(error.message, "the same objects")
@@ -103,7 +106,7 @@ describe("a node in a thread", () => {
   )
 })
 
-it.live("a stepped node changes its state only in a step, and stops without one", () =>
+it.live("a stepped node changes its state only in a step, and needs no step to stop", () =>
   Effect.gen(function* () {
     const [transport, counter] = [new LocalNetwork(), { visits: Objects.counter }]
     const a = yield* startNode("a", counter, { transport })

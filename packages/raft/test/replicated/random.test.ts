@@ -1,4 +1,7 @@
-/** Random commands while leaders change, compared with plain JavaScript. Prints the seed of a failure. */
+/**
+ * Sends random commands to replicated objects while leaders change, and compares the results with a plain JavaScript
+ * model. Prints the seed of a failure.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Equal, Option, Schema } from "effect"
 import { nextRandom, makeRandom } from "../../src/core/Random.ts"
@@ -122,7 +125,7 @@ const contentsOf = (handles: Handles) =>
   )
 
 describe("random commands", () => {
-  it.live("answer like plain JavaScript, and leave the same state on all nodes", () =>
+  it.live("return what the model returns, and leave the same state on all nodes", () =>
     Effect.gen(function* () {
       const random = makeRandom(seed)
       const pick = (below: number): number => Math.floor(nextRandom(random) * below)
@@ -153,7 +156,7 @@ describe("random commands", () => {
     })
   )
 
-  it.live("each takes effect once, although answers are lost with their leaders", () =>
+  it.live("each takes effect once, although responses are lost with their leaders", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* startThree(

@@ -1,4 +1,4 @@
-/** A state or a payload either reads back as it was written, or is refused. */
+/** The state or payload of a replicated object must round-trip through its Schema unchanged, or be refused. */
 import { inspect } from "node:util"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Equal, Exit, HashMap, HashSet, Logger, Option, Result, Schema, SchemaGetter } from "effect"
@@ -53,12 +53,12 @@ describe("a snapshot", () => {
     ["a key named __proto__", Loads, JSON.parse(`{ "z": 1, "__proto__": 2, "a": 3 }`)],
     ["a field that is not declared", Point, { note: { by: ["ada"] }, x: 1 }],
     ["that a record has no prototype", Schema.Array(Loads), [Object.assign(Object.create(null), loads), loads]],
-    ["half of a character", Schema.Array(Schema.String), ["a", "😀".slice(0, 1)]],
+    ["a lone surrogate", Schema.Array(Schema.String), ["a", "😀".slice(0, 1)]],
     ["a key that a check refuses", Counts, long],
-    ["such a key in a JSON string", Schema.fromJsonString(Counts), long],
-    ["such a key in a class", Tally, Object.assign(new Tally({ counts: {} }), { counts: long })],
+    ["a key that a check refuses, in a JSON string", Schema.fromJsonString(Counts), long],
+    ["a key that a check refuses, in a class", Tally, Object.assign(new Tally({ counts: {} }), { counts: long })],
     [
-      "such a key in containers",
+      "a key that a check refuses, in containers",
       Schema.HashMap(Schema.Int, Schema.Option(Schema.Result(Schema.NullOr(Counts), Schema.String))),
       HashMap.make([1, Option.some(Result.succeed(long))], [2, Option.none()])
     ]
@@ -89,7 +89,7 @@ describe("a snapshot", () => {
     ["a date as JSON", Schema.Unknown, { at: [1, null], no: undefined }, { at: [new Date(0)] }, ".at[]"],
     ["a map as JSON", Schema.Unknown, {}, new Map([[1, 1]]), ""],
     [
-      "a member of a union that an earlier one takes",
+      "a member of a union that would decode as an earlier member",
       Schema.Union([Schema.Struct({ x: Schema.Int }), Schema.TaggedStruct("T", { x: Schema.Int })]),
       { x: 1 },
       { _tag: "T", x: 1 },

@@ -1,7 +1,8 @@
 /**
  * Three whole nodes go through upgrades, rollbacks, stops, crashes and snapshots with two generated releases. Each run ends
  * by following the run book of the guide. Simulated time replaces global timers, so this is a program of its own.
- * Arguments: the first seed, and the number of runs. Prints the first failure, and the situations that never came.
+ * Arguments: the first seed, and the number of runs. Prints the first failure, and the situations that no run has
+ * covered.
  */
 import assert from "node:assert/strict"
 import {
@@ -33,7 +34,7 @@ const digestInterval = 200
 
 type Step<A = void> = Effect.Effect<A, never, Scope.Scope>
 
-/** The situations that the runs are meant for, and that have not come yet. */
+/** The situations that the runs should cover, and have not covered yet. */
 const missing = new Set(["late reports", "recomputed", "accepted", "outvoted", "no majority"] as const)
 
 class SlowNetwork extends LocalNetwork {
@@ -152,7 +153,7 @@ class Run {
     )
   }
 
-  /** A node must run, unless its release does not fit. Then it must stop, and runs again with the other one. */
+  /** A node must run, unless its release is incompatible. Then it must stop, and runs again with the other release. */
   private deploy(member: Member, isNew: boolean, isCompatible: boolean): Step {
     return Effect.gen({ self: this }, function* () {
       const writer = this.any()
@@ -191,7 +192,7 @@ class Run {
     })
   }
 
-  /** One random event. `canUpgrade`: whether the new release fits. */
+  /** One random event. `canUpgrade`: whether the new release is compatible. */
   private event(canUpgrade: boolean): Step {
     const down = this.members.find(({ running }) => running === undefined)
     const member = this.any()
@@ -210,7 +211,7 @@ class Run {
     return Effect.all({ ledger: read("ledger"), users: read("users"), recent: read("recent"), guests: read("guests") })
   }
 
-  /** What the hidden changes change. */
+  /** The part of the state that hidden changes affect. These are changes of code that no declaration shows. */
   private summaryOf(member: Member): Step<string> {
     return Effect.map(this.statesOf(member), ({ ledger, recent }) => `${ledger.sum} ${[...recent.keys()].join()}`)
   }
@@ -221,7 +222,10 @@ class Run {
     )
   }
 
-  /** All nodes that answer have all acknowledged writes and no refused one. They have one state, or all say so. */
+  /**
+   * All nodes that answer have all acknowledged writes and no refused one. Their states are equal, or all report the
+   * divergence.
+   */
   private checkStates(): Step {
     return Effect.gen({ self: this }, function* () {
       const summaries = new Set<string>()
@@ -278,7 +282,10 @@ class Run {
     })
   }
 
-  /** Upgrades up to `count` nodes, until one does not start. None may start with another past than the digests show. */
+  /**
+   * Upgrades up to `count` nodes, until one does not start. None may start with a recomputed state that contradicts the
+   * stored digests.
+   */
   private deployHidden(count: number): Step {
     return Effect.gen({ self: this }, function* () {
       const isChecked = this.pick(3) > 0

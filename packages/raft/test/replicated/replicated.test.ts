@@ -17,7 +17,7 @@ const Account = Replicated.define({
     take: { payload: Schema.Int, success: Schema.Number, error: Overdrawn },
     /** Changes the state, then throws. */
     breaks: { payload: Schema.Literals(["assigned", "modified"]) },
-    /** Stores what is decided for a command. */
+    /** Stores the number, time and random values that the command is given. */
     note: { success: Schema.Struct({ now: Schema.Number, drawn: Schema.Array(Schema.Number) }) }
   },
   apply: {
@@ -91,7 +91,7 @@ describe("a replicated object", () => {
     })
   )
 
-  it.live("what a command decides is the same on all nodes", () =>
+  it.live("the time and random numbers that a command sees are the same on all nodes", () =>
     Effect.gen(function* () {
       const accounts = (yield* startThree({ account: Account })).map(({ objects }) => objects.account)
       const before = Date.now()
@@ -133,7 +133,7 @@ describe("a replicated object", () => {
     })
   )
 
-  it.live("refuses a payload that does not fit its Schema before anything is sent", () =>
+  it.live("refuses a payload that does not match its Schema before anything is sent", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const { objects } = yield* startNode("a", { account: Account }, { transport, leaderWaitTimeout: 0 })
@@ -145,7 +145,7 @@ describe("a replicated object", () => {
 })
 
 describe("without a leader", () => {
-  it.live("a command waits, or fails at once, as the program wants", () =>
+  it.live("a command waits, or fails immediately, depending on leaderWaitTimeout", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const objects = { counter: Objects.counter }
@@ -211,7 +211,7 @@ describe("reads", () => {
 })
 
 describe("changes", () => {
-  it.live("has the state of a node, then the newest, and ends when the node stops", () =>
+  it.live("emits the current state, then the newest, and ends when the node stops", () =>
     Effect.gen(function* () {
       const [a, b] = yield* startThree({ account: Account, other: Objects.counter })
       const { changes, read } = b!.objects.account
@@ -232,7 +232,7 @@ describe("changes", () => {
     })
   )
 
-  it.live("has the state of a snapshot that the node gets", () =>
+  it.live("emits the state of a snapshot that the node installs", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const limits = { snapshotEntries: 5, keepEntries: 0 }
@@ -272,7 +272,7 @@ describe("lost responses", () => {
 })
 
 describe("a cluster", () => {
-  it.live("ends sessions beyond its limit, and their programs open new ones", () =>
+  it.live("ends sessions beyond its limit, and their clients open new ones", () =>
     Effect.gen(function* () {
       const nodes = yield* startThree({ counter: Objects.counter }, { limits: { maxSessions: 1 } })
       const clients = nodes.map(({ objects }) => Effect.repeat(objects.counter.inc(), { times: 9 }))
@@ -281,7 +281,7 @@ describe("a cluster", () => {
     })
   )
 
-  it.live("is not harmed by entries that are no commands", () =>
+  it.live("is not harmed by entries that are not valid commands", () =>
     Effect.gen(function* () {
       const [a, b] = yield* startThree({ counter: Objects.counter })
       yield* a!.objects.counter.inc()
@@ -356,7 +356,7 @@ describe("new versions of an application", () => {
     })
   )
 
-  it.live("a new command that does not say its version is refused, and the replicas stay equal", () =>
+  it.live("a new command without `since` is refused, and the replicas stay equal", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport, { founding: "majority" }))
@@ -371,7 +371,7 @@ describe("new versions of an application", () => {
     })
   )
 
-  it.live("a program without a command of the cluster stops instead of ignoring it", () =>
+  it.live("a node whose release lacks a logged command stops instead of ignoring it", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport, { founding: "majority" }))

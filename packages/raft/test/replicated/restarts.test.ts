@@ -1,4 +1,7 @@
-/** A restart changes no state, also with other code, and a node that has to stop has a way back. */
+/**
+ * Tests restarts of nodes with replicated objects. A restart must not change the state, even with a new release of the
+ * code. A node that refuses to start must be recoverable.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Schedule, Schema } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
@@ -12,7 +15,9 @@ import { ignoringStalls } from "../support/stalls.ts"
 
 const crashing = { stopSnapshotTimeout: 0, digestInterval: 5 }
 
-/** Waits until the last command of the node's log is followed by a check, and the node's report of it. */
+/**
+ * Waits until the last command of the node's log is followed by a digest check, and by the node's report of its digest.
+ */
 const untilReported = Effect.fnUntraced(function* ({ driver: { raft }, id }: RaftNode) {
   const isReported = () => {
     const entries = raft.entries(raft.firstIndex, raft.durableIndex)
@@ -41,7 +46,7 @@ describe("a release that changes a function", () => {
     }).pipe(ignoringStalls)
   )
 
-  it.live.each(["has lost its log", "has missed the commands"])("does not run them again on a node that %s", (how) =>
+  it.live.each(["has lost its log", "has missed the commands"])("does not rerun old commands on a node that %s", (how) =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5 }))
@@ -76,7 +81,7 @@ describe("a release that changes a function", () => {
     })
   )
 
-  it.live("is not outvoted by the reports from before the crash of all nodes", () =>
+  it.live("with acceptRecomputedState is not outvoted by digests from before a crash of all nodes", () =>
     Effect.gen(function* () {
       const members = yield* threeNodes(crashing)
       const old = yield* Effect.forEach(members, ({ start }) => start(accountWith(1)))
@@ -92,7 +97,7 @@ describe("a release that changes a function", () => {
   )
 })
 
-it.live("a stop gives up a snapshot that never ends, and loses nothing", () =>
+it.live("a stop abandons a snapshot that never ends, and loses nothing", () =>
   Effect.gen(function* () {
     let isEndless = false
     const state: Replicated.SnapshotCodec<number> = {
@@ -122,7 +127,7 @@ it.live("a stop gives up a snapshot that never ends, and loses nothing", () =>
   })
 )
 
-it.live("the objects of one log become a new cluster, after the other logs are lost", () =>
+it.live("recover makes a new cluster from one log, after the other logs are lost", () =>
   Effect.gen(function* () {
     const [transport, disk, objects] = [new LocalNetwork(), new MemoryDisk("a"), { visits: Objects.counter }]
     const start = (id: string) => startNode(id, objects, { transport, tickInterval: 5, ...(id === "a" && { disk }) })
@@ -152,7 +157,7 @@ describe("a release may leave out an object", () => {
     }).pipe(ignoringStalls)
   )
 
-  it.live("after drop, and a node that was down meanwhile comes back as its error says", () =>
+  it.live("after drop, and a node that was down meanwhile recovers as its error advises", () =>
     Effect.gen(function* () {
       const [a, b, c] = yield* threeNodes()
       const [first, , third] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(both))

@@ -1,4 +1,4 @@
-/** The run books of the guide, for nodes in threads with logs on disk. */
+/** Follows the guide's recovery procedures for replicated objects, for nodes in threads with logs on disk. */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -34,7 +34,7 @@ const balanceWith = (settings: Settings) =>
   Effect.scoped(Effect.flatMap(start(settings), ({ objects }) => objects.account.read()))
 
 it.live(
-  "a node that does not start runs again with its earlier release, or accepts another state",
+  "a node that refuses a new release starts with the old one, or with acceptRecomputedState",
   () =>
     Effect.gen(function* () {
       const old = { id: "a", path: join(yield* folder, "a"), fee: 1, canClose: true, stopSnapshotTimeout: 0 }
@@ -57,7 +57,7 @@ it.live(
 )
 
 it.live(
-  "a node that differs gets the state of the leader, and one log is enough for a new cluster",
+  "a diverged node gets the leader's state, and recover makes a new cluster from one log",
   () =>
     Effect.gen(function* () {
       const path = yield* folder

@@ -1,4 +1,7 @@
-/** Binary format of batches and checksums: fixed bytes, every single flipped bit, swapped records. */
+/**
+ * Tests the binary format of the Raft log: golden bytes, and the detection of flipped bits and swapped records. The
+ * head is the log's metadata record. The ack file has a copy of the last acknowledged head, which reveals lost writes.
+ */
 import { describe, expect, it } from "vitest"
 import type { Entry } from "../../src/core/Types.ts"
 import { decodeBatch, encodeBatch } from "../../src/storage/batchCodec.ts"
@@ -11,7 +14,7 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 const sessions: Entry = { ...entry(8, 3, 4, "closeSession"), session: 5, sequence: 6, resolved: 2 ** 50 }
 
 describe("batches", () => {
-  it("format 1 never changes, so new programs can read old logs", () => {
+  it("format 1 never changes, so new releases can read old logs", () => {
     expect(hex(encodeBatch([entry(7, 2, 3), sessions]))).toBe(
       "01000000" +
         "02000000" +

@@ -35,7 +35,7 @@ describe("manual sync", () => {
     expect(answers).toEqual(["2", "4", "6"])
   })
 
-  it("a crash keeps a prefix of the calls in flight, and the old handle never answers again", () => {
+  it("a crash keeps a prefix of the calls in flight, and the old handle never calls back again", () => {
     for (let keep = 0; keep <= 3; keep++) {
       const { answers, disk, log, write } = manual()
       write(1, 2)
@@ -51,7 +51,7 @@ describe("manual sync", () => {
     }
   })
 
-  it("works of one call are written separately and answered once", () => {
+  it("the writes of one call become durable separately, and share one acknowledgement", () => {
     const { answers, disk, log } = manual()
     log.persist([persistWork({ entries: entries(1, 1) }), persistWork({ entries: entries(2, 2) })], () =>
       answers.push("both")

@@ -13,7 +13,7 @@ const program = `
     console.log(state)
   }`
 
-it("a sound log opens with the Uint8Array of another realm", () => {
+it("an intact log opens with the Uint8Array of another realm", () => {
   const cwd = fs.mkdtempSync(path.join(os.tmpdir(), "weft-realm-"))
   onTestFinished(() => fs.rmSync(cwd, { recursive: true }))
   const { stderr, stdout } = spawnSync(process.execPath, ["--input-type=module", "-e", program], {

@@ -1,4 +1,7 @@
-/** Tests of the worker thread: writes share a sync, the event loop continues, a dead thread is a typed failure. */
+/**
+ * Tests the SQLite log storage and its worker thread: writes share a sync, the event loop continues, a dead thread is a
+ * typed failure.
+ */
 import { execFile } from "node:child_process"
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -132,7 +135,7 @@ it("a failed checkpoint is final: the next write fails", async () => {
   await close(log).catch(() => {})
 })
 
-it("a callback that throws does not prevent later answers", async () => {
+it("a callback that throws does not prevent later callbacks", async () => {
   const log = openInline({ path: file })
   expect(() =>
     log.persist([persistWork({ entries: entries(1, 1) })], () => {

@@ -9,7 +9,7 @@ import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 
 const ids = ["a", "b", "c"]
 
-/** Joins the commands that it gets, and answers with their number. */
+/** A state machine that collects its commands, and returns their count. */
 export class Words implements StateMachine {
   words: Array<string> = []
   apply(command: Uint8Array): Uint8Array {
@@ -41,7 +41,7 @@ export class Cluster<Machine extends StateMachine = Words> {
   readonly thrown: Array<unknown> = []
   /** Messages to these nodes are lost. */
   readonly cut = new Set<string>()
-  /** There is no room for messages to these nodes. */
+  /** The transport to these nodes is full. */
   readonly full = new Set<string>()
   readonly sent: Array<Message> = []
   private readonly makeMachine: () => Machine

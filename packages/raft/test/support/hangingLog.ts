@@ -1,6 +1,6 @@
 /**
- * Loaded by all threads of a node's process, and by no other. While the file `$WEFT_HANG` exists, no commit of the log
- * returns, as if the disk did not answer its sync.
+ * Simulates a hanging disk under the Raft log. All threads of a node's process preload this file, and no other process
+ * does. While the file `$WEFT_HANG` exists, no commit of the log returns, as if the disk never finished its sync.
  */
 import { existsSync } from "node:fs"
 import { DatabaseSync } from "node:sqlite"

@@ -1,6 +1,7 @@
 /**
  * A process that closes its log while the disk hangs: `node --import hangingLog.ts hungDiskWorker.ts LOG`. Prints what it
- * logs. When the log is given up, the disk goes on, because no process can end before its threads.
+ * logs. After the close has timed out, the disk continues, because a process can't exit while one of its threads is
+ * blocked.
  */
 import * as fs from "node:fs"
 import { Effect } from "effect"

@@ -12,7 +12,7 @@ import { ignoringStalls } from "./stalls.ts"
 /** Shorter than the default, so that tests need not wait long for an election. */
 export const tickInterval = 20
 
-/** Adds the numbers that it gets, and answers with the sum. */
+/** A state machine that adds up its commands, and returns the sum. */
 export class Sum implements StateMachine {
   total = 0
   apply(command: Uint8Array): Uint8Array {
@@ -63,7 +63,7 @@ export const startNode = (
     return { ...node, sum, disk, add, remove }
   })
 
-/** Waits for an event that is now or later. */
+/** Waits for a matching event, current or future. */
 export const awaitEvent = <Tag extends RaftNode.NodeEvent["_tag"]>(
   node: RaftNode.RaftNode,
   tag: Tag,

@@ -65,7 +65,7 @@ export const restartable = Effect.fnUntraced(function* (
   return { start, stop }
 })
 
-/** A node that is the only member. Each start ends the one before. */
+/** A node that is the only member. Each start first stops the previous instance. */
 export const soleNode = (options: Partial<Options> = {}) =>
   restartable("a", new LocalNetwork(), { members: { a: "a" }, tickInterval: 2, ...options })
 

@@ -7,15 +7,15 @@ import { PersistentMap } from "../../src/replicated/PersistentMap.ts"
 export const changes = {
   /** These work in a rolling upgrade. */
   compatible: ["field", "optional literal", "literal", "member", "command", "since", "object"],
-  /** So do these, and the old release can read all that the new one writes. */
+  /** These work in a rolling upgrade too, and the old release can read all that the new one writes. */
   reversible: ["wider check", "unused object"],
   /** A node with one of these must not run. */
   refused: ["required field", "default", "type", "nullable", "maxSize", "initial"],
-  /** No declaration shows these. */
+  /** These change only code, so no declaration shows them. */
   hidden: ["method", "clock", "day", "order"]
 } as const
 
-/** What the functions of two changes read besides their arguments. All nodes see one `day`, but never one `instant`. */
+/** Outside state that the commands of two changes read. All nodes see the same `day`, but never the same `instant`. */
 export const calendar = { day: 1, instant: 2 }
 
 export type Change = (typeof changes)[keyof typeof changes][number]

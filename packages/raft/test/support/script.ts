@@ -32,7 +32,7 @@ export const runStep = (log: LogStorage, step: Step, done: Done<void>): void => 
   }
 }
 
-/** For storages that answer before the call returns. Throws on a failure. */
+/** For storages that call back synchronously. Throws on a failure. */
 export const runNow = (log: LogStorage, step: Step): void => {
   let result: Result.Result<void, LogStorageError> | undefined
   runStep(log, step, (given) => (result = given))

@@ -1,6 +1,6 @@
 /**
- * Histories for tests of the checker: a short notation, an exhaustive checker to compare with, and simulated objects
- * that can give wrong answers.
+ * Histories for tests of the linearizability checker: a short notation, an exhaustive checker to compare with, and
+ * simulated objects that can give wrong answers.
  */
 import {
   type History,

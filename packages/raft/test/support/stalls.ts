@@ -1,4 +1,7 @@
-/** A busy machine may stall a test for seconds, at any moment. Nodes that notice it elect another leader. */
+/**
+ * Hides pauses of the test process from Raft nodes. A busy machine may stall a test for seconds at any moment, and
+ * nodes that noticed it would elect another leader.
+ */
 import { Effect } from "effect"
 import { NodeClockSources } from "../../src/driver/Clock.ts"
 
@@ -16,6 +19,6 @@ export const ignoringStalls = <A, E, R>(start: Effect.Effect<A, E, R>): Effect.E
       last = now
       return millis
     }
-    // If the time of day went on, a node would take a stall for a suspended machine, and count it after all.
+    // If the wall clock kept running, a node would mistake a stall for a suspended machine, and count it after all.
     return Effect.provideService(start, NodeClockSources, { monotonic, wall: () => 0 })
   })

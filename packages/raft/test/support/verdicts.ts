@@ -1,4 +1,7 @@
-/** Tables of handwritten histories, each with its verdict. The exhaustive checker must agree. */
+/**
+ * Tests the linearizability checker with tables of handwritten histories, each with its verdict. The exhaustive checker
+ * must agree.
+ */
 import { describe, expect, it } from "vitest"
 import { check, type Model } from "../../testing/Linearizability.ts"
 import { exhaustive, historyOf, type Line } from "./smallHistories.ts"

@@ -1,4 +1,7 @@
-/** A seed may be a name with many addresses, as the name of a headless service in Kubernetes is. */
+/**
+ * Tests how a joining node discovers its cluster through seed addresses. A seed may be a DNS name with many addresses,
+ * as the name of a headless service in Kubernetes is.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as TcpTransport from "../../src/TcpTransport.ts"
@@ -6,7 +9,7 @@ import { discoverer, resolve } from "../../src/tcp/discover.ts"
 import type { Connections, Transport } from "../../src/Transport.ts"
 import { startNode } from "../support/nodes.ts"
 
-it.live("a seed stands for all addresses of its name, and for itself", () =>
+it.live("a seed resolves to all addresses of its name, and to the name itself", () =>
   Effect.gen(function* () {
     const both = () => Promise.resolve([{ address: "10.0.0.1" }, { address: "fd00::2" }])
     assert.deepStrictEqual(yield* resolve("nodes:7", both), ["10.0.0.1:7", "[fd00::2]:7", "nodes:7"])

@@ -1,4 +1,7 @@
-/** What the datagrams of multicast discovery prove. The server's tests run it in real networks. */
+/**
+ * Tests that multicast discovery (`Announcer`) rejects forged and replayed datagrams. The server's tests run it in real
+ * networks.
+ */
 import { expect, it } from "vitest"
 import { Announcer, multicastProblem } from "../../src/tcp/multicast.ts"
 
@@ -12,7 +15,7 @@ it("a query finds the other nodes that know the password", () => {
   expect(finish()).toEqual(["b:1", "c:1"])
 })
 
-it("an announcement counts for nothing if any byte is changed or missing", () => {
+it("an announcement is ignored if any byte is changed or missing", () => {
   const a = node("a:1")
   const { datagram, finish } = a.query()
   const announcement = node("b:1").receive(datagram)!
@@ -23,7 +26,7 @@ it("an announcement counts for nothing if any byte is changed or missing", () =>
   expect(finish()).toEqual([])
 })
 
-it("a recorded query gets no second announcement, and a recorded announcement answers no other query", () => {
+it("a replayed query gets no second announcement, and a replayed announcement matches no other query", () => {
   const [a, b] = [node("a:1"), node("b:1")]
   const first = a.query()
   const announcement = b.receive(first.datagram)!

@@ -1,4 +1,4 @@
-/** The TCP transport: protection, refused connections, hostile bytes, lost connections, full queues. */
+/** The TCP transport: authentication, refused connections, hostile bytes, lost connections, full queues. */
 import { connect, createServer, type Server, type Socket } from "node:net"
 import { networkInterfaces } from "node:os"
 import { connect as connectTls } from "node:tls"
@@ -142,7 +142,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("a node with a wrong password stays outside", () =>
+  it.live("a node with a wrong password can't connect", () =>
     Effect.gen(function* () {
       const [a, b, unauthenticated] = yield* Effect.forEach([password, password, Redacted.make("guess")], (password) =>
         TcpTransport.make({ listen: "127.0.0.1:0", password })
@@ -169,7 +169,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("an unauthenticated client needs a certificate, too", () =>
+  it.live("a client without a certificate is refused", () =>
     Effect.gen(function* () {
       const [node] = yield* startOnTcp(["a"], { certificates })
       const { addresses } = (yield* node!.status).configuration.configuration
@@ -183,7 +183,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("a second node with the same name stays outside", () =>
+  it.live("a second node with the same name can't connect", () =>
     Effect.gen(function* () {
       const nodes = yield* startOnTcp(["a", "b", "c"])
       yield* nodes[0]!.add(1)
@@ -209,7 +209,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("need frames for their longest message, which may be one with many entries", () =>
+  it.live("do not start if maxFrameBytes is below their longest message, such as a full append", () =>
     Effect.gen(function* () {
       const transport = yield* TcpTransport.make({ listen: "127.0.0.1:0", maxFrameBytes: 100_000 })
       const node = startNode({ id: "a", transport, members: { a: "a" }, limits: { maxCommandBytes: 10_000 } })
@@ -291,7 +291,7 @@ describe("hostile bytes", () => {
 })
 
 describe("connections without the password", () => {
-  it.live("keep no node out, and all are closed in the end", () =>
+  it.live("can't crowd out a node at maxConnections, and are eventually closed", () =>
     Effect.gen(function* () {
       const options = { listen: "127.0.0.1:0", password, maxConnections: 4 }
       const [a, b] = [yield* TcpTransport.make(options), yield* TcpTransport.make(options)]
@@ -365,7 +365,7 @@ describe("a peer", () => {
   const until = (isTrue: () => boolean) =>
     Effect.repeat(Effect.sync(isTrue), { until: (value) => value, schedule: Schedule.spaced(5) })
 
-  it.live("that reads slowly gets heartbeats all the same, and its queue is limited", () =>
+  it.live("that reads slowly still gets control messages, and its queue is limited", () =>
     Effect.gen(function* () {
       let heard = 0
       /** Reads only the short messages. */
@@ -412,7 +412,7 @@ describe("a peer", () => {
     })
   )
 
-  it.live("that is a member again is connected again", () =>
+  it.live("that is removed and added again is reconnected", () =>
     Effect.gen(function* () {
       const sockets: Array<Socket> = []
       const address = yield* serve(

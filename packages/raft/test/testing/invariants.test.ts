@@ -1,6 +1,6 @@
 /**
- * Checks that the invariants can fail. Some mutants are put into the running classes, and the simulation must stop at
- * each within a few seeds. `npm run mutations` has many more.
+ * Checks that the invariants of the Raft simulation detect bugs. Each test patches a bug into a class, and expects a
+ * broken rule within 25 seeds, unless the bug is harmless. `npm run mutations` has many more.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Raft } from "../../src/core/Raft.ts"
@@ -29,8 +29,8 @@ const caught = <T extends object>(
   }
 }
 
-describe("the invariants can fail", () => {
-  it("a driver that reports writes before they are durable", () => {
+describe("the simulation", () => {
+  it("catches a driver that reports writes before they are durable", () => {
     const rule = caught(
       Disk.prototype,
       "write",
@@ -43,7 +43,7 @@ describe("the invariants can fail", () => {
     assert.match(rule, /durable/)
   })
 
-  it("a replica that executes a repeated command again", () => {
+  it("catches a replica that executes a repeated command again", () => {
     const rule = caught(
       Replica.prototype,
       "applyCommand",
@@ -56,7 +56,7 @@ describe("the invariants can fail", () => {
     assert.match(rule, /executed once|linearizable/)
   })
 
-  it("a driver that finds answers by index alone", () => {
+  it("passes with a driver that finds results by index alone, which is harmless", () => {
     const rule = caught(
       Results.prototype,
       "get",
@@ -69,7 +69,7 @@ describe("the invariants can fail", () => {
     assert.match(rule, /nothing was noticed/)
   })
 
-  it("a core that ignores reports of the disk", () => {
+  it("catches a core that ignores some completed disk writes", () => {
     const rule = caught(
       Raft.prototype,
       "step",

@@ -1,4 +1,4 @@
-/** The checker's results and errors: counterexamples, limits, invalid histories. */
+/** The results and errors of the linearizability checker: counterexamples, limits, invalid histories. */
 import { describe, expect, it } from "vitest"
 import {
   check,
@@ -98,7 +98,7 @@ describe("answers", () => {
 })
 
 describe("long histories", () => {
-  it("a repeated state is not the same position in the history", () => {
+  it("the same state at different positions of a history is not confused", () => {
     const lines = Array.from({ length: 300 }, (_, at): Line<RegisterInput, RegisterOutput> =>
       at % 3 === 2 ? ["a", 2 * at, 2 * at + 1, read, 0] : ["a", 2 * at, 2 * at + 1, write(0), null]
     )

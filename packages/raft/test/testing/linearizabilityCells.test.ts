@@ -1,4 +1,7 @@
-/** Registers and maps: handwritten histories with known verdicts. */
+/**
+ * Tests the linearizability checker on handwritten histories of registers and maps. A line is
+ * `[client, call time, return time, input, output]`. An operation with an unknown outcome has no return time or output.
+ */
 import {
   map,
   type MapInput,
@@ -63,7 +66,7 @@ table<unknown, RegisterInput, RegisterOutput>(
       ]
     },
     {
-      name: "new, then old, seen by two clients at once",
+      name: "new, then old, seen by two concurrent reads",
       good: true,
       lines: [
         ["a", 0, 9, write(1), null],

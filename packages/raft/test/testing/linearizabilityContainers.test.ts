@@ -1,4 +1,7 @@
-/** Sets, queues, locks and counters: handwritten histories with known verdicts. */
+/**
+ * Tests the linearizability checker on handwritten histories of sets, queues, locks and counters. A line is
+ * `[client, call time, return time, input, output]`. An operation with an unknown outcome has no return time or output.
+ */
 import { describe, expect, it } from "vitest"
 import {
   check,
@@ -46,7 +49,7 @@ table<unknown, SetInput, SetOutput>("set", set() as Model<unknown, SetInput, Set
     ]
   },
   {
-    name: "an add without an answer's content",
+    name: "an add that does not say whether the element was new",
     good: true,
     lines: [
       ["a", 0, 4, add(1), null],
@@ -54,7 +57,7 @@ table<unknown, SetInput, SetOutput>("set", set() as Model<unknown, SetInput, Set
     ]
   },
   {
-    name: "removed by two",
+    name: "two removes of one element both succeed",
     good: false,
     lines: [
       ["a", 0, 1, add(1), true],
@@ -72,7 +75,7 @@ table<unknown, SetInput, SetOutput>("set", set() as Model<unknown, SetInput, Set
     ]
   },
   {
-    name: "a size that never was",
+    name: "a stale size",
     good: false,
     lines: [
       ["a", 0, 1, add(1), true],
@@ -116,7 +119,7 @@ table<unknown, QueueInput, QueueOutput>("queue", queue() as Model<unknown, Queue
     ]
   },
   {
-    name: "offers at once come out in either order",
+    name: "concurrent offers come out in either order",
     good: true,
     lines: [
       ["a", 0, 3, offer(1), true],
@@ -135,7 +138,7 @@ table<unknown, QueueInput, QueueOutput>("queue", queue() as Model<unknown, Queue
     ]
   },
   {
-    name: "a value from nowhere",
+    name: "a value polled but never offered",
     good: false,
     lines: [
       ["a", 0, 1, offer(1), true],
@@ -230,7 +233,7 @@ table<unknown, QueueInput, QueueOutput>(
   queue({ capacity: 1 }) as Model<unknown, QueueInput, QueueOutput>,
   [
     {
-      name: "full is said when full",
+      name: "an offer is refused when full",
       good: true,
       lines: [
         ["a", 0, 1, offer(1), true],
@@ -238,9 +241,9 @@ table<unknown, QueueInput, QueueOutput>(
         ["b", 4, 5, { op: "size" }, 1]
       ]
     },
-    { name: "full is said when empty", good: false, lines: [["a", 2, 3, offer(2), false]] },
+    { name: "an offer is refused when empty", good: false, lines: [["a", 2, 3, offer(2), false]] },
     {
-      name: "two fit into one",
+      name: "two offers succeed with a capacity of one",
       good: false,
       lines: [
         ["a", 0, 1, offer(1), true],
@@ -256,7 +259,7 @@ const release = (owner: string): LockInput => ({ op: "release", owner })
 
 table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput, LockOutput>, [
   {
-    name: "one after the other",
+    name: "two holders, one after the other",
     good: true,
     lines: [
       ["a", 0, 1, acquire("a"), 1],
@@ -344,7 +347,7 @@ table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput
     ]
   },
   {
-    name: "a holder that is not told",
+    name: "the list of holders omits a holder",
     good: false,
     lines: [
       ["a", 0, 1, acquire("a"), 1],
@@ -355,7 +358,7 @@ table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput
 ])
 
 describe("counter", () => {
-  it("the answers of adds determine their order", () => {
+  it("the results of adds determine their order", () => {
     const inc = { op: "add", amount: 1 } as const
     expect(
       check(

@@ -1,6 +1,6 @@
 /**
- * Compares the checker with an exhaustive one on small random histories, and tests it on simulated objects with and
- * without faults.
+ * Compares the linearizability checker with an exhaustive one on small random histories, and tests it on simulated
+ * objects with and without faults.
  *
  * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/testing/linearizabilityRandom.simulation.test.ts
  */
@@ -177,7 +177,7 @@ const runMap = (random: SeededRandom, lies: Lies, keys: number) => {
   return { history: recorder.history(), told }
 }
 
-it(`correct maps always pass, whichever answers are lost (${replay})`, () => {
+it(`correct maps always pass, whichever responses are lost (${replay})`, () => {
   const random = new SeededRandom(seed, "honest")
   for (let times = 0; times < (isFullScale ? 5000 : 200); times++) {
     const { history } = runMap(random, { lostResponses: random.below(2) * 100 }, 1 + random.below(4))

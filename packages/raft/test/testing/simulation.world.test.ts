@@ -1,4 +1,7 @@
-/** The simulation itself: event queue, randomness, network, disks, machine, options. Runs depend only on the seed. */
+/**
+ * Tests the parts of the Raft simulation (`support/sim/`): event queue, randomness, network, disks, machine, options.
+ * Runs depend only on the seed.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Result } from "effect"
 import { DurableMirror, SimDisk } from "../support/sim/SimDisk.ts"
@@ -157,7 +160,7 @@ describe("partitions", () => {
     assert.isTrue(lame.some((count) => count < 4))
   })
 
-  it("heal as a whole, one by one where they overlap", () => {
+  it("that overlap block a link until all of them have healed", () => {
     const { network } = makeNetwork(perfect)
     const first = isolate(network, hosts, 0)
     const second = isolate(network, hosts, 0)
@@ -334,7 +337,7 @@ describe("runs", () => {
     }
   })
 
-  it("a trace changes nothing, two seeds are two runs", () => {
+  it("tracing does not change a run, and different seeds give different runs", () => {
     const lines: Array<string> = []
     const plain = simulate(4, { nodes: 3, safetyMicros: 6_000_000 })
     const traced = simulate(4, { nodes: 3, safetyMicros: 6_000_000 }, (_micros, who, text) =>

@@ -1,4 +1,8 @@
-/** The usual wait of jobs, messages and items follows their rhythm, and not their outages. In simulated time. */
+/**
+ * Tests `Past`, which learns how long the jobs, messages and items of a collection usually wait. Work that waits much
+ * longer is reported as late. That baseline must follow regular schedules, but must not grow because of outages. The
+ * tests run in simulated time, with the helpers of `problemsWorld.ts`.
+ */
 import { type Duration, Effect } from "effect"
 import { describe, expect, it } from "vitest"
 import {
@@ -47,7 +51,7 @@ describe("the usual wait", () => {
     ["three outages in two weeks", "++-++++-++++-++-", "20 hours"],
     ["an outage of days", "+---+-", "1 day"],
     ["two outages of hours, a week apart", `+-${"+".repeat(20)}-++-`, "8 hours"]
-  ] as const)("does not grow by %s", (_, steps, interval) =>
+  ] as const)("is not raised by %s", (_, steps, interval) =>
     simulate(
       Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
         expect(found).toEqual(["backups", "news", "uploads"])
@@ -55,7 +59,7 @@ describe("the usual wait", () => {
     )
   )
 
-  it("does not grow by the slow backlog after an outage", () =>
+  it("is not raised by the slow backlog after an outage", () =>
     simulate(
       Effect.gen(function* () {
         yield* left(digests(6), "2 hours")
@@ -65,7 +69,7 @@ describe("the usual wait", () => {
       })
     ))
 
-  it("is an hour if cron starts the consumers each hour, also if these then stay for a while", () =>
+  it("is an hour if cron starts the consumers each hour, even if they then keep running for minutes", () =>
     simulate(
       Effect.gen(function* () {
         yield* inProcess(subscribed)
@@ -106,7 +110,7 @@ describe("the usual wait", () => {
       })
     ))
 
-  it("is that of a backlog which comes each day", () =>
+  it("is the time that a daily backlog takes to drain", () =>
     simulate(
       Effect.gen(function* () {
         const night = Effect.andThen(digests(12), work(12, "20 seconds"))

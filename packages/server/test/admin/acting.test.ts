@@ -1,4 +1,7 @@
-/** The page and the command line find jobs and change them, free locks, and read every kind of collection. */
+/**
+ * The dashboard (the page) and the command line find jobs and change them, free locks, and read every kind of
+ * collection.
+ */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Fiber, Latch, Layer, Logger, Schedule, Schema } from "effect"
 import { DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
@@ -44,7 +47,7 @@ it("a search in values finds parts of strings and numbers, or exactly one field"
   assert.deepStrictEqual([finds("=17", 17), finds("=17", 170)], [true, false])
 })
 
-it.live("the page changes exactly the jobs that it has found", () =>
+it.live("Admin.changeJobs changes exactly the jobs that the same search lists", () =>
   Effect.gen(function* () {
     const admin = yield* client
     yield* failRefunds
@@ -128,7 +131,7 @@ for (const by of ["page", "command line"]) {
   )
 }
 
-it.live("the page and the command line read every kind of collection", () =>
+it.live("the dashboard and the command line read every kind of collection", () =>
   Effect.gen(function* () {
     const [admin, weft] = [yield* client, yield* commandLine]
     const Theme = Schema.Struct({ dark: Schema.Boolean })
@@ -163,7 +166,7 @@ it.live("the page and the command line read every kind of collection", () =>
   }).pipe(Effect.scoped, Effect.provide(served()))
 )
 
-it.live("the status opens only a page of plain collections, but misses no queue and no name", () =>
+it.live("Admin.status has details for only 50 collections, but lists all names and job queues", () =>
   Effect.gen(function* () {
     const admin = yield* client
     const names = Array.makeBy(isFullScale ? 1_000 : 70, (i) => `counter ${1_000 + i}`)

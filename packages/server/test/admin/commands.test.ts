@@ -1,4 +1,7 @@
-/** The commands that answer the questions of the dashboard, for an administrator and for a user who may only read. */
+/**
+ * Tests the `weft` commands that show what the dashboard shows (`problems`, `find`, `clients` and others), for an
+ * administrator and for a user who may only read.
+ */
 import { Effect, Layer, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"

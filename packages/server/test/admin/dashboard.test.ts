@@ -44,7 +44,7 @@ const inbox = DQueue.make("inbox", { value: Schema.String, maxDeliveries: 1 })
 const desk = StoreTupleSpace.make("desk", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 
 describe("the page", () => {
-  it.live("shows collections, locks and takers, and retries what has failed", () =>
+  it.live("shows collections, locks and waiting tuple takes, and retries a dead letter", () =>
     Effect.gen(function* () {
       const admin = yield* client
       yield* Effect.gen(function* () {
@@ -92,7 +92,7 @@ describe("the page", () => {
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
-  it.live("runs no pattern of a stored Schema", () =>
+  it.live("does not run the regular expressions of a stored Schema", () =>
     Effect.gen(function* () {
       // The store gets a pattern that the values don't match. So whoever runs it can't read them.
       const representation = { id: "effect/schema/isPattern", payload: { source: "^other$", flags: "" } }
@@ -111,7 +111,7 @@ describe("the page", () => {
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
-  it.live("records what people change in the audit of the server", () =>
+  it.live("records what people change in the server's audit log", () =>
     Effect.gen(function* () {
       const admin = yield* client
       yield* mails.add("hello", { id: "m1" })

@@ -31,7 +31,7 @@ it("ids are shortened, and words, numbers and addresses are not", () => {
   expect(others.map(shortIds)).toEqual(others)
 })
 
-it("a table begins with what names a row, and does not repeat its key", () => {
+it("a table begins with a row's title field, and does not repeat its key", () => {
   const fields = { body: "long ".repeat(30), hash: { $weft: "redacted" }, id: "a", tags: ["x", "y"], title: "Tea" }
   const rowOf = (key: string) => ({ id: key, cells: { key }, fields })
   expect(fieldOrder([rowOf("a")])).toEqual(["title", "hash", "tags", "body"])

@@ -1,4 +1,4 @@
-/** The logins of the dashboard end, and tokens can't be guessed fast. */
+/** Tests the dashboard's login: logout, expiry, and the rate limit on wrong tokens. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Logger, Option, Redacted } from "effect"
 import * as HttpServerRequest from "effect/http/HttpServerRequest"
@@ -43,7 +43,7 @@ it.effect("a logout ends one login and its copies, and all end after a week", ()
   })
 )
 
-it.effect("after ten wrong tokens, an address must wait, but other addresses and logins go on", () =>
+it.effect("after ten wrong tokens, an address must wait, but other addresses and logins still work", () =>
   Effect.gen(function* () {
     const { logIn, look, send } = start()
     const [cookie] = yield* Effect.replicateEffect(logIn, 20)

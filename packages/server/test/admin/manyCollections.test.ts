@@ -1,4 +1,8 @@
-/** What the monitoring costs beside many dropped or empty collections, and that it still finds what is wrong. */
+/**
+ * `/metrics` and the dashboard must stay cheap on a store with many dropped or empty collections, and still find its
+ * problems. They first probe a few cells of each collection (`survey`), to see whether it has pending work, only data,
+ * or nothing.
+ */
 import { Array, Effect, Layer, Logger, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as Weft from "@weft/domain"
@@ -95,7 +99,7 @@ const emptied = {
 }
 
 for (const [kind, use] of Object.entries(emptied))
-  simulate(`/metrics and the page make no call for each of many empty ${kind}`, function* (server) {
+  simulate(`/metrics and the dashboard make few store calls for many empty ${kind}`, function* (server) {
     const names = carts(isFullScale ? 2_000 : 60)
     yield* on(server, Effect.forEach(names, use))
     const { calls, isMeasured, named } = yield* scrape(server)
@@ -126,7 +130,7 @@ simulate("/metrics reads no cell of a dropped collection", function* (server) {
   expect(cells.length).toBeLessThanOrEqual(100)
 })
 
-// The probes repeat where each kind has its cells. These tests fail if a kind moves one.
+// The probes duplicate the key layout of each kind of collection. These tests fail if a layout changes.
 const [list, counter] = [DList.make("it", { value }), DCounter.make("it")]
 const [queue, jobs] = [DQueue.make("it", { value }), DJobs.make("it", { value })]
 const space = StoreTupleSpace.make("it", { tuple: Schema.Tuple([value]) })
@@ -215,7 +219,7 @@ for (const [what, kind, cause, line] of damage)
     expect(yield* on(server, problems)).toEqual([expect.stringMatching(line)])
   })
 
-simulate("a cell that the store can't read hides no other collection of its call", function* (server) {
+simulate("a cell that the store can't read does not hide other collections in its batch", function* (server) {
   yield* on(server, Effect.forEach(carts(9), emptied.lists))
   const corrupted = storeError(new StoreError.Corrupt({ message: "bad checksum" }))
   const read: Server["read"] = (request) =>
@@ -234,7 +238,7 @@ simulate("a measurement that runs out of time says so, and keeps the problems th
   ])
 })
 
-simulate("very many dropped names are a warning, which an export leaves behind", function* (server) {
+simulate("very many dropped names are a warning, which export and import clear", function* (server) {
   const kept = DList.make("kept", { value })
   const useAndDrop = (name: string) => Effect.andThen(emptied.lists(name), Migrations.drop(name))
   yield* on(server, Effect.andThen(kept.append(1), setCell(droppedNames, fromCounter(manyNames - 2))))
@@ -265,7 +269,7 @@ simulate("very many collections are a warning, and no call reads them all", func
 
 const reader: Viewer = { user: { name: "ada", permissions: { read: ["*"] } }, isReadOnly: false }
 
-simulate("a queue's refused jobs are found behind very many other inboxes", function* (server) {
+simulate("a queue's refused jobs are found even among very many other inboxes", function* (server) {
   const addRow = (name: string, state: InboxCells.State) =>
     setCell(InboxCells.rowKey(name, state, encode([1])), InboxCells.rowValue("{}"))
   yield* on(server, Effect.all([emptied["job queues"]("it"), addRow("it", "refused")]))
@@ -296,7 +300,7 @@ simulate("only an administrator is told of a nearly full server, and of dropped 
   expect(yield* levelsAt(reader, "error")).toEqual([])
 })
 
-simulate("a dropped name keeps its history in a backup, and takes it back when it is used again", function* (server) {
+simulate("a dropped name keeps its history in a backup, and reclaims it when the name is reused", function* (server) {
   yield* on(server, Effect.andThen(emptied.lists("cart"), Migrations.drop("cart")))
   const backup = yield* on(server, Stream.runCollect(Backup.stream()))
   const restored = MemoryBackend.make()
@@ -310,7 +314,7 @@ simulate("a dropped name keeps its history in a backup, and takes it back when i
   expect([has("schema", 1), has("schema", 2), has("freed", 1)]).toEqual([true, true, false])
 })
 
-it("only a user who may write counts a dropped name, and only one at a time", () => {
+it("only a user who may write can raise the count of dropped names, and only by one", () => {
   const mayAdd = (write: ReadonlyArray<string>, delta: number) =>
     new Access("ada", { read: ["*"], write }).forbiddenKey({
       reads: [],

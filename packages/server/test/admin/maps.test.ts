@@ -1,4 +1,7 @@
-/** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
+/**
+ * The dashboard (the page) and the command line search a map by its values, and list it in the order of its keys or of
+ * an index. A search proceeds in steps, each one call of `Admin.searchEntries`.
+ */
 import { Array, Context, Effect, Layer, Option, Redacted, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap, Migrations, Store } from "@weft/domain"
@@ -173,7 +176,7 @@ it("the page shows the keys and values of a handle as its Schemas encode them in
   )
 })
 
-it("a search finds a field within an Option or a union, and a text that no key can be", () =>
+it("a search finds a field within an Option or a union, and a string that is not a valid key", () =>
   run(
     Effect.gen(function* () {
       const value = Schema.Struct({
@@ -196,7 +199,7 @@ it("a search finds a field within an Option or a union, and a text that no key c
     }).pipe(Effect.scoped, Effect.provide(served()))
   ))
 
-it("a step ends at 50 matches also within a long page, and the next one goes on behind them", () =>
+it("a search step ends at 50 matches, even within one read, and the next continues after them", () =>
   run(
     Effect.gen(function* () {
       const keys = Array.range(1_000, 1_199).map(String)
@@ -207,7 +210,7 @@ it("a step ends at 50 matches also within a long page, and the next one goes on 
     }).pipe(Effect.scoped, Effect.provide(served()))
   ))
 
-it("a step ends early after large values", () =>
+it("a search step ends early after large values", () =>
   run(
     Effect.gen(function* () {
       yield* notes.setMany(Array.range(1, 60).map((n) => [`${n}`, "x".repeat(100_000)]))

@@ -1,4 +1,4 @@
-/** The state that the dashboard shows. */
+/** Tests `overviewOf`, which computes the figures of the dashboard's overview. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -11,7 +11,7 @@ import { overviewOf } from "../../src/admin/overview.ts"
 
 const price = DRef.make("price", { value: Schema.Int, initial: 0 })
 
-it.live("the page counts commits, and not the versions that a new epoch skips", () =>
+it.live("the overview counts commits, and not the versions that a new epoch skips", () =>
   Effect.gen(function* () {
     const overview = yield* overviewOf(Effect.succeed({ reads: 0, conflicts: 0, connections: 0 }))
     yield* price.set(1)

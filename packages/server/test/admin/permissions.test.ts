@@ -1,4 +1,4 @@
-/** Who may see and change what on the dashboard, and the page in another HTTP server. */
+/** Who may see and change what on the dashboard, and how to mount the dashboard in another HTTP server. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Logger, Option, Redacted, Schema, Stream } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
@@ -105,7 +105,7 @@ it.live("a user sees and changes on the dashboard only what its permissions allo
   }).pipe(Effect.scoped, Effect.provide(served({ token, users, audit: true })))
 )
 
-it.live("a page that only reads lets not even an administrator write", () =>
+it.live("a readOnly dashboard denies writes even to an administrator", () =>
   Effect.gen(function* () {
     const root = yield* Effect.andThen(fill, loggedIn("root"))
     assert.isFalse((yield* root["Admin.status"]()).mayWrite)
@@ -115,7 +115,7 @@ it.live("a page that only reads lets not even an administrator write", () =>
   }).pipe(Effect.scoped, Effect.provide(served({ token, readOnly: true })))
 )
 
-it.effect("a page without tokens refuses other machines, and two users can't have one token", () =>
+it.effect("a dashboard without tokens refuses other machines, and two users can't share a token", () =>
   Effect.gen(function* () {
     const statusFor = (address: string, options: LoginOptions = {}) =>
       makeLogin(new Authenticator({}), options)
@@ -137,7 +137,7 @@ it.effect("a page without tokens refuses other machines, and two users can't hav
   }).pipe(Effect.scoped, Effect.provide(Logger.layer([])))
 )
 
-it("the page works below a path, as a web handler, and in several processes with one secret", async ({
+it("the dashboard works under a path, as a web handler, and in several processes with one secret", async ({
   onTestFinished
 }) => {
   const start = (secret: string) => {

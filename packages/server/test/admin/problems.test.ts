@@ -1,6 +1,8 @@
 /**
- * Everything that has a name is a problem if it fails or is overdue, and nothing is in a healthy week. The work runs once a
- * night, in processes that are gone when somebody looks, unless they hang. In simulated time.
+ * Tests the problems (alerts) that the dashboard and `weft problems` report. Any named work, such as a transaction, a
+ * job or a lock, must be reported if it fails or is overdue. A healthy week must report nothing. The work runs nightly
+ * in simulated time, in processes that have exited by the time of the check, unless they hang. The helpers are in
+ * `problemsWorld.ts`.
  */
 import { hostname } from "node:os"
 import { Array, Clock, Data, Duration, Effect, Layer, Random, Schedule, Schema } from "effect"
@@ -109,7 +111,7 @@ describe.each(Object.keys(kinds))("%s", (words) => {
   const night = (body: Body) => Effect.andThen(nextNight, start(kinds[words]!(body)))
   const begin = Effect.andThen(words === "nightly@" ? inProcess(nightly) : Effect.void, night(works))
 
-  it("fails, and the morning's line begins with the innermost cause", () =>
+  it("is reported if it fails, beginning with the innermost cause", () =>
     simulate(
       Effect.gen(function* () {
         yield* Effect.all([begin, night(breaks), Effect.sleep("9 hours")])
@@ -164,7 +166,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a schedule has no worker": [[left(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
   "a queue has no consumer": [[left(uploads.offer(1))], /^uploads: items are 9h late · Nothing is taking/],
-  "a queue has lost its consumer, while offers go on": [
+  "a queue has lost its consumer, while offers continue": [
     [nights(3, kinds["uploads:"]!(works)), running(every("1 minute", uploads.offer(1)), "31 minutes")],
     /^uploads: items are [23]\dm late/
   ],
@@ -190,7 +192,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
     /subscriber "a": is 9h behind · It is not taking messages/
   ],
-  "a cron job is lost": [
+  "a cron job has stopped running": [
     [nights(7, close(works)), Effect.sleep("37 hours")],
     /^transaction "close": has not run for 1d 13h/
   ],
@@ -206,7 +208,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [left(Effect.replicateEffect(close(Effect.sleep(5)), 200)), running(Effect.forever(close(works)), "1 minute")],
     /^transaction "close": calls take \ds/
   ],
-  "the Schema of a release does not fit the store": [
+  "the Schema of a release is incompatible with the store": [
     [left(stock.set("tea", 1), 0), left(DMap.make("stock", { key: Schema.String, value: Schema.String }).get("tea"))],
     /^SchemaMismatch: Collection "stock" .* transaction "stock.get"/
   ],
@@ -263,7 +265,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     ],
     /^RangeError: disk full · mails, jobs "Digest": 1 job keeps failing/
   ],
-  "a job puts itself off for ever": [
+  "a job postpones itself forever": [
     [
       start(backups.add("all", { id: "a" })),
       running(
@@ -313,7 +315,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ]
 }
 
-it.each(Object.entries(troubles))("it is one problem if %s", (_, [plant, line]) =>
+it.each(Object.entries(troubles))("exactly one problem is reported if %s", (_, [plant, line]) =>
   simulate(
     Effect.map(Effect.andThen(Effect.all(plant), lines), (found) =>
       expect(found).toEqual([expect.stringMatching(line)])
@@ -329,7 +331,7 @@ it.each(["uploads:", "render:"])("%s is late if no worker is left when a backoff
   )
 )
 
-it("a resting worker is no problem, and its queue is one after it has gone", () =>
+it("a parked worker is not a problem, but its schedule is once the worker has exited", () =>
   simulate(
     Effect.gen(function* () {
       const worker = yield* start(
@@ -349,7 +351,7 @@ it("a resting worker is no problem, and its queue is one after it has gone", () 
     })
   ))
 
-it("a failure stays until a later night has worked", () =>
+it("a failure is reported until a later run succeeds", () =>
   simulate(
     Effect.gen(function* () {
       yield* left(close(breaks), "6 days")
@@ -385,7 +387,7 @@ it.each([
 
 class SoldOut extends Data.TaggedError("SoldOut") {}
 
-it("work that is done once a night may wait for that, when it is usual", () =>
+it("work that is usually consumed once a night is not late until it misses a night", () =>
   simulate(
     Effect.gen(function* () {
       yield* inProcess(news.subscribe("archive"))
@@ -402,7 +404,7 @@ it("work that is done once a night may wait for that, when it is usual", () =>
     })
   ))
 
-it("a process at maxBusy is a problem that names its oldest busy tenants, until it has room", () => {
+it("a process at maxBusy is a problem that names its oldest busy tenants, until it has capacity", () => {
   class Shared extends Store.named<Shared>()("shared") {}
   const layer = Layer.effectDiscard(Effect.forkScoped(backups.worker(() => Effect.sleep("3 minutes"))))
   class Orgs extends Tenants.Service<Orgs>()("Orgs", {
@@ -472,7 +474,7 @@ it("a healthy week has no problem", { timeout: 3_600_000 }, () =>
   )
 )
 
-it("a build shows its progress and whether a process runs it, until it ends or is dropped", () =>
+it("an index build shows its progress and whether a process runs it, until it ends or is dropped", () =>
   simulate(
     Effect.gen(function* () {
       const indexes = { amount: { key: Schema.Int, of: (amount: number) => [amount] } }

@@ -1,4 +1,7 @@
-/** The problems and stats that come from the reports of processes, and what a user may report. */
+/**
+ * Each process periodically writes a report with its metrics to the store. Tests the statistics and problems (alerts)
+ * that the dashboard derives from these reports, and what a user's process may report.
+ */
 import { assert, it } from "@effect/vitest"
 import {
   Array,
@@ -104,7 +107,7 @@ it.live("waits for a turn are listed by their transactions", () =>
   })
 )
 
-it.effect("a key that most attempts lose on is a problem, with its transactions, for five minutes", () =>
+it.effect("a key on which most attempts conflict is a problem, with its transactions, for five minutes", () =>
   Effect.gen(function* () {
     const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))
     const interfere = Effect.promise(() => Effect.runPromise(Effect.provide(stock.set("apples", 0), other)))
@@ -151,7 +154,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
   }).pipe(Effect.provide(onMemory()))
 )
 
-it.effect("the errors that an application expects of a transaction are no failures", () =>
+it.effect("the errors that an application expects of a transaction do not count as failures", () =>
   Effect.gen(function* () {
     const call = (end: Effect.Effect<void, object>) =>
       Effect.exit(Tx.transactWith(Effect.andThen(stock.size, end), { label: "find" }))
@@ -179,7 +182,7 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
   }).pipe(Effect.provide(onMemory()))
 )
 
-it.effect("runs that fail are a problem also if only the application knows the Schema of the queue", () =>
+it.effect("runs that fail are a problem even if only the application knows the Schema of the queue", () =>
   Effect.gen(function* () {
     const own = Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined })
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
@@ -227,7 +230,7 @@ it.effect("a job that runs far longer than its kind is a problem, but not one wh
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
-it("a loop that sleeps in its worker is no problem, but a step that hangs after it is", () => {
+it("a loop that sleeps in its worker is not a problem, but a step that hangs after it is", () => {
   const Poll = Workflow.make("Poll", { payload: {}, idempotencyKey: () => "a" })
   const sleeps = (count: number, duration: number, concurrency: number) =>
     Effect.all(
@@ -251,7 +254,7 @@ it("a loop that sleeps in its worker is no problem, but a step that hangs after 
   )
 })
 
-it.effect("a lock is a problem if others have waited for a minute, for those who may take it", () =>
+it.effect("a lock is a problem if others have waited for a minute, shown only to users who may take it", () =>
   Effect.gen(function* () {
     yield* Effect.provideService(Lock.write("/reports").scoped, Sessions.Owner, "archiver")
     yield* TestClock.adjust("2 minutes")
@@ -285,7 +288,7 @@ it.live("a process whose clock is off is a problem", () =>
   }).pipe(Effect.provide(onMemory()))
 )
 
-it.live("a server reports the calls that it refuses, and takes the reports of users under their names", () =>
+it.live("a server reports the calls that it refuses, and stores the reports of users under their names", () =>
   Effect.gen(function* () {
     const [admin, backend] = [yield* client, Layer.succeed(Backend, yield* Backend)]
     yield* Effect.all([

@@ -1,4 +1,4 @@
-/** What the dashboard answers about jobs, data and processes, and what it costs. */
+/** Tests the dashboard's RPCs for problems, jobs, entries and processes, and how many cells they read. */
 import { assert, describe, it } from "@effect/vitest"
 import { Array, Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { DJobs, DMap, DTopic, Migrations, Sessions, Store } from "@weft/domain"
@@ -47,8 +47,8 @@ const problemsBy = (lostWorkers: typeof awaitWorkers) =>
     Effect.map(({ problems }) => problems.map(({ level, message }) => `${level}: ${message}`))
   )
 
-describe("what is wrong", () => {
-  it.effect("is dead and late jobs and late subscribers, and a pause is not lateness", () =>
+describe("the problems of statusOf", () => {
+  it.effect("include dead jobs, late jobs and late subscribers, but jobs of a paused queue are not late", () =>
     Effect.gen(function* () {
       const problems = problemsBy(awaitWorkers)
       const reader = yield* news.subscribe("archive")
@@ -61,7 +61,7 @@ describe("what is wrong", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
-  it.effect("is a job that keeps failing, also behind many planned ones, until it is retried or removed", () =>
+  it.effect("include a job that keeps failing, even among many delayed jobs, until it is retried or removed", () =>
     Effect.gen(function* () {
       const problems = problemsBy(awaitWorkers)
       const failAgain = (times: number) => Effect.replicateEffect(Effect.andThen(mails.retry("m1"), failOne), times)
@@ -83,7 +83,7 @@ describe("what is wrong", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
-  it.effect("is also a dead job that only its application can read", () =>
+  it.effect("include a dead job whose value only its application can decode", () =>
     Effect.gen(function* () {
       const value = Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined })
       const visits = DJobs.make("visits", { value })
@@ -94,7 +94,7 @@ describe("what is wrong", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
-  it.effect("is a job whose worker has died, but not one that takes long", () =>
+  it.effect("include a job whose worker has died, but not a job that is only slow", () =>
     Effect.gen(function* () {
       // The worker has a store and a clock of its own. While that clock stands still, it sends no heartbeat.
       const clock = yield* TestClock.make()
@@ -127,7 +127,7 @@ describe("what is wrong", () => {
     )
   )
 
-  it.effect("is a late subscriber, however many others there are", () =>
+  it.effect("include a late subscriber, however many other subscribers there are", () =>
     Effect.gen(function* () {
       yield* Effect.andThen(news.subscribe("z"), news.publish("hello"))
       yield* Effect.forEach(Array.range(1, maxRows), (n) => news.subscribe(`a${n}`))
@@ -140,7 +140,7 @@ describe("what is wrong", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
-  it("is a disk with little space, unless it is small anyway", () => {
+  it("include a disk with little free space, unless the disk is small anyway", () => {
     const megabytes = (free: number, total: number) => diskProblem("shop.weft", free * 2 ** 20, total * 2 ** 20)
     assert.include(megabytes(100, 50_000), "shop.weft has only 100 MB free")
     assert.deepStrictEqual([megabytes(2_000, 500_000), megabytes(100, 500)], [undefined, undefined])
@@ -148,7 +148,7 @@ describe("what is wrong", () => {
 })
 
 describe("jobs", () => {
-  it.live("have their attempts, worker and flow, and a page goes on after a job that is gone", () =>
+  it.live("show their failures, worker, parents and children, and paging continues after a removed job", () =>
     Effect.gen(function* () {
       const admin = yield* client
       yield* Effect.provideService(addDead("m1"), Sessions.Owner, "mailer 3")
@@ -211,7 +211,7 @@ describe("an entry", () => {
     })
   }
 
-  it.live("is not edited past a unique index or a migration", () =>
+  it.live("can't be edited if the edit would bypass a unique index or a migration", () =>
     Effect.gen(function* () {
       const admin = yield* client
       const edit = Effect.fnUntraced(function* (address: typeof seven) {
@@ -221,7 +221,7 @@ describe("an entry", () => {
       yield* indexed(true).set(...person(7))
       assert.include(yield* whyNot(edit(seven)), 'unique index "email"')
 
-      // The old value fits the new Schema, but means something else.
+      // The old value matches the new Schema, but means something else.
       const Euros = Schema.Struct({ price: Schema.Int })
       const Cents = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
       yield* DMap.make("prices", { key: Schema.Int, value: Euros }).set(1, { price: 5 })
@@ -235,7 +235,7 @@ describe("an entry", () => {
   )
 })
 
-it.live("processes have names, and locks a holder and an age", () =>
+it.live("Admin.clients names each process, and Admin.locks shows each lock's holder and age", () =>
   Effect.gen(function* () {
     const admin = yield* client
     const before = yield* Clock.currentTimeMillis
@@ -243,7 +243,7 @@ it.live("processes have names, and locks a holder and an age", () =>
       Lock.write("/reports/2026").scoped,
       Coordination.semaphore("bank", { permits: 2 }).take(1).scoped
     ])
-    // A take that waits is no lock.
+    // A waiting take must not be listed as a lock.
     const space = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String]) })
     yield* Effect.forkScoped(space.take(["never"]))
     yield* until(Effect.map(space.interests, ({ length }) => length === 1))
@@ -260,7 +260,7 @@ it.live("processes have names, and locks a holder and an age", () =>
   }).pipe(Effect.provideService(Sessions.Owner, "billing 1"), Effect.scoped, Effect.provide(served()))
 )
 
-it("keys are named in the user's terms", () => {
+it("keyInWords describes raw keys in the user's terms", () => {
   const kinds = new Map([
     ["mails", "DJobs"],
     ["people", "DMap"],
@@ -282,7 +282,7 @@ it("keys are named in the user's terms", () => {
   for (const [key, words] of named) assert.strictEqual(keyInWords(format(key), kinds), words)
 })
 
-it.live("no view reads more cells of a larger store", () => {
+it.live("each view reads fewer than 1,000 cells, however large the store is", () => {
   let cells = 0
   const counted = Layer.sync(Backend, () => {
     const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()

@@ -1,4 +1,7 @@
-/** The dashboard and the command line hide `Redacted` fields until they are asked, and never lose one. */
+/**
+ * The dashboard and the command line hide `Redacted` fields unless asked to reveal them. They never store the
+ * placeholder (the "mask") in place of a secret.
+ */
 import { Effect, Layer, Logger, Option, Redacted, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
@@ -43,7 +46,7 @@ const expectHidden = (what: string, hidden: unknown, shown: unknown) => {
   expect(JSON.stringify(shown), what).not.toContain("redacted")
 }
 
-it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and can't save a mask", (collections) =>
+it.each([[[]], [[logins, keys]]])("the dashboard gets secrets only with reveal, and can't save a mask", (collections) =>
   run(
     Effect.gen(function* () {
       yield* fill
@@ -74,7 +77,7 @@ it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and ca
   )
 )
 
-it("commands print secrets with --reveal, or if they would otherwise be lost", () =>
+it("commands print secrets only with --reveal, except export and take, which would lose them", () =>
   run(
     Effect.gen(function* () {
       const backend = Layer.succeed(Backend, MemoryBackend.make())

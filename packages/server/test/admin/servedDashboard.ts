@@ -16,10 +16,10 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Dashboard from "../../src/Dashboard.ts"
 import { AdminRpcs } from "../../src/protocol/operators/AdminRpcs.ts"
 
-/** Closes no idle connection. After a stall, a request could otherwise meet one that is being closed. */
+/** Closes no idle connection. After a stall, a request could otherwise be sent on a connection that is being closed. */
 const serverWithoutIdleTimeout = () => createServer({ keepAliveTimeout: 0 })
 
-/** The `Store` is that of another process: it shares only the backend with the page. */
+/** The `Store` is that of another process: it shares only the backend with the dashboard. */
 export const served = (
   options?: Dashboard.Options,
   store = MemoryBackend.layer()
@@ -41,7 +41,7 @@ const clientOver = (protocol: Layer.Layer<RpcClient.Protocol, never, RpcSerializ
     Effect.provideContext(RpcClient.make(AdminRpcs), context)
   )
 
-/** Over a WebSocket. */
+/** A client of the dashboard's RPCs over a WebSocket. */
 export const socketClient = Effect.flatMap(host, (host) =>
   clientOver(
     RpcClient.layerProtocolSocket().pipe(
@@ -57,7 +57,7 @@ const clientWith = Effect.fnUntraced(function* (cookie: string) {
   return yield* clientOver(Layer.provide(protocol, FetchHttpClient.layer))
 })
 
-/** Over plain requests, as the page does. */
+/** A client over plain HTTP requests, which the dashboard itself uses. */
 export const client = clientWith("")
 
 export const loggedIn = (token: string) =>

@@ -14,7 +14,7 @@ export const stock = DCounter.make("stock")
 /** How often each step of each order has committed. */
 const done = DMap.make("done", { key: Schema.Tuple([Schema.String, Schema.String]), value: Schema.Int })
 
-/** The beginning of `order` says where it gets stuck. */
+/** The prefix of `order` determines where the execution gets stuck. */
 export const Order = Workflow.make("Order", {
   payload: { order: Schema.String },
   idempotencyKey: ({ order }) => order,
@@ -22,7 +22,7 @@ export const Order = Workflow.make("Order", {
   error: Schema.String
 }).annotate(Workflow.SuspendOnFailure, true)
 
-/** It has a bug, and its compensation needs the bank. */
+/** A workflow with a bug, whose compensation needs the bank. */
 export const Return = Workflow.make("Return", {
   payload: { order: Schema.String },
   idempotencyKey: ({ order }) => order
@@ -137,7 +137,7 @@ export const openShop = Effect.fnUntraced(function* (
 ) {
   const bank: Bank = { isMended, active: 0, peak: 0 }
   const [clock, scope] = [yield* TestClock.make(), yield* Scope.fork(yield* Effect.scope)]
-  // Others must not think that its backoffs have ended, however slow the test is.
+  // Other processes must not think that the workers' backoffs have ended, however slow the test is.
   yield* clock.setTime((yield* Clock.currentTimeMillis) + 100_000)
   const context = yield* Layer.buildWithScope(
     Layer.provideMerge(workers(bank, options), Store.layer(backend)),

@@ -1,4 +1,7 @@
-/** A wait that ends at its own limit is no problem. A timeout for any other reason is one. In simulated time. */
+/**
+ * Tests which timeouts the dashboard reports as problems. A deliberate wait (for data, an item or a lock) that reaches
+ * its own timeout is not reported. A timeout for any other reason is. Runs in simulated time.
+ */
 import { type Duration, Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DMap, DQueue, Lock, Sessions, Tx } from "@weft/domain"
@@ -41,7 +44,7 @@ interface Scene {
   readonly delay?: Duration.Input
 }
 
-/** Three callers of one process wait at once. Returns their errors, and the problems that follow. */
+/** Runs `wait` three times concurrently in one process. Returns the errors, and the problems reported afterwards. */
 const play = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) => {
   const server = MemoryBackend.make()
   const program = Effect.gen(function* () {
@@ -93,7 +96,7 @@ it.each<[string, Any, Scene?]>([
   ["a lock", takeLock, { other: holdBoth }],
   ["a permit", takePermit, { other: holdBoth }],
   ["data, under a lock", Lock.read("/feed").withLock(limited(arrives))]
-])("a wait for %s ends at its limit, and is no problem", async (_, wait, scene) => {
+])("a wait for %s that times out is not reported as a problem", async (_, wait, scene) => {
   const { errors, problems } = await play(wait, scene)
   expect(wasWaiting(errors)).toEqual([true, true, true])
   expect(problems).toEqual([])
@@ -121,13 +124,13 @@ it.each<[string, Any, Scene?]>([
     takeLock,
     { other: holdBoth, store: { does: "fail", afterMillis: 1_000 } }
   ]
-])("a timeout because of %s is a problem", async (_, wait, scene) => {
+])("a timeout because of %s is reported as a problem", async (_, wait, scene) => {
   const { errors, problems } = await play(wait, scene)
   expect(wasWaiting(errors)).toEqual([false, false, false])
   expect(problems).toEqual([expect.stringMatching(/Timeout.*the last 3 calls failed/)])
 })
 
-it("waits that give up still show a holder that is stuck", async () => {
+it("a lock that is held for minutes is reported, although its waiters have timed out", async () => {
   const { problems } = await play(takeLock, { other: holdBoth, delay: "5 minutes" })
   expect(problems).toEqual([expect.stringMatching(/^lock "export": has been held for \dm, and others skip their work/)])
 })

@@ -1,4 +1,7 @@
-/** An operator sees and mends queues and tuple spaces in the same way, on the dashboard and on the command line. */
+/**
+ * The dashboard and the command line list leased items and dead letters, and retry or remove dead letters. Queues and
+ * tuple spaces behave alike.
+ */
 import { Effect, Fiber, Layer, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, Sessions, Store } from "@weft/domain"
@@ -33,7 +36,7 @@ const taskOf = (path: string) => [path, Redacted.make("hunter2")] as const
 const token = Redacted.make("root")
 const users = { reader: Redacted.make("reader"), stranger: Redacted.make("stranger") }
 
-/** It would clear a terminal, and is too long. */
+/** An owner's name that would clear a terminal, and is too long. */
 const owner = `worker-1 \u001b[2J${"x".repeat(500)}`
 const shownOwner = owner.slice(0, maxNameLength)
 
@@ -144,7 +147,7 @@ describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, l
   )
 })
 
-it("the limit of a command counts only the tuples that match its fields", () =>
+it("--limit of weft tuple counts only the tuples that match the given fields", () =>
   run(
     Effect.gen(function* () {
       const space = StoreTupleSpace.make("many", { tuple: Schema.Tuple([Schema.String, Schema.Int]), maxDeliveries: 1 })
@@ -168,7 +171,7 @@ it("the limit of a command counts only the tuples that match its fields", () =>
       expect(yield* rows("retry", "odd", "_", "--limit", "2")).toEqual([{ retried: 2 }])
       expect((yield* space.readAll([any, any])).map(([, n]) => n)).toEqual([1, 3])
       expect(yield* space.deadLetters()).toHaveLength(5)
-      // An unreadable tuple may match or not. So it is listed, but fields don't remove it.
+      // An unreadable tuple may match or not. So it is listed, but `remove-dead` with fields doesn't remove it.
       const { dead } = SpaceStatus.keysOf("many")
       yield* Operation.make(Store, "damage", (tx) => {
         for (const { key, value } of tx.range({ start: dead, end: prefixEnd(dead), limit: 1 }))
@@ -180,7 +183,7 @@ it("the limit of a command counts only the tuples that match its fields", () =>
     }).pipe(Effect.scoped, Effect.provide(served({ token })))
   ))
 
-it("a tuple that the dashboard retries without the application's transformations wakes a taker by its index", () =>
+it("a dead tuple that the dashboard retries without the application's Schema wakes a matching take", () =>
   run(
     Effect.gen(function* () {
       const Job = Schema.Literal("job")

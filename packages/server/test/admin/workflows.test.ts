@@ -110,7 +110,7 @@ it("the command line lists executions by state, and shows their steps and why th
     })
   ))
 
-it("through a server, a user with the right interrupts, and resumes all failed executions within their limit", () =>
+it("through a server, interrupt and resume need the write permission, and resume --failed respects maxActive", () =>
   run(
     Effect.gen(function* () {
       const backend = inMemory()
@@ -170,7 +170,7 @@ it("through a server, a user with the right interrupts, and resumes all failed e
     })
   ))
 
-it("a resume says so if it repeats nothing", () =>
+it("resume of an execution that has not failed exits with 1, and says why", () =>
   run(
     Effect.gen(function* () {
       const { backend, text } = yield* onFile
@@ -183,7 +183,7 @@ it("a resume says so if it repeats nothing", () =>
     })
   ))
 
-it("a resume takes only the name of a step that has failed", () =>
+it("resume --step accepts only the name of a step that has failed", () =>
   run(
     Effect.gen(function* () {
       const { backend, json, text } = yield* onFile
@@ -215,7 +215,7 @@ it("a resume with --keep-payload starts a refused child with its stored payload"
     })
   ))
 
-it("a resume that would do nothing prints a command that works, and a removal frees the key", () =>
+it("a resume that would do nothing prints a command that works, and remove deletes only an ended execution", () =>
   run(
     Effect.gen(function* () {
       const { backend, file, json, text } = yield* onFile
@@ -233,7 +233,7 @@ it("a resume that would do nothing prints a command that works, and a removal fr
     })
   ))
 
-it("a refund that fails is a problem until it is resumed, and then the defect that has caused it is one", () =>
+it("a failed compensation is reported as a problem until it is resumed, and then the original defect is", () =>
   run(
     Effect.gen(function* () {
       const { backend, json } = yield* onFile
@@ -254,7 +254,7 @@ it("a refund that fails is a problem until it is resumed, and then the defect th
     })
   ))
 
-it("the page and the metrics show workflows apart from job queues, with pages and rights", () =>
+it("the dashboard and the metrics show workflows apart from job queues, with paging and permissions", () =>
   run(
     Effect.gen(function* () {
       const backend = inMemory()
@@ -291,7 +291,7 @@ it("the page and the metrics show workflows apart from job queues, with pages an
     })
   ))
 
-it("executions in every state go on after a backup and a restore, and no step counts twice", () =>
+it("executions in every state continue after a backup and a restore, and no step counts twice", () =>
   run(
     Effect.gen(function* () {
       const [old, fresh] = [yield* onFile, yield* onFile]

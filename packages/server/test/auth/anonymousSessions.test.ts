@@ -16,7 +16,7 @@ const login = Login.make({
 })
 const { locks, reports } = Collections.remote(desk)
 
-it("a visitor can't end the session of another one by what jobs and locks show of it", () =>
+it("a visitor can't close another visitor's session with the ids that jobs and locks expose", () =>
   run(
     Effect.gen(function* () {
       const group = Collections.rpcs(desk)

@@ -1,4 +1,7 @@
-/** The relay of a restricted user must wait for a backup's pause, and delete one that has expired. */
+/**
+ * A backup pauses the relay of jobs from the inbox by a cell under `arrivalPauses`. The worker of a restricted user
+ * must be able to read that cell, and to delete it once it has expired.
+ */
 import { expect, it } from "vitest"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { prefixEnd } from "@weft/domain/core/keys/Key"

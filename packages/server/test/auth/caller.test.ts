@@ -1,4 +1,7 @@
-/** The handlers of a `StoreServer` do nothing for a connection that has not named its caller. */
+/**
+ * The handlers of a `StoreServer` fail closed: they refuse every call on a connection without an authenticated
+ * `Caller`.
+ */
 import { Effect, Exit, Layer, Stream } from "effect"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -15,7 +18,7 @@ import { listen, protocol, serve } from "../support/connection.ts"
 import { app, login, notes, reasonOf, remote } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
 
-it("each check of a right dies without a caller", () => {
+it("each permission check dies without a caller", () => {
   const needs = [{ kind: "function", name: "count" }] as const
   for (const check of [requireAnyPermission, requirePermissions(needs), whileAllowed(needs, Effect.void)]) {
     expect(Exit.hasDies(Effect.runSyncExit(check))).toBe(true)
@@ -39,7 +42,7 @@ it("typed calls and streams fail without a caller", () =>
     }).pipe(Effect.provide(Store.layerMemory))
   ))
 
-it("raw calls fail without the store of their connection", () =>
+it("raw calls fail if their connection has provided no store", () =>
   run(
     Effect.gen(function* () {
       const outcomeBy = Effect.fnUntraced(function* (handlers: typeof layerHandlers) {
@@ -53,7 +56,7 @@ it("raw calls fail without the store of their connection", () =>
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))
 
-it("handlers that were built for an end user do not make it an administrator", () =>
+it("handlers that were built inside login.as don't treat their callers as administrators", () =>
   run(
     Effect.gen(function* () {
       const ada = { user: "ada", roles: [], email: "", expiresAtMillis: Number.POSITIVE_INFINITY }

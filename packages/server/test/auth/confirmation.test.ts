@@ -1,4 +1,7 @@
-/** A server that has lost its store asks `authenticate` whether a login still holds. In simulated time. */
+/**
+ * Tests `confirm` of an end user: a server that can't reach its store calls `authenticate` again, to check that a login
+ * is still valid. Runs in simulated time.
+ */
 import type { IncomingMessage } from "node:http"
 import { Effect } from "effect"
 import { expect, it } from "vitest"
@@ -13,7 +16,7 @@ const ada: Login.Identity = { user: "ada", roles: ["clerk"], expiresAtMillis: Nu
 // The cast is right, because a login uses only `run`.
 const noQueue = { run: (_: string, check: AuthResult) => Effect.asSome(check) } as unknown as LoginQueue
 
-/** Logs Ada in. `state.answer` is what `authenticate` does from then on. */
+/** Logs Ada in. `state.result` is what `authenticate` does from then on. */
 const setUp = Effect.gen(function* () {
   const state = { result: Effect.succeed(ada) as AuthResult, asked: -1 }
   const authenticate = () => {
@@ -50,7 +53,7 @@ for (const [what, result] of Object.entries(outcomes))
     expect([yield* Effect.delay(holds, 900), yield* Effect.delay(holds, 200)]).toEqual([true, false])
   })
 
-test("a slow authenticate runs once, and its answer holds for a second", function* ({ holds, state }) {
+test("a slow authenticate runs once, and its result is cached for a second", function* ({ holds, state }) {
   state.result = Effect.delay(Effect.succeed(ada), 2500)
   const results = yield* Effect.forEach([0, 500, 1500], (millis) => Effect.delay(holds, millis))
   expect([results, state.asked]).toEqual([[false, false, true], 1])

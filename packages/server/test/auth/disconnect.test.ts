@@ -1,4 +1,7 @@
-/** How the connection of an end user ends, and what the next one costs. In simulated time. */
+/**
+ * Tests `login.disconnect`, and what a client receives again when it reconnects to renew its login. Runs in simulated
+ * time. `page` opens a browser client.
+ */
 import { Clock, Effect } from "effect"
 import { expect, it } from "vitest"
 import { Tx } from "@weft/domain"
@@ -49,7 +52,7 @@ it.for(["a login that is being checked", "a user whom the log has dropped"])("di
   })
 })
 
-it("a renewal sends no unchanged result again, and a failed lookup only delays it", () => {
+it("renewing a login resends no unchanged query result, and a failed lookup only delays the renewal", () => {
   let isDown = false
   const lookUp = (user: string) =>
     isDown

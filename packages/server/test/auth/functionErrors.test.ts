@@ -82,8 +82,8 @@ const serve = Effect.fnUntraced(function* (api: typeof functions, options: objec
 const inStore = Effect.provide(Store.layerMemory)
 
 it.each([
-  ["a user without the right to the collection", false, withCollections, tokens, users.partner],
-  ["a user whose right the API does not reach", false, functions, tokens, users.reader],
+  ["a user without permission for the collection", false, withCollections, tokens, users.partner],
+  ["a user who may read a collection that the API lacks", false, functions, tokens, users.reader],
   ["any caller of a server without tokens", false, functions, {}, undefined],
   ["an administrator", true, functions, tokens, tokens.token],
   ["a user who may read the collection", true, withCollections, tokens, users.reader],
@@ -126,7 +126,7 @@ it("subscribers share a live query that fails, and each gets its own view of the
 class Bank extends Partitions.Service<Bank>()("Bank", { count: 1, backend: () => InprocBackend.layer() }) {}
 class Archive extends Store.named<Archive>()("archive") {}
 
-it("the right to a collection does not cover its namesake in a partition or another store", () => {
+it("permission for a collection reveals no errors of one with that name in a partition or another store", () => {
   const options = { key: Schema.String, value: Schema.Int }
   const [placed, archived] = [
     DMap.make("accounts", { ...options, partitionBy: (name) => name }),
@@ -163,7 +163,7 @@ it("the log names the field that is wrong, and quotes no record", () => {
   )
 })
 
-it("a query whose list comes in chunks hides the same", () =>
+it("the error of a query whose result is sent in chunks is redacted, too", () =>
   Effect.gen(function* () {
     yield* filled
     const handlers: any = yield* Layer.build(layerHandlers(functions))

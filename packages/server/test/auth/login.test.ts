@@ -1,4 +1,7 @@
-/** End users who come by the application's own login. */
+/**
+ * Tests `Login`, which authenticates end users by the application's own login: permissions, origins, expiry and limits.
+ * "Nobody" is an end user who is not logged in. `visit` opens a browser client, and its `on` runs an effect in it.
+ */
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { Clock, Effect, Fiber, Layer, Logger, Redacted, References, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -63,7 +66,7 @@ describe("a login", () => {
       })
     ))
 
-  it("gives the default permissions and those of roles, and an entry adds to them", () =>
+  it("gives the default permissions and those of roles, and an entry in Permissions adds to them", () =>
     run(
       Effect.gen(function* () {
         const { locally, port } = yield* start()
@@ -83,7 +86,7 @@ describe("a login", () => {
       })
     ))
 
-  it("no user is nobody, never the administrator", () =>
+  it("treats a client without a valid login as nobody, never as the administrator", () =>
     run(
       Effect.gen(function* () {
         const { port } = yield* start({ rawStore: true })
@@ -102,7 +105,7 @@ describe("a login", () => {
       })
     ))
 
-  it("refuses nobody at the handshake unless it has rights, and tokens work beside it", () =>
+  it("refuses anonymous clients if `nobody` has no permissions, and still accepts tokens", () =>
     run(
       Effect.gen(function* () {
         const [token, shop] = [Redacted.make("administrator"), Redacted.make("shop")]
@@ -117,7 +120,7 @@ describe("a login", () => {
       })
     ))
 
-  it("a page that is left while it connects is no refusal, unlike a client of another protocol", () => {
+  it("logs a refusal for a client of another protocol, but not for one that leaves mid-handshake", () => {
     const log: Array<string> = []
     return run(
       Effect.gen(function* () {
@@ -140,7 +143,7 @@ describe("a login", () => {
     )
   })
 
-  it("a user with a token does not get the rights of nobody", () =>
+  it("a user with a token does not get the permissions of `nobody`", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("shop")
@@ -150,7 +153,7 @@ describe("a login", () => {
       })
     ))
 
-  it("an identity of another login is none", () =>
+  it("treats the identity of another Login as unauthenticated", () =>
     run(
       Effect.gen(function* () {
         const other = Login.make({
@@ -185,7 +188,7 @@ describe("a login", () => {
       })
     ))
 
-  it("on another transport, a call without an identity is one of nobody", () =>
+  it("on another transport, a call without an identity runs as nobody", () =>
     run(
       Effect.gen(function* () {
         const serving = serveGroup(Collections.rpcs(app), Collections.layerHandlers(app, { login }))
@@ -199,7 +202,7 @@ describe("a login", () => {
       }).pipe(Effect.provide(Store.layerMemory))
     ))
 
-  it("an end user keeps the lock that its login allows, also when the rights of others change", () =>
+  it("an end user keeps the lock that its login allows, also when the permissions of others change", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("shop")
@@ -209,7 +212,8 @@ describe("a login", () => {
         const shop = Effect.provideContext(yield* Layer.build(Client.layer(app, `weft://127.0.0.1:${port}`, { token })))
         yield* on(remote.tree.write("/carts/ada").scoped)
         expect((yield* on(reasonOf(remote.tree.write("/shop").scoped)))._tag).toBe("Denied")
-        // The server looks at sessions in the order of their names, so it has passed that of the end user by then.
+        // The server checks sessions in name order. Once the shop has lost its lock, the end user's session was
+        // checked.
         yield* Effect.forkScoped(shop(remote.tree.write("/shop").withLock(Effect.never)))
         const held = locally(Effect.map(app.tree.status, (all) => all.map(({ path }) => path.join("/"))))
         yield* until(held, (paths) => paths.includes("shop"))
@@ -235,7 +239,7 @@ describe("other sites", () => {
   it("can't use the cookies of a visitor", () =>
     run(
       Effect.gen(function* () {
-        // With tokens alone, every page may connect.
+        // With tokens alone, every origin may connect.
         const { port } = yield* start({ token: Redacted.make("administrator") })
         const others = ["https://other.example", "https://a.shop.example", "https://shop.example:8443", "null"]
         for (const origin of [...others, "http://shop.example", "http://localhost:3000"])
@@ -287,7 +291,7 @@ describe("the expiry", () => {
           expect((yield* mine)[0].at(-1)).toBe(text)
           yield* skipTo(old + 1000)
           roles = []
-          // The right of a role lasts as long as its token, and no longer.
+          // The permission of a role lasts as long as its token, and no longer.
           if (text === "one") yield* followed
           else expect((yield* reasonOf(Effect.forever(followed)))._tag).toBe("Denied")
         }
@@ -299,7 +303,7 @@ describe("the expiry", () => {
     )
   )
 
-  it("a renewal waits for a stream that could not go on", () =>
+  it("a renewal is delayed while a stream is open that can't be resumed", () =>
     skipping(
       Effect.fnUntraced(function* (skipTo) {
         const { locally, port } = yield* start()
@@ -323,7 +327,7 @@ describe("the expiry", () => {
       })
     ))
 
-  it("ends a connection whose login was not renewed, and the client does not go on as nobody", () =>
+  it("ends a connection whose login was not renewed, and the client does not continue as nobody", () =>
     skipping(
       Effect.fnUntraced(function* (skipTo) {
         const { port } = yield* start()
@@ -398,7 +402,7 @@ describe("the limits of end users", () => {
         const read = Effect.orDie(Effect.map(link.pull, (lines) => Buffer.concat(lines).toString()))
         yield* introduceOver({ write: (text) => link.write(text), read }, undefined)
         link.write("[")
-        // After this round trip, the server has passed that byte on.
+        // After this round trip, the server has handed that byte to its parser.
         yield* Effect.callback((resume) => webSocket.once("pong", () => resume(Effect.void)).ping())
         link.write('{"_tag":"Ping"}\n')
         yield* Effect.repeat(read, { until: (lines) => lines.includes("Defect") })
@@ -406,7 +410,7 @@ describe("the limits of end users", () => {
       })
     ))
 
-  it("a visitor can't fill the log with lines that are no JSON", () =>
+  it("a visitor can't fill the log with lines that are not JSON", () =>
     run(
       Effect.gen(function* () {
         const logged: Array<unknown> = []
@@ -425,7 +429,7 @@ describe("the limits of end users", () => {
       })
     ))
 
-  it("the limit of a user holds while 100,000 others come and go", () =>
+  it("maxUserQueueBytes still limits a user while 100,000 others come and go", () =>
     run(
       Effect.gen(function* () {
         const workload = new Workload({ maxUserQueueBytes: 1_000_000 })

@@ -53,7 +53,7 @@ const app = {
 }
 const { charge, count, fail, signUp } = Collections.remote(app)
 
-it("the error of a function or a query tells an end user its reason, and only the log what it is about", () => {
+it("an end user gets the reason of a function's or a query's error, and only the log gets the details", () => {
   const log: Array<unknown> = []
   return run(
     Effect.gen(function* () {

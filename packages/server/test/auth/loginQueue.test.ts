@@ -1,4 +1,7 @@
-/** Logins that take long: because many come at once, a lookup hangs, or the link is slow. In simulated time. */
+/**
+ * Tests slow logins: many arrive concurrently, a lookup (a call of `authenticate`) hangs, or the network is slow. Runs
+ * in simulated time. `page` opens a browser client, or a Node client with `isService`.
+ */
 import { Clock, Effect } from "effect"
 import { expect, it } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -25,7 +28,7 @@ it.for([
   // Even `maxLogins` lookups take longer than `handshakeTimeout` here.
   { count: 40, size: 1, millis: 500, retries: 1 }
 ])(
-  "browser clients are all back after a restart: $count, with lookups of $millis ms",
+  "browser clients all reconnect after a restart: $count, with lookups of $millis ms",
   ({ count, millis, retries, size }) => {
     const { lookUp, users } = poolOf(size, millis)
     return onSite(lookUp, function* ({ page, serve }) {
@@ -44,7 +47,7 @@ it.for([
   }
 )
 
-it("addresses are served round-robin, a page that has left costs no lookup, and a service does not ask twice", () => {
+it("addresses are served round-robin, a client that has left costs no lookup, and a service logs in once", () => {
   const { lookUp, users } = poolOf(10, 3000)
   return onSite(lookUp, function* ({ page, serve }) {
     yield* serve("one", { maxLogins: 1 })
@@ -59,7 +62,7 @@ it("addresses are served round-robin, a page that has left costs no lookup, and 
   })
 })
 
-it("a lookup that hangs gives up its permit, and its page tries again", () => {
+it("a lookup that hangs releases its permit, and its client retries", () => {
   const lookups = [Effect.never, Effect.succeed(forEver("ada"))]
   return onSite(
     () => lookups.shift()!,
@@ -73,7 +76,7 @@ it("a lookup that hangs gives up its permit, and its page tries again", () => {
 })
 
 it.for([{ servers: ["one"] }, { servers: ["one", "two"] }, { servers: ["one"], isService: true }])(
-  "a client connects and stays over a link with a round trip of 2 s: %j",
+  "a client connects and stays connected over a link with a round trip of 2 s: %j",
   (options) =>
     onSite(poolOf(1, 100).lookUp, function* ({ page, serve }) {
       for (const name of options.servers) yield* serve(name)
@@ -81,7 +84,7 @@ it.for([{ servers: ["one"] }, { servers: ["one", "two"] }, { servers: ["one"], i
       live.subscribe(remote.likes.with({}))
       yield* Effect.sleep(25_000)
       expect(valueOf(remote.likes.with({}))).toBe(0)
-      // A service must keep its locks. So it takes such a wait for silence, unless it has a higher `failoverTimeout`.
+      // A service must keep its locks. So it fails over after such a delay, unless it has a higher `failoverTimeout`.
       if (options.isService === true) return
       const opened = sockets.length
       yield* Effect.sleep(30_000)

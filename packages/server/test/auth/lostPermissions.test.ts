@@ -1,4 +1,6 @@
-/** After the loss of a right, a user gets, changes and keeps nothing, whatever it was waiting for or holding. */
+/**
+ * Once its permission is revoked, a user receives, changes and keeps nothing, whatever it was waiting for or holding.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -60,7 +62,7 @@ const waits: Record<string, readonly [receive: Receive, put: (text: string) => A
 }
 
 describe("a user who loses its permission while it waits", () => {
-  it.each(Object.entries(waits))("gets nothing by %s", (_, [receive, put]) =>
+  it.each(Object.entries(waits))("receives nothing more from %s", (_, [receive, put]) =>
     run(
       Effect.gen(function* () {
         const servers = yield* twoServers(local, { token, users: { ada } })
@@ -98,7 +100,7 @@ const ownServer = Effect.fnUntraced(function* (leaseMillis: number) {
   return { direct, narrow, use: Effect.provideContext(yield* Layer.build(client)) }
 })
 
-describe("a user who loses its right while it holds something", () => {
+describe("a user who loses its permission while it holds a lease", () => {
   it("can't acknowledge an item", () =>
     run(
       Effect.gen(function* () {
@@ -123,7 +125,7 @@ describe("a user who loses its right while it holds something", () => {
       })
     ))
 
-  it("loses an item at once on a store server, however much other users hold", () =>
+  it("loses an item immediately on a store server, however much other users hold", () =>
     run(
       Effect.gen(function* () {
         const users = { ada, zoe: Redacted.make("zoe's") }

@@ -1,4 +1,7 @@
-/** What operators expect of a server and its command line. */
+/**
+ * Tests the security of a server and its command line, as operators see it: token files, TLS options, metrics of
+ * refusals, the audit log, and output that leaks nothing.
+ */
 import * as fs from "node:fs"
 import { join } from "node:path"
 import * as Context from "effect/Context"
@@ -84,7 +87,7 @@ describe("tokens", () => {
       })
     ))
 
-  it("beyond this machine, every token needs 32 characters", () =>
+  it("a server that listens beyond localhost refuses tokens of fewer than 32 characters", () =>
     run(
       Effect.gen(function* () {
         const short = Redacted.make("x".repeat(31))
@@ -168,7 +171,7 @@ it("the HTTP port shows no key without a login", () =>
         ])
       }
       expect(yield* get("/metrics")).toContain('weft_server_conflicts_total{collection="logins"} 2')
-      // The last cell is no request for a lock.
+      // The last cell is not a valid lock request, so the store reports a problem.
       expect(yield* get("/metrics")).toContain('weft_problems{kind="failing",subject="store",level="error"')
       for (const path of ["/metrics", "/traces", "/healthz", "/"]) expect(yield* get(path)).not.toContain("marker")
     })

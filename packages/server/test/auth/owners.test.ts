@@ -1,4 +1,7 @@
-/** Sessions, locks and priority cells have an owner. Users keep to their own, and what they held comes back. */
+/**
+ * In the raw store, sessions, locks and priority cells belong to a user, and other users can't touch them. What a user
+ * holds is released when it dies or loses its permission. `send` commits raw writes, as an attacker would.
+ */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -77,7 +80,7 @@ const served = Effect.fnUntraced(function* (ofAda: Permissions, ofBob: Permissio
         reply!._tag === "Refused" ? reply!.reason : reply!._tag
       )
     }
-    /** Starts work that takes something, and waits until it has. */
+    /** Starts work that acquires something, and waits until it holds it. */
     const holds = Effect.fnUntraced(function* <E, R>(
       work: (hold: Effect.Effect<never>) => Effect.Effect<unknown, E, R>
     ) {
@@ -151,7 +154,7 @@ describe("a user", () => {
       })
     ))
 
-  it("stops no other user by a priority cell", () =>
+  it("can't block other users with a priority cell", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, below, bob } = yield* served(worker, worker)
@@ -161,7 +164,7 @@ describe("a user", () => {
           expect(yield* ada.send([append(prefix, all.toValue("s"))])).toBe("Denied")
         expect(yield* ada.send([append(priorityPrefixOf("ada"), all.toValue("s"))])).toBe("Committed")
         for (const other of [admin, bob, admin, bob]) yield* other.does(Store.runLocked(orders.offer("one")))
-        // Whoever obeys a mark waits until it is overdue, and then removes it.
+        // A process that had obeyed this priority cell would have waited until it expired, and then removed it.
         expect(below(priorityPrefixOf("ada")).length).toBe(1)
       })
     ))
@@ -219,7 +222,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't release the lock of another one, nor leave a ticket behind", () =>
+  it("can't release the lock of another user, nor leave an orphaned ticket", () =>
     run(
       Effect.gen(function* () {
         const { ada, below, bob } = yield* served(worker, worker)
@@ -298,7 +301,7 @@ describe("a user", () => {
           const writers = [ada, bob, admin, ada, bob].map(({ does }) => does(Effect.repeat(guarded, { times: 2 })))
           yield* Effect.all(writers, { concurrency: "unbounded" })
         }
-        // An upgrade waits for Bob who holds, and not for the administrator who waits for Ada.
+        // Ada's upgrade waits for Bob, who holds the lock, and not for the administrator, who waits for Ada.
         const held = yield* ada.does(Lock.read("/shop").scoped)
         const ofBob = yield* bob.holds((hold) => Lock.read("/shop").withLock(hold))
         yield* Effect.forkScoped(admin.does(Lock.write("/shop").withLock(Effect.void)))
@@ -312,7 +315,7 @@ describe("a user", () => {
       })
     ))
 
-  it("runs many transactions on one range at once", () =>
+  it("can run many concurrent transactions on one range", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served({ read: [], write: ["prices"] })
@@ -327,7 +330,7 @@ describe("a user", () => {
       })
     ))
 
-  it("shares a tuple space with other users, and a made-up ticket gets it no take of theirs", () =>
+  it("shares a tuple space with other users, and can't complete their takes with a forged ticket", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, below, bob } = yield* served(worker, worker)
@@ -348,7 +351,7 @@ describe("a user", () => {
     ))
 })
 
-describe("what a user held comes back", () => {
+describe("the items, jobs, tuples and locks of a user are released", () => {
   const holdAll = (hold: Effect.Effect<never>) =>
     orders.process(() =>
       jobs.process(() =>
@@ -384,7 +387,7 @@ describe("what a user held comes back", () => {
       })
     ))
 
-  it("although one of its cleanup actions fails, and an odd cell is among the sessions", () =>
+  it("although one of its cleanup actions fails, and a malformed cell is among the sessions", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, below } = yield* served(worker)

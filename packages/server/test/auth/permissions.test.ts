@@ -1,4 +1,6 @@
-/** Users try to go beyond their permissions. */
+/**
+ * A server enforces the permissions of users of the raw store, also while they are revoked, and audits their writes.
+ */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -127,7 +129,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't change rights, even with a right to everything", () =>
+  it("can't read or change permissions, even with a permission for everything", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -144,7 +146,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't have other programs do what it may not", () =>
+  it("can't store a cleanup action that changes a collection which it may not write", () =>
     run(
       Effect.gen(function* () {
         const { as, backend } = yield* served()
@@ -160,7 +162,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't take the ids of others' commits, which would then have no effect", () =>
+  it("can't suppress the commits of others by using their commit ids first", () =>
     run(
       Effect.gen(function* () {
         const { as, backend } = yield* served()
@@ -190,7 +192,7 @@ describe("a user", () => {
       })
     ))
 
-  it("recognizes its own changes", () =>
+  it("sees isLocal only on its own changes", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -232,7 +234,7 @@ describe("a user", () => {
       })
     ))
 
-  it("sees only changes that it may read, also after its rights have changed", () =>
+  it("sees only changes that it may read, also after its permissions have changed", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -249,7 +251,7 @@ describe("a user", () => {
     ))
 })
 
-it("no commit counts after the one that revoked the permission", () =>
+it("no commit of a user takes effect after the commit that revoked its permission", () =>
   run(
     Effect.gen(function* () {
       const { as } = yield* served()
@@ -265,7 +267,7 @@ it("no commit counts after the one that revoked the permission", () =>
         const four = Effect.all([counting, counting, counting, counting], { concurrency: "unbounded" })
         const work = yield* Effect.forkChild(Effect.exit(as("ada", four)))
         yield* Effect.sleep(10 + round)
-        // The number at the moment at which the right ends.
+        // The count at the moment when the permission is revoked.
         const last = yield* as("admin", Tx.transact(Effect.andThen(permissions.remove("ada"), total.get)))
         const end = yield* Fiber.join(work)
         expect(String(end)).toContain("Denied")
@@ -275,7 +277,7 @@ it("no commit counts after the one that revoked the permission", () =>
     })
   ))
 
-it("a commit that reads nothing is refused, too, if its right has ended since the last one", () =>
+it("a blind write is refused, too, if the permission was revoked since the user's last commit", () =>
   run(
     Effect.gen(function* () {
       const { as, backend } = yield* served()
@@ -293,7 +295,7 @@ it("a commit that reads nothing is refused, too, if its right has ended since th
     })
   ))
 
-it("the audit has every change of a collection, with the user who made it", () =>
+it("the audit log has every change of a collection, with the user who made it", () =>
   run(
     Effect.gen(function* () {
       const { as } = yield* served({ audit: true })
@@ -311,7 +313,7 @@ it("the audit has every change of a collection, with the user who made it", () =
     })
   ))
 
-it("the audit also tells of a range that begins or ends in another collection", () =>
+it("the audit log records * for a deleted range that begins or ends in another collection", () =>
   run(
     Effect.gen(function* () {
       const { as, backend } = yield* served({ audit: true })

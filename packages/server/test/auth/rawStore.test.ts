@@ -1,4 +1,7 @@
-/** A server that is given collections offers those and nothing else. */
+/**
+ * A server that is given an API serves only those collections. Its raw store is closed to all but administrators,
+ * unless it has the option `rawStore`.
+ */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -89,7 +92,8 @@ it("this file knows all groups of RPCs", () => {
   const groups = fs
     .globSync("**/*.ts", { cwd: sources })
     .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
-  // `plan.ts` makes the group of an API, and `decoderDefects.ts` a client's copy. Only the page serves `AdminRpcs`.
+  // `plan.ts` makes the group of an API, and `decoderDefects.ts` a client's copy. Only the dashboard serves
+  // `AdminRpcs`.
   expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
     "AdminRpcs",
     "CatalogRpcs",
@@ -108,7 +112,7 @@ const transports = {
 describe.each(Object.entries(transports))("over %s", (_, connect) => {
   it.each([
     ["a caller without a token", {}, undefined],
-    ["a user with all rights", { token, users: { ada } }, ada]
+    ["a user with all permissions", { token, users: { ada } }, ada]
   ])("a server refuses every call of the raw store to %s", (_, options, given) =>
     run(
       Effect.gen(function* () {
@@ -135,7 +139,7 @@ describe.each(Object.entries(transports))("over %s", (_, connect) => {
   )
 })
 
-it("an administrator reaches the raw store, and others do with the option", () =>
+it("an administrator reaches the raw store, and others only with the option rawStore", () =>
   run(
     Effect.gen(function* () {
       const reads = Effect.fnUntraced(function* (
@@ -179,7 +183,7 @@ it("only an administrator learns how full the server of the store is", () =>
     })
   ))
 
-it("a flow reaches no queue outside the API", () =>
+it("a flow of jobs can't refer to a queue outside the API", () =>
   run(
     Effect.gen(function* () {
       const { at, local } = yield* serve()
@@ -212,7 +216,7 @@ it("an administrator's flow may have children outside the API", () =>
     })
   ))
 
-it("tuples move into no space outside the API", () =>
+it("collect and copyCollect refuse a target space outside the API", () =>
   run(
     Effect.gen(function* () {
       const { at, local } = yield* serve()
@@ -243,7 +247,7 @@ it("a caller without a token does not get the message of a defect", () =>
 describe("weft serve --module", () => {
   const module = ["--module", path.join(import.meta.dirname, "../support/flowModule.ts")]
 
-  /** Returns the responses of the page and of its RPCs, after a login with a token. */
+  /** Returns the responses of the dashboard and of its RPCs, after a login with a token. */
   const visit = (url: string, token?: string) =>
     Effect.promise(async () => {
       const body = new URLSearchParams({ token: token ?? "" })
@@ -278,7 +282,7 @@ describe("weft serve --module", () => {
       })
     ))
 
-  it("opens the store with --raw-store, and else measures only the queues of the module", () =>
+  it("exposes the raw store with --raw-store, and otherwise has metrics only for the module's queues", () =>
     run(
       Effect.gen(function* () {
         const measured = Effect.fnUntraced(function* (token: Redacted.Redacted | undefined, ...flags: Array<string>) {

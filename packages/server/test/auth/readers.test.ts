@@ -1,4 +1,4 @@
-/** A user who may only read changes nothing by typed RPCs. */
+/** The typed calls of a read-only user write nothing, not even the index that a tuple space builds for a template. */
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"

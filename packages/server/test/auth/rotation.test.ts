@@ -1,4 +1,4 @@
-/** Follows the run-books of the security guide: secrets change while a server has busy clients. */
+/** Follows the run-books of the security guide: tokens and certificates are rotated while a server has busy clients. */
 import * as fs from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
@@ -60,7 +60,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
       })
     ))
 
-  it("the administrator gets a new token, and the old one's login to the page ends", () =>
+  it("the administrator gets a new token, and revoking the old one ends its dashboard login", () =>
     run(
       Effect.gen(function* () {
         const file = join(yield* directory, "admins")
@@ -94,7 +94,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
       })
     ))
 
-  it("the server gets a new certificate", () =>
+  it("the server gets a new certificate, and keeps its connections", () =>
     run(
       Effect.gen(function* () {
         const write = yield* filesIn
@@ -102,12 +102,12 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const { afterChange, logs, url } = yield* serveHere({}, ...flags)
         const client = yield* busyClient("calls", { url, tls: { ca: authority } })
         const replace = (name: string, text: string | Redacted.Redacted) => Effect.sync(() => write(name, text))
-        // The certificate does not fit the key yet.
+        // The certificate does not match the key yet.
         yield* afterChange(replace("cert", next.server.cert), "keeps its previous credentials")
         yield* version({ url, tls: { ca: authority } })
         yield* afterChange(replace("key", next.server.key), "Loaded new")
         yield* version({ url, tls: { ca: next.authority } })
-        // It trusts only the old authority, so it must have kept its connection.
+        // The client trusts only the old authority, so it must have kept its connection.
         yield* client.stop
         expect(logs.join()).not.toContain("PRIVATE")
       })
@@ -159,7 +159,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
     ))
 })
 
-it("an update can't add users to a server that checks no rights, nor drop the authority", () =>
+it("a credential update can't add users to a server that checks no permissions, nor drop the authority", () =>
   run(
     Effect.gen(function* () {
       const [token, user, last] = [Redacted.make("admin"), Redacted.make("user"), Redacted.make("last")]

@@ -1,4 +1,4 @@
-/** Tries to use a served store without permission, and to wear the server out. */
+/** Tries to use a served store without permission, and to exhaust the server's resources. */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -23,7 +23,7 @@ const token = Redacted.make("open sesame")
 const total = DCounter.make("total")
 
 describe("access to a served store", () => {
-  it("a client with the token, in the options or in the address", () =>
+  it("is granted to a client with the token, in its options or in the URL", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token })
@@ -32,7 +32,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("no client without it or with another one", () =>
+  it("is denied to a client without a token, or with a wrong one", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token })
@@ -44,7 +44,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("nobody who has recorded a client: the token is not in it, and its proof is refused", () =>
+  it("is denied to a replay of a recorded handshake, which does not contain the token", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token })
@@ -62,7 +62,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("with an authority, only clients with a certificate that it has signed", () =>
+  it("needs a client certificate that the authority has signed, if the server has tls.ca", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ tls: { ...server, ca: authority } })
@@ -80,7 +80,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("with an administrator's name, other certificates are those of users without rights", () =>
+  it("with the option admin, certificates of other names are users without permissions", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ tls: { ...server, ca: authority }, admin: "ada" })
@@ -104,7 +104,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("a server that would be open to a network does not start", () =>
+  it("a server does not start if it would be open to a network, or if its credentials are invalid", () =>
     run(
       Effect.gen(function* () {
         for (const host of ["0.0.0.0", "::", "192.0.2.1"]) {
@@ -122,7 +122,7 @@ describe("access to a served store", () => {
       })
     ))
 
-  it("an empty list of users or of authorities opens the server to nobody", () =>
+  it("an empty list of users or of authorities does not turn authentication off", () =>
     run(
       Effect.gen(function* () {
         for (const options of [{}, { allowAnyone: true }, { tls: server }]) {
@@ -140,10 +140,10 @@ describe("access to a served store", () => {
 })
 
 describe("limits", () => {
-  it("a client too many is told so, and may connect once another has left", () =>
+  it("a client beyond maxConnections gets Unavailable, and may connect once another has left", () =>
     run(
       Effect.gen(function* () {
-        // The others say nothing, so they would have to leave after a while.
+        // The other clients send nothing, so a short timeout would disconnect them.
         const url = `weft://127.0.0.1:${yield* serve({ maxConnections: 2, handshakeTimeout: 3_600_000 })}`
         const scope = yield* Effect.scope
         const others = yield* Effect.forEach([1, 2], () => Scope.fork(scope))
@@ -157,18 +157,18 @@ describe("limits", () => {
       })
     ))
 
-  it("unauthenticated clients who say nothing keep no client out", () =>
+  it("silent, unauthenticated connections don't lock out a client with the token", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token, maxConnections: 2, handshakeTimeout: 600_000 })
         const [first] = yield* Effect.forEach([1, 2, 3, 4], () => connect(port))
         expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
-        // The oldest unauthenticated client had to leave.
+        // The oldest unauthenticated client was disconnected.
         yield* first!.closed
       })
     ))
 
-  it("a client that does not say who it is has to leave", () =>
+  it("a client that does not finish its handshake within handshakeTimeout is disconnected", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ handshakeTimeout: 50 })
@@ -231,7 +231,7 @@ it("a client that does not read its responses takes little memory, and gets them
     })
   ))
 
-describe("hostile bytes do not end a server, and take no memory permanently", () => {
+describe("hostile bytes neither crash a server nor leak memory", () => {
   it("from unauthenticated clients", { timeout: 1_200_000 }, () =>
     run(
       Effect.gen(function* () {

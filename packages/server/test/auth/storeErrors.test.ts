@@ -113,11 +113,11 @@ it.each([
   Errors.closed(secret),
   Errors.overloaded(secret, { limit: "maxQueuedCommits", max: 1 }),
   Errors.limitExceeded(secret, { limit: "maxRowBytes", max: 1, actual: 2 })
-])("the other reasons of a store lose their text, too: $reason._tag", (error) =>
+])("redactErrors also hides the text of the other store errors: $reason._tag", (error) =>
   run(Effect.map(redactErrors("call")(error), (shown) => expectHidden(shown.reason)))
 )
 
-it("a live query hides why its right can't be read, at its start and later", () =>
+it("a live query hides the store's error from reading permissions, at its start and later", () =>
   run(
     Effect.gen(function* () {
       const { asEndUser, faults, locally } = yield* served
@@ -131,7 +131,7 @@ it("a live query hides why its right can't be read, at its start and later", () 
     })
   ))
 
-it("an end user learns which right it lacks", () =>
+it("an end user learns which permission it lacks", () =>
   run(
     Effect.gen(function* () {
       const { asEndUser } = yield* served

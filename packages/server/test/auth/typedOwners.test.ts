@@ -76,7 +76,7 @@ const served = Effect.fnUntraced(function* (backend: Backend["Service"] = Memory
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
 
 describe("a user of typed RPCs", () => {
-  it("gets no result of another one's call, and is not told the name of a collection", () =>
+  it("can't get another user's stored result by reusing its call id, nor learn the collection's name", () =>
     run(
       Effect.gen(function* () {
         const { direct, raw, typed } = yield* served()
@@ -92,12 +92,12 @@ describe("a user of typed RPCs", () => {
         const next = { headers: toHeaders({ series: "same", sequence: 2 }) }
         yield* bob["space.take"](remote, next)
         expect(yield* refusal(ada["space.take"](remote, next))).toContain("Denied")
-        // Even with the right to all collections. A made-up result could name any cell to put back.
+        // Stored results are off limits even with all permissions. A forged result could name any cell to requeue.
         expect(yield* refusal(raw("bob")(lastCallsOf(Store).size))).toContain("Denied")
       })
     ))
 
-  it("takes no priority in the server by a query, and holds no key that writers queue for", () =>
+  it("can't block writers with a query: it gets no priority, and holds no key that they queue for", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -150,7 +150,7 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("has sessions only with a right that needs them, and only so many", () =>
+  it("can open sessions only with a permission that needs them, and at most maxSessions", () =>
     run(
       Effect.gen(function* () {
         const { direct } = yield* served()
@@ -191,7 +191,7 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("loses the session that holds a lock without the permission, and keeps its others", () =>
+  it("loses the session that holds a lock when that permission is revoked, and keeps its other sessions", () =>
     run(
       Effect.gen(function* () {
         const { direct } = yield* served()

@@ -1,4 +1,7 @@
-/** What a user of a server can learn and do through each method of a store. Most of it has no other way to be noticed. */
+/**
+ * Tests `withPermissions` and `Access`: what a restricted user can learn and do through each method of `Backend`. They
+ * are called directly, because most violations would not be visible through collections.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -44,7 +47,7 @@ const served = Effect.gen(function* () {
   let sequence = 0
   return {
     backend,
-    /** The store, with other methods if the server gets something else from it. */
+    /** Returns Ada's view of the store. `methods` replace those of the underlying backend. */
     adaOn: (methods: Partial<Backend["Service"]>) => withPermissions({ ...backend, ...methods }, store, "ada"),
     mayRead: (...read: ReadonlyArray<string>) =>
       Effect.orDie(Effect.provideService(permissions.set("ada", { read, write: [] }), Store, store)),
@@ -77,7 +80,7 @@ describe("a user of a store", () => {
       }).pipe(Effect.scoped, Effect.provide(TestClock.layer()))
     ))
 
-  it("reads nothing after the loss of the permission, nor what was there before it", () =>
+  it("reads nothing after the loss of the permission, not even at an older version", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead, set } = yield* served
@@ -93,7 +96,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("makes the store read nothing but its permissions, if it asks for what it may not read", () =>
+  it("is denied a forbidden read before that read reaches the store", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead } = yield* served
@@ -106,7 +109,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("exports a collection with the right to read it, and not even the schema of another one", () =>
+  it("exports a collection with the read permission, and not even the schema of another one", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead } = yield* served
@@ -123,7 +126,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("checks a collection with the right to read it, and migrates or drops it with the right to write", () =>
+  it("needs the read permission for Migrations.check, and the write permission for migrate and drop", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead } = yield* served
@@ -160,7 +163,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("gets only readable keys of recent commits, and none after the rights have changed", () =>
+  it("gets only readable keys of recent commits, and none after its permissions have changed", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead, set } = yield* served
@@ -176,7 +179,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("sees in changes neither the rights, nor anything after the loss of the right", () =>
+  it("sees in the change stream neither the permissions, nor anything after its permission is revoked", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead, set } = yield* served
@@ -201,7 +204,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("waits for the readable part of a range, and is denied a stream that asks for all of it", () =>
+  it("streams the readable part of a range with onlyReadable, and is denied the range without it", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead, set } = yield* served
@@ -215,13 +218,14 @@ describe("a user of a store", () => {
             Stream.runCollect
           )
         expect(keysOf(seen)).toEqual([price])
-        // Her permissions are newer than `from`. A waiter for a lock must not take the changes that they hide for none.
+        // Her permissions are newer than `from`. So she gets a `Gap`: a waiter for a lock must not assume that nothing
+        // changed.
         expect(seen[0]).toMatchObject({ _tag: "Gap" })
         expect((yield* Effect.flip(Stream.runDrain(adaOn({}).changes(request)))).reason._tag).toBe("Denied")
       })
     ))
 
-  it("whose right was lost in a gap of the changes sees none after it", () =>
+  it("sees no more changes if its permission was revoked during a Gap", () =>
     run(
       Effect.gen(function* () {
         const gap = { _tag: "Gap", from: 0, to: 5, reason: "overrun" } as const
@@ -241,7 +245,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("is told the collections of a gap only if the rights can't have changed in it", () =>
+  it("learns the collections of a Gap only if its permissions can't have changed during it", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead } = yield* served
@@ -267,7 +271,7 @@ describe("a user who may write to one collection", () => {
   const range = { start: encode(["orders"]), end: prefixEnd(encode(["orders"])) }
   const isForbidden = (parts: Partial<CommitRequest>) => access.forbiddenKey(request(parts)) !== undefined
 
-  it("can't write to others, nor ask whether these have changed", () => {
+  it("can't write to other collections, nor have them in its read set", () => {
     const beyond = { start: range.start, end: prefixEnd(secret) }
     const parts = (key: Key, { end, start }: typeof range): ReadonlyArray<Partial<CommitRequest>> => {
       const writes: ReadonlyArray<Write> = [
@@ -284,7 +288,7 @@ describe("a user who may write to one collection", () => {
     expect(parts(secret, beyond).map(isForbidden)).toEqual(Array(7).fill(true))
   })
 
-  it("can't take cells from others, move cells to them, or move cells among the cleanup actions", () => {
+  it("can't use Take to move cells from or to other collections, or into the cleanup actions", () => {
     const mayTake = (from: Key, to: Key | undefined) =>
       !isForbidden({ writes: [{ _tag: "Take", from, limit: 1, to, suffix: "" }] })
     expect([mayTake(own, encode(["orders", false])), mayTake(own, undefined)]).toEqual([true, true])
@@ -294,7 +298,7 @@ describe("a user who may write to one collection", () => {
       expect(mayTake(own, to)).toBe(false)
   })
 
-  it("can't have other programs change others when its session ends", () => {
+  it("can't store a cleanup action that changes other collections", () => {
     const key = cleanupPrefix("ada/session") + encode(["x"])
     const queue = { inFlight: own, ready: own, dead: own, taken: own, maxDeliveries: 1 }
     const requeue = { kind: "giveBack", ...queue, backoff: { delayed: own, tail: "", millis: 1 } } as const
@@ -350,7 +354,7 @@ describe("a user who may write to one collection", () => {
     expect(isForbidden({ writes: [{ _tag: "Add", key, delta: 1 }] }), "a counter as an action").toBe(true)
   })
 
-  it("can't use the server's own collections, whatever its rights say", () => {
+  it("can't use the server's own collections, whatever its permissions say", () => {
     for (const name of ["weft.rights", "weft.audit"]) {
       const all = { read: ["*", name], write: ["*", "weft*", name] }
       expect(covers(all, { kind: "collection", name, isWrite: false })).toBe(false)

@@ -1,4 +1,4 @@
-/** What a typical page and its server share. */
+/** The API that a typical browser client and its server share. */
 import * as Schema from "effect/Schema"
 import * as Api from "../../src/Api.ts"
 

@@ -1,4 +1,7 @@
-/** The atoms of a page, on a real server. `test/billing/portal.browser.test.ts` has them with React in Chromium. */
+/**
+ * Tests the `Atoms` of a browser client against a real server. In the expected texts, "…" marks a waiting result.
+ * `test/billing/portal.browser.test.ts` tests them with React in Chromium.
+ */
 import { RegistryContext, useAtomSet } from "@effect/atom-react"
 import { assert, it } from "@effect/vitest"
 import { Cause, Context, Effect, Layer, Schema } from "effect"
@@ -96,7 +99,7 @@ const start = Effect.gen(function* () {
   return { client, like, link, local, registry, user, watch }
 })
 
-it.live("an optimistic update gives way to the real result in one step, in all queries", () =>
+it.live("an optimistic update is replaced by the real result in one step, in all queries", () =>
   Effect.gen(function* () {
     const { client, like, registry, watch } = yield* start
     const both = Atom.make((get) => [1, 10].map((times) => textOf(get(client.query("likes", { times })))).join(" "))
@@ -126,7 +129,7 @@ it.live("a call whose response is lost counts once", () =>
   })
 )
 
-it.live("a failure takes back only its own update, and a later success does not hide it", () =>
+it.live("a failed call rolls back only its own optimistic update, and a later success does not hide the error", () =>
   Effect.gen(function* () {
     const { client, like, registry, watch } = yield* start
     const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
@@ -208,7 +211,7 @@ it("the copy of a payload shares only instances of classes with it", () => {
   assert.strictEqual(copyOf({ error }).error, error)
 })
 
-it.live("a call that a listener makes comes after the call of which it has heard", () =>
+it.live("a call that a listener makes runs after the call that triggered the listener", () =>
   Effect.gen(function* () {
     const { client, like, registry, watch } = yield* start
     const count = client.query("likes", { times: 1 })
@@ -265,7 +268,7 @@ it.live("calls with one idempotency key show and count once", () =>
   })
 )
 
-it.live("an update stays on a query that is blocked, unless its call fails", () =>
+it.live("an optimistic update stays visible while its query is blocked, unless its call fails", () =>
   Effect.gen(function* () {
     const { client, like, local, registry, watch } = yield* start
     const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
@@ -358,7 +361,7 @@ it.live("queries come back when the same user has logged in again", () =>
   })
 )
 
-it.live("a page that is denied shows no result", () =>
+it.live("a client whose login is denied shows no stale result", () =>
   Effect.gen(function* () {
     const { client, link, user, watch } = yield* start
     const both = Atom.make((get) => `${get(client.connection)} ${textOf(get(client.query("me", {})))}`)
@@ -371,7 +374,7 @@ it.live("a page that is denied shows no result", () =>
   })
 )
 
-it.live("a page does not notice the renewal of its login", () =>
+it.live("a client stays connected while its login is renewed", () =>
   Effect.gen(function* () {
     // A slow machine may miss the renewal, and then gets a longer login.
     for (let millis = 1000; ; millis *= 2) {
@@ -404,7 +407,7 @@ it.for(["/weft", "ws://127.0.0.1:1"])("a render on the server shows loading, and
   registry.dispose()
 })
 
-it("has the types of the declarations, and tells of a wrong address", () => {
+it("Atoms.make has the types of the declarations, and a weft:// URL fails with InvalidInput", () => {
   const client = Atoms.make(api, "weft://host")
   const count = client.query("likes", { times: 1 })
   expectTypeOf(count).toEqualTypeOf<Atom.Atom<AsyncResult.AsyncResult<number, Negative | StoreError>>>()

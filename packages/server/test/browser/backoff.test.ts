@@ -1,4 +1,7 @@
-/** How often a page tries to connect during an outage. Each attempt fails at its credentials, so time can be simulated. */
+/**
+ * How often a browser client tries to connect during an outage. Each attempt fails at its credentials, so time can be
+ * simulated.
+ */
 import { expect, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Random, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -38,10 +41,10 @@ const openPage = Effect.fnUntraced(function* (page?: EventTarget) {
   return { attempts, use }
 })
 
-/** Lets time pass in steps, between which all fibers come to rest. */
+/** Lets time pass in steps, between which all fibers become idle. */
 const pass = (millis: number, step = 100) => Effect.replicateEffect(TestClock.adjust(step), millis / step)
 
-it.effect("an idle page waits at most a quarter of the outage so far, and pages don't try together", () =>
+it.effect("an idle client backs off for at most a quarter of the outage so far, with jitter", () =>
   Effect.gen(function* () {
     const [{ attempts }, other] = [yield* openPage(), yield* openPage()]
     yield* pass(120_000, 500)
@@ -64,7 +67,7 @@ it.effect.each(["online", "visibilitychange", "a call"])("%s ends a long backoff
     else for (let i = 0; i < 100; i++) page.dispatchEvent(new Event(cause))
     yield* pass(2000)
     const added = attempts.length - before - 1
-    // However often it is hurried, a page keeps the usual backoff.
+    // However many events arrive, a client keeps the usual backoff.
     if (cause === "a call") expect([added > 1, added <= 8]).toEqual([true, true])
     else expect(added).toBe(1)
   }).pipe(Random.withSeed(1))

@@ -1,4 +1,4 @@
-/** The size of a typical page. */
+/** Checks the size and the contents of the bundle of a typical browser client (`page.ts`). */
 import { join } from "node:path"
 import { gzipSync } from "node:zlib"
 import { build } from "esbuild"
@@ -8,20 +8,20 @@ import { bundlePage } from "./bundle.ts"
 /** The limit holds for any bundler. */
 const maxGzippedBytes = 130_000
 
-it("a typical page has nothing of the engine or the server, and stays below 130 kB", async () => {
+it("a typical bundle has nothing of the engine or the server, and stays below 130 kB", async () => {
   const { code, modules } = await bundlePage()
   const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
 })
 
-it("so does the output of esbuild, which is about 4 kB larger", async () => {
+it("esbuild's bundle, which is about 4 kB larger, also stays below 130 kB", async () => {
   const entryPoints = [join(import.meta.dirname, "page.ts")]
   const { outputFiles } = await build({ entryPoints, bundle: true, format: "esm", minify: true, write: false })
   expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(maxGzippedBytes)
 })
 
-it("a page can import the main entry, although its Client needs Node", async () => {
+it("a browser bundle can import the main entry, although its Client needs Node", async () => {
   const stdin = { contents: `export { Api } from "@weft/server"`, resolveDir: import.meta.dirname }
   const { errors } = await build({ stdin, bundle: true, platform: "browser", write: false, logLevel: "silent" })
   expect(errors).toEqual([])

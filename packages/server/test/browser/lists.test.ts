@@ -1,4 +1,7 @@
-/** The rows of a page's list stay, as the same objects. `collections/paging.test.ts` has the law for generated edits. */
+/**
+ * Tests `client.pages`: a live list in a browser keeps its loaded rows, and unchanged rows keep their object identity.
+ * `collections/paging.test.ts` has the law for generated edits.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema } from "effect"
 import { AsyncResult, AtomRegistry } from "effect/reactivity"
@@ -28,7 +31,7 @@ const served = Api.implement(api, {
   list: ServerQuery.make("list", {
     ...api.list.options,
     authorize: () => Effect.map(bans.get, (count) => count === 0),
-    // The first deploy voids all cursors. After the second, the query always fails with `InvalidInput`.
+    // The first deploy invalidates all cursors. After the second, the query always fails with `InvalidInput`.
     run: Effect.fnUntraced(function* (span) {
       const release = yield* deploys.get
       const page = yield* (release === 0 ? tasks : tasks.by.id).page({ ...span, limit: release < 2 ? 2 : 0 })
@@ -72,7 +75,7 @@ it.live("a new row pushes out no other, and the others stay the same objects", (
   })
 )
 
-it.live("the user's new row at the end of a complete list stays", () =>
+it.live("an optimistic row at the end of a fully loaded list stays visible after its commit", () =>
   Effect.gen(function* () {
     const { client, local, registry, seen, shows } = yield* start(1, 2)
     const add = client.mutation("add", { optimistic: (task) => ({ list: (rows) => [...rows, task] }) })
@@ -84,7 +87,7 @@ it.live("the user's new row at the end of a complete list stays", () =>
   })
 )
 
-it.live("a list keeps its rows when a deploy voids its cursors, and shows an error that lasts", () =>
+it.live("a list keeps its rows when a deploy invalidates its cursors, and shows a persistent error", () =>
   Effect.gen(function* () {
     const { list, local, registry, seen, shows } = yield* start(1, 2, 3, 5, 6)
     registry.set(list, undefined)

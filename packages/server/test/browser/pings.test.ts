@@ -1,4 +1,4 @@
-/** The keep-alives between a page and its server. The side under test has a simulated clock. */
+/** Tests the keep-alives between a browser client and its server. The side under test has a simulated clock. */
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { expect, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
@@ -22,7 +22,7 @@ it.effect.each([
   ["nothing", 11, 13],
   ["a call", 4, 5],
   ["online", 4, 5]
-] as const)("an idle page pings every 10 seconds, and notices a dead line sooner after %s", ([cause, least, most]) =>
+] as const)("an idle client pings every 10 seconds, and detects a dead link in time after %s", ([cause, least, most]) =>
   Effect.gen(function* () {
     const port = yield* withLive(start)
     const [line, page] = [yield* proxy(() => port), new EventTarget()]
@@ -51,7 +51,7 @@ it.effect.each([
   })
 )
 
-it.effect("a server answers each part of a long message of a page that was idle", () =>
+it.effect("a server sends a Pong for each part of a long message from a client that was idle", () =>
   Effect.gen(function* () {
     const link = new WebSocketLink(new WebSocket(`ws://127.0.0.1:${yield* start}`))
     yield* Effect.addFinalizer(() => Effect.sync(() => link.destroy()))

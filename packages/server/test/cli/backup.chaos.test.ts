@@ -41,14 +41,14 @@ withBackup("a backup is private, is never overwritten, and can be checked withou
     expect(yield* weft(`file:${file}`, "backup", `${file}.missing/a`)).toMatchObject(failsWith("No backup was made"))
     const { printed } = yield* weft("nowhere:", "restore", backup, "--check", "--json")
     expect(JSON.parse(printed)).toMatchObject({ file: backup, version: 2, records: 4, bytes: fs.statSync(backup).size })
-    // A killed backup has left this.
+    // Simulates the partial file of a killed backup.
     fs.renameSync(backup, `${backup}.0123456789abcdef.part`)
     yield* weft(`file:${file}`, "backup", backup)
     expect(fs.readdirSync(path.dirname(file)).join()).not.toContain("part")
   })
 )
 
-withBackup("an empty store, as behind a mistyped namespace, does not pass in silence", (file) =>
+withBackup("backup and problems warn of an empty store, whose URL may be mistyped", (file) =>
   Effect.gen(function* () {
     const warns = { exitCode: 0, errors: expect.stringContaining("check the store's URL") }
     expect(yield* weft("memory", "backup", `${file}.empty`)).toMatchObject(warns)
@@ -57,7 +57,7 @@ withBackup("an empty store, as behind a mistyped namespace, does not pass in sil
   })
 )
 
-withBackup("a backup that was cut off replaces nothing, and creates nothing", (file, backup) =>
+withBackup("restoring a truncated backup fails, and replaces or creates nothing", (file, backup) =>
   Effect.gen(function* () {
     fs.truncateSync(backup, fs.statSync(backup).size - 1)
     for (const target of [file, `${file}.new`]) {
@@ -91,7 +91,7 @@ withBackup("a corrupt file is replaced by its backup, or by what can be read of 
   })
 )
 
-withBackup("only an administrator can back up and restore a server, and its audit log stays", (file, backup) =>
+withBackup("only an administrator can back up and restore a server, and a restore keeps its audit log", (file, backup) =>
   Effect.gen(function* () {
     const port = yield* serve({ token: Redacted.make("admin"), users: { eve: Redacted.make("eve") }, audit: true })
     const [admin, eve] = ["admin", "eve"].map((token) => `weft://${token}@127.0.0.1:${port}`) as [string, string]

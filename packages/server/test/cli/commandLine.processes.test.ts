@@ -29,7 +29,7 @@ const run = runWeft(environment)
 /** Runs `weft` in a process of its own, for commands that start another program. */
 const runApart = (...args: ReadonlyArray<string>): Result => runInto("pipe", ...args)
 
-/** The same, with its output in an open file. */
+/** Like `runApart`, but can send the output to an open file. */
 const runInto = (output: "pipe" | number, ...args: ReadonlyArray<string>): Result => {
   const program = path.join(import.meta.dirname, "../../src/weft.ts")
   const env = { ...process.env, ...environment }
@@ -116,7 +116,7 @@ describe("the command line", () => {
     expect((await run("export", ...other)).printed).toBe(text)
   })
 
-  it("does not write past a unique index, and selects keys by a prefix", async () => {
+  it("refuses set on a map with a unique index until that is dropped, and selects keys by --prefix", async () => {
     const other = path.join(directory, "indexed.weft")
     const store = ["--store", `file:${other}`]
     const emails = DMap.indexed("emails", {
@@ -142,7 +142,7 @@ describe("the command line", () => {
     expect([await found("emails", "2"), await found("pairs", '["2"]')]).toEqual(["a", 2])
   })
 
-  it("a job that waits is not called missing when it is retried", async () => {
+  it("job retry of a waiting job names the states that can be retried", async () => {
     await run("job", "add", "mails", "hello", "--id", "waits")
     expect(await run("job", "retry", "mails", "waits")).toMatchObject({
       exitCode: 2,
@@ -243,7 +243,7 @@ describe("the command line", () => {
     expect(JSON.parse((await run("get", "users", "ada", "--json")).printed)).toEqual({ name: "Ada", age: 36 })
   })
 
-  it("prints what it has taken before it closes the store", async () => {
+  it("tuple take prints the tuple before it closes the store", async () => {
     const backend = MemoryBackend.make()
     const served = Layer.succeed(Backend, backend)
     const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String]) })
@@ -292,7 +292,7 @@ describe("the command line", () => {
     expect(table(rows).endsWith("\n199999")).toBe(true)
   })
 
-  it("shows characters that would control the terminal, or look like another row", () => {
+  it("escapes characters that would control the terminal, or look like another row", () => {
     const name = "a\u001b[2J\nb\u009b\u202e"
     expect(table([{ name }])).toBe("name\na\\u001b[2J\\u000ab\\u009b\\u202e")
   })
@@ -301,7 +301,7 @@ describe("the command line", () => {
     expect((await run("--completions", "bash")).printed).toContain("weft")
   })
 
-  it("says what is wrong, and ends with the code of the guide", async () => {
+  it("says what is wrong, and exits with the code that the guide documents", async () => {
     const typo = path.join(directory, "dsek.weft")
     const failures = [
       [["get", "users", "eve"], 2, "no key eve"],

@@ -46,7 +46,7 @@ const filled = async (name: string) => {
   return { file, weft: runWeft({ WEFT_STORE: `file:${file}` }) }
 }
 
-it("a server ends when its store has stopped, so that its clients go to another one", async () => {
+it("a server exits when its store has stopped, so that its clients fail over", async () => {
   const { file } = await filled("served.weft")
   const tokens = path.join(directory, "users")
   fs.writeFileSync(tokens, "ada:secret")
@@ -54,18 +54,18 @@ it("a server ends when its store has stopped, so that its clients go to another 
   const { errors, exitCode, printed } = await weft("serve", "--port", "0", "--http-port", "0", "--users", tokens)
   expect(errors).toContain("its file was removed or replaced")
   expect(exitCode).toBe(1)
-  // Users have a page, also without an administrator's token.
+  // Users get a dashboard, also without an administrator's token.
   expect(printed).toContain("the dashboard on http://127.0.0.1:")
 })
 
-it("a server that is told to end has not failed, so that systemd does not report it", async () => {
+it("a server exits with 0 on SIGTERM, so that systemd reports no failure", async () => {
   const program = path.join(import.meta.dirname, "../../src/weft.ts")
   const server = spawn(process.execPath, ["--no-warnings", program, "serve", "memory", "--port", "0"])
   server.stdout.once("data", () => server.kill("SIGTERM"))
   expect(await new Promise((resolve) => server.once("exit", resolve))).toBe(0)
 })
 
-it("an import refuses an export that was cut off, before it replaces anything", async () => {
+it("an import refuses a truncated export, before it replaces anything", async () => {
   const { weft } = await filled("replaced.weft")
   const whole = (await weft("export")).printed
   const file = path.join(directory, "export.ndjson")
@@ -97,7 +97,7 @@ it("one collection can be brought back from a backup", async () => {
   ])
 })
 
-it("a store from which much was removed gives back the space", async () => {
+it("weft compact shrinks the file of a store from which much was removed", async () => {
   const { file, weft } = await filled("compact.weft")
   const texts = DMap.make("texts", { key: Schema.Int, value: Schema.String })
   const layer = () => Store.layer(FileBackend.layer({ path: file }))
@@ -113,7 +113,7 @@ it("a store from which much was removed gives back the space", async () => {
   expect((await weft("compact", "--store", "memory")).errors).toContain("only for file stores")
 })
 
-it("copies of a corrupted store say what is corrupted, and that they are not complete", async () => {
+it("export, backup and check of a corrupted store fail, and name the corrupted key", async () => {
   const { file, weft } = await filled("corrupted.weft")
   // A large value has a block of its own.
   const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
@@ -180,7 +180,7 @@ it("status asks the next server if one is lost", () =>
     })
   ))
 
-it("an administrator can give the first right on the command line", () =>
+it("an administrator can grant the first permission on the command line", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({ token: Redacted.make("admin"), users: { ada: Redacted.make("a") } })
@@ -195,7 +195,7 @@ it("an administrator can give the first right on the command line", () =>
     })
   ))
 
-it("a command without a response says what to do on the command line", async () => {
+it("a command that ends with CommitUnknown gives advice for the command line, not for code", async () => {
   const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", client: "s", sequence: 1 })
   const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(storeError(reason)))))
   expect(String(error.cause)).toContain("Store.outcome")
@@ -219,7 +219,7 @@ it("commands reach a server that asks for certificates", () =>
     })
   ))
 
-it("a server says in its log that its store has failed, but not each time", async () => {
+it("a server logs a repeated failure of its store only once", async () => {
   const logged: Array<string> = []
   const logger = Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))])
   const { capabilities, changes, outcome, read } = MemoryBackend.make()
@@ -252,7 +252,7 @@ it("if a server is partitioned from its cluster, the calls of its clients go to 
     })
   ))
 
-it("if a server can't reach its store, a stream of changes goes on at the next one", () =>
+it("if a server can't reach its store, a stream of changes continues at the next server", () =>
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
@@ -269,7 +269,7 @@ it("if a server can't reach its store, a stream of changes goes on at the next o
     })
   ))
 
-it("a commit that one server refused and the next finds too old is tried again, not called unknown", () =>
+it("a commit that one server refused and the next finds too old gets TooOld, not CommitUnknown", () =>
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
@@ -292,7 +292,7 @@ it("a commit that one server refused and the next finds too old is tried again, 
     })
   ))
 
-it("a client that goes to a server with older data does not read them", () =>
+it("a client that fails over to a lagging server does not read stale data", () =>
   run(
     Effect.gen(function* () {
       const transport = new LocalNetwork()

@@ -1,4 +1,7 @@
-/** The command line shows, writes and exports values as they are. An export that fails can't be taken for a complete one. */
+/**
+ * The command line shows, writes and exports values as they are. An export that fails can't be mistaken for a complete
+ * one.
+ */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import * as fs from "node:fs"
@@ -58,7 +61,7 @@ it("what `get` prints, `set` stores as the same member of a union", async () => 
   }
 })
 
-it("a collection whose type only its program knows is exported, too", async () => {
+it("a collection with a custom declared type can be exported and imported", async () => {
   const own = DMap.make("own", { key, value: Schema.declare(Schema.is(Schema.Int), { toCodecJson: () => undefined }) })
   const [source, copy] = [storeAt("own.weft"), storeAt("own-copy.weft")]
   await source.run(own.set("a", 7))
@@ -68,7 +71,7 @@ it("a collection whose type only its program knows is exported, too", async () =
   expect(await copy.run(own.entries())).toEqual([["a", 7]])
 })
 
-it("a collection of an unknown kind fails the export, and the earlier file stays", async () => {
+it("a collection of an unknown kind fails the export, and an existing output file is preserved", async () => {
   const { file: store, run, weft } = storeAt("unknown.weft")
   await run(names.set("a", "Ada"))
   const file = path.join(directory, "unknown.ndjson")

@@ -1,4 +1,7 @@
-/** `weft job show`, `add` and `change`, which have only the stored Schemas. */
+/**
+ * Tests `weft job`: `show`, `list`, `add`, `change` and the bulk commands. They use the stored Schemas, without the
+ * application's code.
+ */
 import * as path from "node:path"
 import { Effect, Logger, Schedule, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -50,7 +53,7 @@ it("shows the group and the flow of a job, and why it is dead without an attempt
     })
   ))
 
-it("lists, retries and cancels the jobs that match, and shortens long values for people", () =>
+it("lists, retries and cancels the jobs that match, and shortens long values in tables", () =>
   run(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")
@@ -72,7 +75,7 @@ it("lists, retries and cancels the jobs that match, and shortens long values for
     })
   ))
 
-it("moves a job by `job add` and by `job change`", () =>
+it("reschedules a job by `job add` and by `job change`", () =>
   run(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")

@@ -66,7 +66,7 @@ it("backs up and restores all partitions, and refuses files of different backups
     })
   ))
 
-it("names a job that is late in an outbox, and a partition that can't be opened", () =>
+it("problems reports a job that is late in an outbox, and a partition that can't be opened", () =>
   run(
     Effect.gen(function* () {
       const { at, backend, Bank, weft } = yield* setUp

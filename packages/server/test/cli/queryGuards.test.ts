@@ -1,4 +1,7 @@
-/** One case for each guard of `weft query`, in few databases. `queryResults.laws.test.ts` runs many more through the command. */
+/**
+ * Tests each check by which `weft query` refuses a query that DuckDB would get wrong. The cases share a few databases.
+ * `queryResults.laws.test.ts` runs many more through the command.
+ */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -16,7 +19,7 @@ import { accepted, refused, usesInDuckDb, usesOfQuotient } from "../support/quot
 const inDatabase = (test: (database: Database) => Promise<void>) =>
   Effect.runPromise(Effect.scoped(Effect.flatMap(open, (database) => Effect.promise(() => test(database)))))
 
-it("answers as PostgreSQL does, and keeps the digits within JSON", () =>
+it("gives PostgreSQL's results, and keeps the digits within JSON", () =>
   inDatabase(async ({ connection }) => {
     for (const [sql, result] of Object.entries({
       "7 / 2": 3,
@@ -38,7 +41,7 @@ const refusalOf = async (database: Database, sql: string): Promise<string | unde
   return unaskedRoundingIn(await syntaxOf(connection, sql), await planOf(connection, sql))
 }
 
-it("refuses what DuckDB would round, or read otherwise than PostgreSQL", () =>
+it("refuses what DuckDB would round, or interpret differently from PostgreSQL", () =>
   inDatabase(async (database) => {
     await database.connection.run("CREATE TABLE t (total DECIMAL(21, 2), fee DECIMAL(19, 0), meta JSON)")
     for (const [columns, advice] of Object.entries({
@@ -62,7 +65,7 @@ it("refuses what DuckDB would round, or read otherwise than PostgreSQL", () =>
     }
   }))
 
-it("follows a quotient to each place that compares it", () =>
+it("comparedQuotientIn finds each comparison of an unrounded quotient, also an indirect one", () =>
   inDatabase(async ({ connection }) => {
     await connection.run(
       "CREATE TABLE orders (key BIGINT, n BIGINT, price DECIMAL(21, 2), rate DECIMAL(26, 7), weight DOUBLE, placed TIMESTAMPTZ)"

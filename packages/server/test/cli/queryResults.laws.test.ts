@@ -1,4 +1,4 @@
-/** `weft query` rounds no number by itself, and gives PostgreSQL's answer or a refusal where the dialects differ. */
+/** `weft query` rounds no number by itself, and gives PostgreSQL's result or a refusal where the dialects differ. */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -70,7 +70,7 @@ const running = (first: string) =>
   `max(x) FROM (WITH RECURSIVE r(i, x) AS (SELECT 0, ${first} UNION ALL
     SELECT i + 1, x + total FROM r JOIN invoices ON key = i + 1) FROM r)`
 
-/** A query, a part of its refusal, the query as the refusal advises, and its answer. */
+/** A query, a part of its refusal, the query as the refusal advises, and its result. */
 it.each([
   [
     "sum(total) FROM invoices UNION ALL SELECT sum(fee) FROM invoices",

@@ -1,4 +1,7 @@
-/** What the commands do with the URL of a Raft node, and how they reach nodes that run inside an application. */
+/**
+ * Tests commands with `raft:` URLs. A command may open the log of a single node, but must never become a node of a
+ * larger cluster. It reaches those through a server.
+ */
 import * as fs from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"

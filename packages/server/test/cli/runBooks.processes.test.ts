@@ -1,4 +1,7 @@
-/** Follows each run-book of the guide with real servers, while a program writes to them. */
+/**
+ * Follows each run-book of the guide with real servers, while a client writes to them. Its acknowledged writes must
+ * survive, apart from the last ones before the loss of a majority.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Redacted, Schedule, Schema } from "effect"
 import { DSet, Store } from "@weft/domain"

@@ -75,7 +75,7 @@ it("restores all tenants, keeps a newer one, and revives no removed one", () =>
     })
   ))
 
-it("restores into no store of another tenant, keeps a tenant that is created meanwhile, and ends after a kill", () =>
+it("restore refuses another tenant's store, keeps a tenant created meanwhile, and can be rerun after a kill", () =>
   run(
     Effect.gen(function* () {
       const { at, backend, instead, notes, script, weft, write } = yield* setUp
@@ -130,7 +130,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
     })
   ))
 
-it("names the tenants in trouble, and misses no worker of a closed one that has a wake-up", () =>
+it("problems lists failing tenants, and reports no missing worker for a closed tenant with a wake-up", () =>
   run(
     Effect.gen(function* () {
       const { at, backend, drop, inTenant, script, Orgs, weft, write } = yield* setUp

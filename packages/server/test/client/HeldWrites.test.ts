@@ -1,4 +1,7 @@
-/** A write that takes several calls keeps its place in its client's order. */
+/**
+ * A write that takes several calls, such as `removeRange` or a bulk action on jobs, keeps its position in its client's
+ * order. The client holds later writes to that collection until it ends.
+ */
 import { Array, Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DMap, DSet } from "@weft/domain"
@@ -22,7 +25,7 @@ const { jobs, locks, map, set } = Collections.remote(api)
 
 type Write<A = unknown> = Effect.Effect<A, StoreError, Collections.Remote>
 
-/** More than one step removes. */
+/** More keys than one call of `removeRange` removes. */
 const many = Array.range(0, 1024)
 
 const together = (...writes: ReadonlyArray<Write>) => Effect.all(writes, { concurrency: "unbounded" })
@@ -52,14 +55,14 @@ describe.each([
     }))
 })
 
-it("as a mutation, it stays before later mutations", () =>
+it("removeRange as a mutation takes effect before later mutations", () =>
   withClient(function* ({ use }) {
     const { mutate } = yield* use(Live.client)
     yield* use(together(mutate(set.addMany(many)), mutate(set.removeRange({ from: 0 })), mutate(set.add(1024))))
     expect(yield* use(set.values())).toEqual([1024])
   }))
 
-it("the writes behind it keep their order, also under a lock, and their timeout begins when it ends", () =>
+it("writes behind removeRange keep their order, also under a lock, and their timeout begins when it ends", () =>
   withClient(function* ({ host, network, sim, use }) {
     network.latencies.set(host.name, 200)
     const removals = Array.makeBy(10, (key) => map.removeRange({ equals: key }))
@@ -68,7 +71,7 @@ it("the writes behind it keep their order, also under a lock, and their timeout 
     expect(yield* use(map.entries())).toEqual([[0, 9]])
   }))
 
-it("it holds up no read and no other collection", () =>
+it("removeRange delays no read and no other collection", () =>
   withClient(function* ({ host, network, start, use }) {
     network.latencies.set(host.name, 100)
     const removals = yield* start(together(map.removeRange({ from: 0 }), map.removeRange({ from: 0 })))
@@ -76,7 +79,7 @@ it("it holds up no read and no other collection", () =>
     expect(removals.pollUnsafe()).toBeUndefined()
   }))
 
-it("an interrupted write behind it is never sent, and an interrupted or invalid removal holds up nothing", () =>
+it("an interrupted write behind removeRange is never sent, and an interrupted or invalid removal delays nothing", () =>
   withClient(function* ({ start, use }) {
     const first = yield* start(set.removeRange({ from: 0 }))
     const dropped = [yield* start(set.add(1)), yield* start(set.removeRange({ from: 0 }))]
@@ -96,14 +99,14 @@ it("in an outage, a write does not wait for the timeout of each removal before i
     expect(sim.elapsedMillis).toBeLessThan(3 * 3000)
   }))
 
-it.each(["cancelAll", "removeAll"] as const)("%s of jobs spares a later job with the id of an old one", (action) =>
+it.each(["cancelAll", "removeAll"] as const)("%s of jobs skips a later job that reuses an old id", (action) =>
   withClient(function* ({ use }) {
     yield* use(together(jobs.add(1, { id: "a" }), jobs[action]({ state: "waiting" }), jobs.add(2, { id: "a" })))
     expect(yield* use(jobs.list("waiting"))).toMatchObject([{ value: { value: 2 } }])
   })
 )
 
-it("a bulk action with onProgress holds up nothing", () =>
+it("a bulk action with onProgress delays no later write", () =>
   withClient(function* ({ start, use }) {
     yield* use(jobs.add(1))
     const removal = jobs.removeAll({ state: "waiting" }, { onProgress: () => Effect.sleep(5000) })

@@ -1,4 +1,4 @@
-/** The setting `failoverTimeout`. `faults.chaos.test.ts` has the failovers. */
+/** The setting `failoverTimeout`. `faults.chaos.test.ts` tests the failovers themselves. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"
@@ -22,7 +22,7 @@ it("clients derive their lease from the failover time of the store, and refuse o
     })
   ))
 
-it("settings that don't fit are refused", () =>
+it("an invalid failoverTimeout, or one too short for Raft's tickInterval, fails with InvalidInput", () =>
   run(
     Effect.gen(function* () {
       const errors = [

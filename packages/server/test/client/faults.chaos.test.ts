@@ -1,4 +1,8 @@
-/** Each kind of client meets each kind of fault. All waits pass in simulated time. */
+/**
+ * Runs each kind of client (typed and raw) against faults of networks, servers and stores. It must fail over, keep its
+ * locks, and apply each write once. `desk` is the served API, and a `link` is a proxy that injects faults. Runs in
+ * simulated time.
+ */
 import * as Array from "effect/Array"
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -65,7 +69,7 @@ const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
     Effect.map(Effect.andThen(self, Clock.currentTimeMillis), (now) => now - began)
   )
 
-/** Lets a link carry so many bytes in each direction in 100 ms, until the scope ends. */
+/** Lets a link carry this many bytes in each direction in 100 ms, until the scope ends. */
 const slowDown = Effect.fnUntraced(function* (link: { bytesPerStep: number; step: () => void }, bytes: number) {
   link.bytesPerStep = bytes
   yield* Effect.addFinalizer(() =>
@@ -112,7 +116,7 @@ const startWaits = Effect.fnUntraced(function* (client: Opened) {
 
 describe.for(clients)("$name", ({ name, open }) => {
   it.for(["is silent", "has lost its store", "reads, but can't commit"])(
-    "leaves a server that %s, each time",
+    "fails over, repeatedly, from a server that %s",
     (fault) =>
       simulated(
         Effect.gen(function* () {
@@ -143,7 +147,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       )
   )
 
-  it("keeps its connection to its only server and waits, and is told why if its time is over", () =>
+  it("stays connected to its only server while the store hangs, and a timeout says why", () =>
     simulated(
       Effect.gen(function* () {
         const { commits, first, reads } = yield* twoServers
@@ -168,7 +172,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       20
     ))
 
-  it("does not take a long write or a long response on a slow link for silence", () =>
+  it("does not mistake a long write or a long response on a slow link for silence", () =>
     simulated(
       Effect.gen(function* () {
         const { first, local, second } = yield* twoServers
@@ -183,7 +187,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       20
     ))
 
-  it("looks for a new connection sooner if its lease is short", () =>
+  it("reconnects sooner if its lease is short", () =>
     simulated(
       Effect.gen(function* () {
         const link = yield* linkTo(yield* serveDesk())
@@ -289,7 +293,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     )
   )
 
-  it("a write whose response was lost is unknown if the next server does not offer it", () =>
+  it("a write whose response was lost fails with CommitUnknown if the next server lacks its API", () =>
     simulated(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -457,7 +461,7 @@ describe.for(clients)("$name", ({ name, open }) => {
   )
 
   it.for(["lock", "item", "job", "batch"] as const)(
-    "a holder of a %s that is cut off in a write stops before the next one starts",
+    "a holder of a %s that is partitioned during a write stops before the next holder starts",
     (held) =>
       simulated(
         Effect.gen(function* () {
@@ -537,7 +541,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     ["no certificate", { ca: authority }, "client's certificate"],
     ["a foreign certificate", { ca: authority, ...eve }, "client's certificate"],
     ["no trust in the server's certificate", ada, "server's certificate"]
-  ] as const)("is denied at once with %s", ([, tls, text]) =>
+  ] as const)("is denied immediately with %s", ([, tls, text]) =>
     run(
       Effect.gen(function* () {
         const served = yield* serveDesk(undefined, { tls: { ...server, ca: authority } })
@@ -581,7 +585,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       )
   )
 
-  it("goes on if another server has the same store", () =>
+  it("continues if another server has the same store", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()

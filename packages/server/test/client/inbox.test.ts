@@ -1,6 +1,6 @@
 /**
- * A client of the raw store finds the jobs that SQL has added, of which no stream of changes tells. In simulated time.
- * `test/jobs/inbox.laws.test.ts` does the same on PostgreSQL.
+ * A worker on the raw store of a server must poll the inbox, because the jobs that SQL adds ("rows") appear in no
+ * change stream. In simulated time. `test/jobs/inbox.laws.test.ts` does the same on PostgreSQL.
  */
 import { Clock, Context, Deferred, Effect, Fiber, Layer, Logger, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -87,7 +87,7 @@ const callsIn30Seconds = Effect.fnUntraced(function* (calls: Array<string>) {
 })
 
 test(
-  "a resting worker finds a row, by one read in 3 seconds",
+  "a parked worker finds a row by polling every 3 seconds",
   true,
   function* ({ calls, client, delayOfRow, handler }) {
     yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
@@ -103,7 +103,7 @@ test("a waiting `process` finds a row", true, function* ({ client, delayOfRow, h
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
-test("a resting worker reads only while the store of its server has an inbox", false, function* (site) {
+test("a parked worker polls only while the store of its server has an inbox", false, function* (site) {
   const { calls, client, delayOfRow, handler, moveTo } = site
   yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
   yield* untilIdle
@@ -117,7 +117,7 @@ test("a resting worker reads only while the store of its server has an inbox", f
   expect(yield* callsIn30Seconds(calls)).toBe(0)
 })
 
-test("a resting worker finds a row after a move of which a commit has told first", false, function* (site) {
+test("a parked worker finds a row after a move that its client first learned of by a commit", false, function* (site) {
   const { client, delayOfRow, handler, moveTo } = site
   const write = Operation.make(Store, "write", (tx) => tx.set(encodePart("other"), InboxCells.idValue()))
   yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
@@ -127,7 +127,7 @@ test("a resting worker finds a row after a move of which a commit has told first
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
-test("a `process` that has lost its first job to another one finds a row", true, function* (site) {
+test("a `process` that has lost its first job to another worker finds a row", true, function* (site) {
   const { client, delayOfRow, handler, moveTo, sql } = site
   yield* Effect.provideContext(mails.add("first"), sql)
   const process = mails.process((mail) => (mail === "first" ? Effect.never : handler()))
@@ -148,13 +148,13 @@ const rowAfterMigration = Effect.fnUntraced(function* <E>({ client, sql }: Site,
   return waiting
 })
 
-test("a resting worker that may no longer relay fails, as it does for another job", true, function* (site) {
+test("a parked worker that can't relay a row after a migration fails with SchemaMismatch", true, function* (site) {
   const worker = yield* rowAfterMigration(site, mails.worker(site.handler))
   const error = yield* Effect.timeout(Effect.flip(Fiber.join(worker)), "1 minute")
   expect(error.reason._tag).toBe("SchemaMismatch")
 })
 
-test("a waiting `process` that may no longer relay warns, and tries once a minute", true, function* (site) {
+test("a waiting `process` that can't relay after a migration warns, and retries once a minute", true, function* (site) {
   const logs: Array<string> = []
   const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
   yield* rowAfterMigration(site, Effect.provide(mails.process(site.handler), logger))

@@ -1,4 +1,7 @@
-/** The writes of a typed client to one collection, and its calls of one function, take effect in their order. */
+/**
+ * The writes of a typed client to one collection, and its calls of one function, take effect in the order of the calls
+ * (a pipeline). Only a call that waits for data may be overtaken. Runs in simulated time.
+ */
 import * as Array from "effect/Array"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -101,7 +104,7 @@ const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
   return { link, local, second, start, state, use }
 })
 
-it("across reconnects, lost responses and changes of the server", () =>
+it("writes keep their order across reconnects, lost responses and failovers", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, second, start } = yield* setUp()
@@ -136,7 +139,7 @@ it("a slow call is not overtaken", () =>
     })
   ))
 
-it("they share round trips to the store", () =>
+it("concurrent writes of one client share round trips to the store", () =>
   simulated(
     Effect.gen(function* () {
       const { state, use } = yield* setUp()
@@ -148,7 +151,7 @@ it("they share round trips to the store", () =>
     })
   ))
 
-it("a call that waits lets later ones pass, also after a reconnect", () =>
+it("a call that waits for data lets later calls overtake it, also after a reconnect", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, start, use } = yield* setUp()
@@ -165,7 +168,7 @@ it("a call that waits lets later ones pass, also after a reconnect", () =>
     })
   ))
 
-it("after CommitUnknown, a write does not overtake a later one", () =>
+it("a stalled write that ended with CommitUnknown does not overwrite a later write", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, second, state, use } = yield* setUp({ timeout: 800 })
@@ -187,7 +190,7 @@ it("after CommitUnknown, a write does not overtake a later one", () =>
     })
   ))
 
-it("nor if a call in between has only got the outcome of its idempotency key", () =>
+it("a stalled write does not overwrite a later one, even after a call deduplicated by its idempotency key", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, second, state, use } = yield* setUp({ timeout: 800 })
@@ -275,7 +278,7 @@ it("a copy of a mutation runs only when it is next, whatever its connection has 
         return client["step.call"]({ n: number, needs }, { headers })
       }
       expect(yield* Effect.flip(copy(2, 1))).toMatchObject({ isPast: false })
-      // The page gives up the first one, and later the third, which waits.
+      // The client abandons the first mutation, and later the third, which waits.
       yield* copy(2, 0)
       expect(yield* Effect.flip(copy(1, 0))).toMatchObject({ isPast: true })
       const waiting = yield* Effect.forkChild(Effect.flip(copy(3, 0, 7)), { startImmediately: true })
@@ -290,7 +293,7 @@ it("the stored result of a later call does not take an earlier one out of the or
     Effect.gen(function* () {
       const { link, local, start, use } = yield* setUp()
       yield* use(remote.step({ n: 0 }))
-      // The server refuses the first call and commits the second, and the client hears of neither.
+      // The server refuses the first call and commits the second, and the client learns of neither.
       link.losesResponses = true
       yield* local(draft.set(busy))
       const refused = yield* start(remote.step({ n: 1, millis: 300 }))
@@ -306,7 +309,7 @@ it("the stored result of a later call does not take an earlier one out of the or
     })
   ))
 
-it("a call does not fail for lack of what the call before it brings", () =>
+it("a call sees the writes of the call before it, and does not fail without them", () =>
   simulated(
     Effect.gen(function* () {
       const { local, start } = yield* setUp()
@@ -315,7 +318,7 @@ it("a call does not fail for lack of what the call before it brings", () =>
     })
   ))
 
-it("nor does it leave the order to wait for that", () =>
+it("a call that needs the write of the call before it keeps its position in the order", () =>
   simulated(
     Effect.gen(function* () {
       const { local, start } = yield* setUp({ timeout: 3000 })
@@ -325,7 +328,7 @@ it("nor does it leave the order to wait for that", () =>
     })
   ))
 
-it("a call goes on waiting after a reconnect, although its client has not heard that a later one has passed it", () =>
+it("a call keeps waiting after a reconnect, although its client has not learned that a later one overtook it", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, start } = yield* setUp()
@@ -341,7 +344,7 @@ it("a call goes on waiting after a reconnect, although its client has not heard 
     })
   ))
 
-it("a call that is refused for its client's clock keeps its place before one that is not", () =>
+it("a call that is refused because its client's clock is ahead is retried before later calls", () =>
   simulated(
     Effect.gen(function* () {
       const { local, start, state } = yield* setUp()
@@ -353,7 +356,7 @@ it("a call that is refused for its client's clock keeps its place before one tha
     })
   ))
 
-it("and it does not wait for a function that waits", () =>
+it("a call that is refused because its client's clock is ahead is not blocked by a waiting function", () =>
   simulated(
     Effect.gen(function* () {
       const { local, start, state, use } = yield* setUp({ timeout: 3000 })

@@ -1,4 +1,4 @@
-/** The read cache and the read batcher of a served store, beside another process that writes. */
+/** Tests the read cache and the read batching of `RemoteBackend`, while another process writes to the store. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -88,7 +88,7 @@ it("a conflict drops the cells that others have changed, and no others", () =>
     })
   ))
 
-it("a read does not join a call that was sent, and a late response does not outdate the cache", () =>
+it("a read does not join a call that was sent, and a late response puts no stale cell into the cache", () =>
   run(
     Effect.gen(function* () {
       const [hasRead, mayRespond] = [yield* Latch.make(), yield* Latch.make()]
@@ -139,7 +139,7 @@ it("the cache survives neither a switch to another store with the same versions,
     })
   ))
 
-it("a cached get takes one round trip beside other commits, and never returns what they have replaced", () =>
+it("a cached get takes one round trip despite other commits, and never returns what they have replaced", () =>
   run(
     Effect.gen(function* () {
       const { calls, port, store } = yield* serve()

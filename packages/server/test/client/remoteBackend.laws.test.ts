@@ -1,4 +1,7 @@
-/** A store over RPC and real sockets, and connections that break. */
+/**
+ * Tests `RemoteBackend` over real sockets. When connections break, each commit must apply once, and streams must
+ * resume.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -26,7 +29,7 @@ import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { listen, protocol, type Proxy, openRemote, proxy, storeServer as server } from "../support/connection.ts"
 
-describe("a remote store without answers", () => {
+describe("a remote store whose connections break", () => {
   /** Runs a program on a remote store behind a proxy. */
   const behindProxy = <A, E>(run: (between: Proxy) => Effect.Effect<A, E, Store>) =>
     Effect.gen(function* () {
@@ -44,7 +47,7 @@ describe("a remote store without answers", () => {
       Effect.runPromise
     )
 
-  it("counts each increment once while connections are cut and answers are lost", async () => {
+  it("counts each increment once while connections are cut and responses are lost", async () => {
     const total = DRef.make("total", { value: Schema.Int, initial: 0 })
     let round = 0
     let cuts = 0
@@ -154,7 +157,7 @@ it.for([
   expect(commits).toBeGreaterThan(5)
 })
 
-it("a response that is too long for a message arrives in chunks, and other calls go on", async () => {
+it("a response that is too long for a message arrives in chunks, and other calls continue", async () => {
   const photos = DMap.make("photos", { key: Schema.Int, value: Schema.Uint8Array })
   const count = 9
   await Effect.gen(function* () {

@@ -1,6 +1,6 @@
 /**
- * A client requeues what an interrupted take has taken, and undoes no other call. Its caller sees no errors. So the client
- * logs it if an item that it may have taken is not back.
+ * A client requeues what an interrupted take has taken, and undoes no other call. An interrupted caller sees no errors,
+ * so the client logs a warning if it can't confirm the requeue.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -63,10 +63,10 @@ type Work = Effect.Effect<unknown, unknown, any>
 it.each<{ name: string; call: Work; left: ReadonlyArray<number> }>([
   { name: "takeFirst of a map is requeued", call: remote.notes.takeFirst(), left: [1, 1, 1] },
   { name: "takeFirst of a set is requeued", call: remote.tags.takeFirst(), left: [1, 1, 1] },
-  { name: "removeDeadLetters stays", call: remote.tasks.removeDeadLetters(), left: [1, 1, 0] },
-  { name: "remove of a map stays", call: remote.notes.remove(1), left: [0, 1, 1] },
-  { name: "remove of a set stays", call: remote.tags.remove(1), left: [1, 0, 1] },
-  { name: "server function stays", call: remote.redeem({}), left: [0, 1, 1] }
+  { name: "removeDeadLetters is not undone", call: remote.tasks.removeDeadLetters(), left: [1, 1, 0] },
+  { name: "remove of a map is not undone", call: remote.notes.remove(1), left: [0, 1, 1] },
+  { name: "remove of a set is not undone", call: remote.tags.remove(1), left: [1, 0, 1] },
+  { name: "server function is not undone", call: remote.redeem({}), left: [0, 1, 1] }
 ])("an interrupted $name", ({ call, left }) =>
   simulated(
     Effect.gen(function* () {

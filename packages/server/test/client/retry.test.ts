@@ -1,4 +1,7 @@
-/** A call that one of several servers refuses goes to the next one. Its error must not hide that a copy took effect. */
+/**
+ * Tests `untilResponse`, the retry loop of a client. A call that one of several servers refuses goes to the next one.
+ * Its error must not hide that a copy took effect.
+ */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -46,15 +49,15 @@ const ask = (results: ReadonlyArray<Effect.Effect<string, StoreError.StoreError>
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
 }
 
-it("the next server answers", async () => {
+it("a call that one server refuses succeeds at the next one", async () => {
   expect(await ask([Effect.fail(refusal), Effect.succeed("done")])).toEqual(Exit.succeed("done"))
 })
 
-it("all servers refuse: nothing was written", async () => {
+it("a call that all servers refuse fails with Unavailable, because nothing was written", async () => {
   expect(await ask([])).toEqual(Exit.fail(refusal))
 })
 
-it("a server with too many calls of this client says so at once, and keeps its connection", async () => {
+it("Overloaded by maxCalls is returned immediately, without a failover", async () => {
   const max = { message: "too many calls", limit: "maxCalls", max: 1 }
   const busy = storeError(new StoreError.Overloaded(max))
   let isLeft = false
@@ -64,7 +67,7 @@ it("a server with too many calls of this client says so at once, and keeps its c
   expect(isLeft).toBe(false)
 })
 
-it("a fault of the server is its response, because the others have it, too", async () => {
+it("a defect of the server is not retried, because other servers would have it, too", async () => {
   const failing = withoutDefects("Store.read", Effect.die(new Error("no such function"))).pipe(
     Effect.provideService(ReachesRawStore, true),
     Effect.provideService(Caller, administrator)
@@ -75,7 +78,7 @@ it("a fault of the server is its response, because the others have it, too", asy
   expect(String(await ask([sent, Effect.succeed("done")]))).toContain("no such function")
 })
 
-it("a response is missing: it may have been written", async () => {
+it("a call whose response is missing fails with CommitUnknown", async () => {
   const unknown = Exit.fail(retries(Schedule.forever).unknown(refusal.message))
   expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(unknown)
   expect(await ask([Effect.interrupt])).toEqual(unknown)
@@ -106,7 +109,7 @@ it.each([
   }
 )
 
-it("a call that finds its partition down does not say that nothing was changed, if it has lost a copy", async () => {
+it("a call that finds its partition down after a lost copy fails with CommitUnknown", async () => {
   const down = storeError(new StoreError.Unavailable({ message: "down", code: "PartitionDown" }))
   const results = [Effect.interrupt, Effect.fail(down)]
   const sent = Effect.suspend(() => results.shift()!)

@@ -1,4 +1,7 @@
-/** When a client concludes that a call waits on the server or for its partition, and sends its further copies outside of its pipeline. */
+/**
+ * Tests when `SendQueue` takes a call out of its pipeline, so that its retries are unordered. That happens if a later
+ * call has overtaken it, or if it is set aside because its partition is down.
+ */
 import { expect, it } from "vitest"
 import { SendQueue, type QueuedCall } from "../../src/client/calls/SendQueue.ts"
 
@@ -47,7 +50,7 @@ it("a call that is set aside holds up no later one, and leaves its pipeline", ()
   expect([sendQueue.mayStart(later), retryFirst()]).toEqual([true, false])
 })
 
-it("a call keeps its place among those that are set aside, until it ends", () => {
+it("a call that is set aside keeps its slot of maxAside until it ends", () => {
   const { first, second, sendQueue } = twoCalls()
   const mayRetry = (call: QueuedCall) => sendQueue.setAside(call) !== undefined
   expect([first, second, first].map(mayRetry)).toEqual([true, false, true])

@@ -1,4 +1,4 @@
-/** How many bytes a client may have on their way, as its link gets faster and slower. */
+/** Tests `SendWindow`: how many bytes a client may have in flight, as its link gets faster and slower. */
 import { expect, it } from "vitest"
 import { SendWindow } from "../../src/client/calls/SendWindow.ts"
 

@@ -11,7 +11,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { run, serve } from "../support/served.ts"
 
-/** A way to a port. While it is slow, it keeps what servers answer until `pass` lets some bytes through. */
+/** A proxy to a port. While it is slow, it buffers the server's responses until `pass` lets some bytes through. */
 const slowLink = (port: number) =>
   Effect.acquireRelease(
     Effect.callback<{
@@ -63,7 +63,7 @@ const slowLink = (port: number) =>
 
 const pause = TestClock.withLive(Effect.sleep("20 millis"))
 
-it("a long answer arrives, however slow the link is, and a silent connection is replaced", () =>
+it("a long response arrives, however slow the link is, and a silent connection is replaced", () =>
   run(
     Effect.gen(function* () {
       const link = yield* slowLink(yield* TestClock.withLive(serve({})))

@@ -1,4 +1,7 @@
-/** What a client remembers of its store, and which clients a server admits. `test/identity` tries real servers. */
+/**
+ * A client remembers the identity and the latest version of its store (`SeenStore`). A server compares these with its
+ * own store (`StoreCheck`), to detect another store or lost commits ("wentBack"). `test/identity` tries real servers.
+ */
 import { make as v } from "@weft/domain/core/commits/Version"
 import { lossKey, predecessorsKey, type Seen } from "@weft/domain/core/StoreIdentity"
 import { jsonValue } from "@weft/domain/core/values/JsonValue"
@@ -44,7 +47,7 @@ it.for<[Client, string, Partial<Seen>, string, boolean]>([
   ["raw", "another store", foreign, "Denied", false],
   ["typed", "another store", foreign, "Denied", false],
   ["endUser", "another store", foreign, "Denied", false]
-])("a client of the kind %s has seen %s", async ([client, , changes, verdict, isRecorded]) => {
+])("the verdict for a %s client that has seen %s", async ([client, , changes, verdict, isRecorded]) => {
   const { admits, ask, store } = serve()
   expect(await ask(client, changes)).toBe(verdict)
   expect(store.sync!.cell(lossKey) !== undefined).toBe(isRecorded)
@@ -59,7 +62,7 @@ it("a raw client is refused by an older copy that has passed its version, until 
   expect([await ask("raw", ahead), await admits("raw", ahead)]).toEqual(["wentBack", true])
 })
 
-it("a copy admits only the clients of its source, and tells those that have seen more than it got", async () => {
+it("a copy admits only the clients of its source, and reports wentBack to those that have seen a later version", async () => {
   const { ask, store } = serve()
   const value = jsonValue([{ identity: "source", upTo: seen.version }])
   const writes = [{ _tag: "Set", key: predecessorsKey, value }] as const

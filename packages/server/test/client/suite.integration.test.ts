@@ -1,4 +1,4 @@
-/** The suite of all stores, on a store over RPC and real sockets. */
+/** Runs the conformance suite of all stores on `RemoteBackend`, over TCP and WebSockets. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"

@@ -23,7 +23,7 @@ const tree = Lock.make("tree")
 
 const requests = Effect.map(tree.status, (all) => all.filter(({ path }) => path.length > 0))
 
-it("are served in their order, and each once", { timeout: 600_000 }, () =>
+it("waiting takes and lock requests are served in order, and once each, across server restarts", { timeout: 600_000 }, () =>
   Effect.gen(function* () {
     const store = `file:${yield* directory}/desk.weft`
     let server = yield* weftServe(store)

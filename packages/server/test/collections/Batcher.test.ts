@@ -1,4 +1,7 @@
-/** A call that travels in a batch has the result, the effect and the order that it would have alone. */
+/**
+ * Tests `Batcher`, which sends concurrent calls of one operation as one RPC. A batched call must have the result, the
+ * effect and the order that it would have if it were sent alone.
+ */
 import {
   Array,
   Context,
@@ -78,11 +81,13 @@ const outcomeOf = (call: Work): Work =>
     return Option.match(Exit.findErrorOption(exit), { onNone: () => "defect", onSome: (e: any) => e.reason._tag })
   })
 
-/** The first four calls of a burst go alone. */
+/** The number of concurrent calls in a burst. The first four are sent unbatched. */
 const count = 12
 const burst = (call: (i: number) => Work) => together(Array.makeBy(count, (i) => outcomeOf(call(i))))
 
-/** By the tag of their operation, in the order in which they run. A second name gives a variant. */
+/**
+ * The calls under test, by the tag of their operation, in the order in which they run. Further words mark a variant.
+ */
 const rows: Readonly<Record<string, (i: number) => Work>> = {
   "map.set": (i) => map.set(i, i),
   "map.set of values that are not unique": (i) => map.set(20 + i, 20 + (i % 9)),
@@ -190,7 +195,7 @@ let played: ReturnType<typeof play> | undefined
 const alone = () => (played ??= play(oneByOne))
 
 describe("each operation that has batches", () => {
-  it("has a row", () => {
+  it("is covered by this file's table `rows`", () => {
     const tags = planOf(api).members.flatMap(([tag, { table }]) =>
       Object.keys(table).flatMap((name) => (tag !== "texts" && table[name]!.batchBy ? [`${tag}.${name}`] : []))
     )
@@ -223,7 +228,7 @@ describe("each operation that has batches", () => {
 })
 
 describe("a call in a batch", () => {
-  it("dies alone, and precedes the later writes that were in flight", () =>
+  it("that dies fails no other call, and its batch still precedes later writes", () =>
     withClient(function* ({ sent, use }) {
       const sets = Array.makeBy(count, (i) => outcomeOf(map.set(i, i === 6 ? defect : i)))
       const later = [map.remove(8), map.removeRange({ from: 10 }), map.set(11, 50), map.set(7, 51)]
@@ -255,7 +260,7 @@ describe("a call in a batch", () => {
       expect(found).toEqual(Array.makeBy(count, (i) => Option.some(new Set([`${i}${i}`]))))
     }))
 
-  it("takes nothing from the finalizer of an interrupted call that has begun its batch", () =>
+  it("does not inherit the context of the finalizer of an interrupted call that began its batch", () =>
     withClient(function* ({ sent, start }) {
       const finalizer = RpcClient.withHeaders(Effect.sleep(1), { [fencesHeader]: "not a lock" })
       const add = (i: number) => start(Effect.onInterrupt(outcomeOf(set.add(i)), () => finalizer))
@@ -264,7 +269,7 @@ describe("a call in a batch", () => {
       expect([yield* Fiber.joinAll(fibers.slice(5)), batchesIn(sent)]).toEqual([Array.replicate(true, count - 5), 1])
     }))
 
-  it("waits for one refusal, however many batches before it would be refused, and needs no retry for that", () =>
+  it("is resent alone after one refusal, however many earlier batches would be refused, and uses no retry", () =>
     withClient(function* ({ connect }) {
       const { sent, use } = yield* connect("server", { retry: Schedule.recurs(0), timeout: 200 })
       yield* use(set.size)
@@ -286,7 +291,7 @@ describe("a call in a batch", () => {
       expect(outcomes.map((each) => each.at(-1))).toEqual(Array.replicate("Closed", 2 * count))
     }))
 
-  it("keeps its place before and after a removeRange", () =>
+  it("keeps its order before and after a removeRange", () =>
     withClient(function* ({ sent, use }) {
       const adds = (from: number) => Array.makeBy(count, (i) => set.add(from + i))
       yield* use(set.addMany(Array.range(100, 1200)))
@@ -297,7 +302,7 @@ describe("a call in a batch", () => {
   it.each([
     { name: "equal keys", keyOf: (i: number) => "abcdefgabcab"[i]! },
     { name: "payloads that have the same key", keyOf: (i: number) => "abcdeEfgFhiH"[i]! }
-  ])("is a change of its own, despite $name", ({ keyOf }) =>
+  ])("has its own event in the change stream, despite $name", ({ keyOf }) =>
     withClient(function* ({ local, sent, use }) {
       const changes = yield* local(Changes.listen(api.texts.changes()))
       yield* use(burst((i) => texts.set(keyOf(i), `${i}`)))
@@ -392,13 +397,13 @@ describe("a call in a batch", () => {
     ))
 })
 
-it("a server takes no batch that is longer than a client makes it", () => {
+it("a server refuses a batch that is longer than maxBatchLength", () => {
   const half = " ".repeat(maxBatchLength / 2)
   const isValid = Schema.is(batchFields.calls)
   expect([isValid([half, half]), isValid([half, half, " "])]).toEqual([true, false])
 })
 
-describe("a call goes alone", () => {
+describe("a call is sent unbatched", () => {
   const sets = burst((i) => map.set(i, i))
   const parent = Tracer.externalSpan({ traceId: "1".repeat(32), spanId: "2".repeat(16) })
   const login = { user: "", maxRequestBytes: 4096 }

@@ -1,4 +1,7 @@
-/** Correct programs that pass more than options, which the check for unknown options must accept. */
+/**
+ * The check for unknown options must have no false positives. Correct programs pass other objects in that position,
+ * such as the run that a handler gets as its second argument, or an instance of a class.
+ */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -57,7 +60,7 @@ describe.each([
       expect(yield* bookings.process(remote.book)).toBe(2)
     }).pipe(served))
 
-  it("a new job never takes the ID of a run", () =>
+  it("`jobs.add` is refused as a handler, because it would take the run's id as an option", () =>
     Effect.gen(function* () {
       yield* jobs.add("a")
       // @ts-expect-error The compiler refuses it, too.

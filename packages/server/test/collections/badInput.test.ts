@@ -1,4 +1,7 @@
-/** Invalid arguments of remote handles and servers. */
+/**
+ * Remote handles and servers refuse invalid arguments with `InvalidInput`. A "foreign client" calls the RPCs directly,
+ * without the checks of Weft's own client.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as RpcClient from "effect/rpc/RpcClient"
@@ -20,7 +23,7 @@ const collections = {
 }
 const { ages, inbox } = Collections.remote(collections)
 
-it("a value, a limit or a version that does not fit is InvalidInput, and nothing is sent", () =>
+it("an invalid value, limit or version is InvalidInput, and nothing is sent", () =>
   Effect.gen(function* () {
     const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections))
     yield* Effect.gen(function* () {

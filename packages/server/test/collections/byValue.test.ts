@@ -29,7 +29,7 @@ const use = Effect.gen(function* () {
 
   yield* Effect.andThen(space.out(["a", 1]), space.out(["a"]))
   expect([yield* space.take([any]), yield* space.take([any, any])]).toEqual([["a"], ["a", 1]])
-  // @ts-expect-error A function is no field of a template.
+  // @ts-expect-error A function can't be a field of a template.
   expect((yield* Effect.flip(space.take([() => true]))).reason._tag).toBe("InvalidInput")
 })
 

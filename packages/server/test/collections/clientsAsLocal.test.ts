@@ -1,4 +1,7 @@
-/** Where a typed client could differ from a local process, or reach more than it should. */
+/**
+ * Edge cases in which a typed client must behave like a local process, and must not get more access than its API
+ * offers.
+ */
 import * as Clock from "effect/Clock"
 import * as DateTime from "effect/DateTime"
 import * as Deferred from "effect/Deferred"
@@ -83,7 +86,7 @@ it("a template may have any value of the space's Schema", () =>
     })
   ))
 
-it("if only the code of a check differs, a write with an unreadable result says that it has taken effect", () =>
+it("if the client's Schema has a stricter filter, a write with an undecodable result says that it took effect", () =>
   run(
     Effect.gen(function* () {
       const apiOf = (value: Schema.Codec<any>) => ({
@@ -125,7 +128,7 @@ it("a function that completes a job is retried under overload", () =>
     })
   ))
 
-it("a client that has slept asks again before it starts a handler", () =>
+it("a client that was suspended checks its lease again before it starts a handler", () =>
   run(
     Effect.gen(function* () {
       const served = { inbox: DQueue.make("inbox", { value: Schema.Int }) }
@@ -155,7 +158,7 @@ it("a client that has slept asks again before it starts a handler", () =>
     })
   ))
 
-it("a client can't redefine a tool of the server by the member that offers all tools", () =>
+it("a client can't override the limits of a declared semaphore or latch through Coordination.make", () =>
   run(
     Effect.gen(function* () {
       const served = {
@@ -226,7 +229,7 @@ it("the spans that a server shows without a login name no lock, tool or job", ()
     })
   ))
 
-it("collect refuses a space of another server, and one that is no remote handle", () =>
+it("collect refuses a space of another server, and one that is not a remote handle", () =>
   run(
     Effect.gen(function* () {
       const open = Effect.fnUntraced(function* () {
@@ -244,7 +247,7 @@ it("collect refuses a space of another server, and one that is no remote handle"
     })
   ))
 
-it("a handler may remove its own subscription, and a long lock path exceeds the same limit", () =>
+it("a handler may remove its own subscription, and a long lock path exceeds keyBytes, as locally", () =>
   run(
     Effect.gen(function* () {
       const api = { locks: Lock.make("locks"), news: DTopic.make("news", { value: Schema.Int }) }

@@ -1,4 +1,7 @@
-/** Collections over RPC and real sockets: formats, and calls whose replies are lost. */
+/**
+ * Tests remote handles over real sockets: both wire formats, exactly-once effects when responses are lost, interrupted
+ * takes, and errors.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -87,7 +90,7 @@ describe("over every format", () => {
         () =>
           Effect.gen(function* () {
             const heard = yield* client.users.changes().pipe(Stream.take(2), Stream.runCollect, Effect.forkChild)
-            // The stream begins at the version that the server finds; until it stands a change may come before it.
+            // The stream misses changes until the server has opened it, so this keeps writing.
             const sets = Effect.repeat(client.users.set(["a", 7n], { name: "Ada", age: 36n }), { times: 200 })
             yield* Effect.raceFirst(Fiber.await(heard), Effect.andThen(sets, Effect.never))
             const changes = yield* Fiber.join(heard)
@@ -114,8 +117,8 @@ describe("over every format", () => {
   }
 })
 
-describe("functions run at the client", () => {
-  it("and no update is lost", () =>
+describe("update functions, which run in the client,", () => {
+  it("lose no update under concurrency", () =>
     connected(() =>
       Effect.gen(function* () {
         const key = ["k", 1n] as const
@@ -138,8 +141,8 @@ describe("functions run at the client", () => {
     ))
 })
 
-describe("once, whatever is lost", () => {
-  it("counts, offers and takes through cut connections", () =>
+describe("calls take effect exactly once", () => {
+  it("increments, offers and takes apply once each while connections are cut", () =>
     connected(({ cut, swallowResponses }) =>
       Effect.gen(function* () {
         const random = Prng.make(seed)
@@ -166,7 +169,7 @@ describe("once, whatever is lost", () => {
           )
         })
         const faults = yield* throughCuts(round, { cut, swallowResponses }, random, faultsMin)
-        // Its last connection may still swallow answers.
+        // Its last connection may still swallow responses.
         cut()
         expect(yield* client.total.get, replay).toBe(asked)
         expect(
@@ -181,7 +184,7 @@ describe("once, whatever is lost", () => {
       })
     ))
 
-  it("a take that is interrupted while it waits has taken nothing; one that is done is told", () =>
+  it("a waiting take that is interrupted takes nothing, and other waiting takes and offers complete", () =>
     connected(() =>
       Effect.gen(function* () {
         const waiting = yield* Effect.forkChild(client.inbox.take)
@@ -192,7 +195,7 @@ describe("once, whatever is lost", () => {
         const next = yield* Effect.forkChild(client.inbox.takeN(2))
         yield* client.inbox.offer(2)
         expect(yield* Fiber.join(next)).toEqual([1, 2])
-        // A full queue: the offer waits at the server's side of nothing, and goes on when there is room.
+        // An offer to a full queue waits, and continues when there is capacity.
         yield* client.box.offer(1)
         const full = yield* Effect.forkChild(client.box.offer(2))
         expect(yield* client.box.take).toBe(1)
@@ -201,14 +204,14 @@ describe("once, whatever is lost", () => {
       })
     ))
 
-  it("a copy that comes late does nothing, and a copy in time answers the same", () =>
+  it("a retry gets the stored response, and a copy that arrives after the next call does nothing", () =>
     connected(({ port }) =>
       Effect.gen(function* () {
         const raw = yield* RpcClient.make(group)
         const as = (id: string) => ({ headers: { "weft-call": id } })
         const again = raw["total.addAndGet"]({ delta: 5 }, as("me:1"))
         expect([yield* again, yield* again]).toEqual([5, 5])
-        // The next call tells that the first has been answered.
+        // The next call of the series acknowledges the response to the first.
         yield* raw["total.addAndGet"]({ delta: 1 }, as("me:2"))
         const late = yield* Effect.flip(again)
         expect(late._tag === "StoreError" && late.reason._tag).toBe("CommitUnknown")
@@ -269,7 +272,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
 })
 
 describe("errors say what happened", () => {
-  it("one call too many in flight is refused and not sent; those in flight go on, and free capacity", () =>
+  it("a call beyond maxCalls is refused unsent, and succeeds once the calls in flight have ended", () =>
     connected(
       () =>
         Effect.gen(function* () {
@@ -290,7 +293,7 @@ describe("errors say what happened", () => {
       { maxCalls: 2 }
     ))
 
-  it("a server that is gone: reads are unavailable, writes unknown", () =>
+  it("without a server, reads fail with Unavailable and writes with CommitUnknown", () =>
     Effect.gen(function* () {
       const between = yield* proxy(() => 1)
       const remote = Collections.layerRemote(collections, { ...quick, timeout: 100 }).pipe(
@@ -304,7 +307,7 @@ describe("errors say what happened", () => {
       }).pipe(Effect.provide(remote))
     }).pipe(Effect.scoped, Effect.runPromise))
 
-  it("a server that is stopped while it works on a call: another one of the store answers", () =>
+  it("if a server stops during a call, another server of the store completes it", () =>
     Effect.gen(function* () {
       let port = 0
       const between = yield* proxy(() => port)
@@ -341,7 +344,7 @@ describe("errors say what happened", () => {
       })
     ))
 
-  it("a member that is no collection is refused", () => {
+  it("a member that is not a collection is refused", () => {
     expect(() => Collections.rpcs({ wrong: 5 as never })).toThrow("not a collection")
   })
 })

@@ -1,4 +1,4 @@
-/** A deploy costs the jobs and items of a server's clients no attempt. */
+/** A rolling deploy of typed clients must not use up the attempts of their jobs, or the deliveries of their items. */
 import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, References, Schema, Scope } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
@@ -55,7 +55,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     return { worker, attempt: yield* Deferred.await(began), close: Scope.close(scope, Exit.void) }
   })
 
-  it("neither a stop of the worker nor the end of its client counts, and the grace lets a handler end", () =>
+  it("stopping a worker or closing its client costs no attempt, and a handler may finish in the grace period", () =>
     run(
       Effect.gen(function* () {
         const connect = yield* serve
@@ -74,7 +74,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
       })
     ))
 
-  it("a client of an older release leaves what it can't read to a newer one, and goes on", () =>
+  it("a client of an older release leaves what it can't decode to a newer one, and continues", () =>
     run(
       Effect.gen(function* () {
         const connect = yield* serve

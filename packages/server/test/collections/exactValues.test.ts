@@ -21,7 +21,7 @@ const collections = {
 }
 const { cells, doc, inbox } = Collections.remote(collections)
 
-it.each(["ndjson", "binary"] as const)("over %s", (format) =>
+it.each(["ndjson", "binary"] as const)("each member of a union round-trips over %s", (format) =>
   Effect.gen(function* () {
     const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), format)
     const use = Effect.gen(function* () {

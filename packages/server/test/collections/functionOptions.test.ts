@@ -1,4 +1,7 @@
-/** The options `retry` and `timeout` of a function hold for its clients, and a trace goes through it. */
+/**
+ * The options `retry` and `timeout` of a server function apply to the calls of its clients, and traces propagate
+ * through it.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
@@ -23,7 +26,7 @@ const mails = DJobs.make("mails", { value: Schema.Int })
 const plain = { payload: {}, success: Schema.Void }
 const retry = Schedule.spaced(1).pipe(Schedule.upTo({ times: 2 }))
 
-/** Another writer comes between the read and the write of each attempt, and counts it. */
+/** Conflicts in each attempt: another writer increments `price` between the read and the write. */
 const contended = Effect.gen(function* () {
   const before = yield* price.get
   const other = Effect.provideService(price.set(before + 1), Store, yield* Store)

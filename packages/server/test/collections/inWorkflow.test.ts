@@ -1,4 +1,4 @@
-/** In the function of a workflow, remote handles refuse writes and locks as local ones do. */
+/** In the body of a workflow, remote handles refuse writes and locks as local ones do. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -40,7 +40,7 @@ const program = Effect.gen(function* () {
   expect(yield* orders.size).toBe(1)
 })
 
-it("a client can read in the function of a workflow, but write and lock only in a step", () =>
+it("a client can read in the body of a workflow, but write and lock only in a step", () =>
   Effect.flatMap(serveApi(served, MemoryBackend.make()), ({ port }) =>
     Effect.provide(program, Layer.provideMerge(workflows, Client.layer(served, `weft://127.0.0.1:${port}`)))
   ).pipe(run))

@@ -1,4 +1,7 @@
-/** Ids, schedules, results and calls for many jobs, over typed RPC. */
+/**
+ * Tests `DJobs` through a typed client: duplicate ids, `change`, results, bulk actions, schedules, and their
+ * permissions.
+ */
 import * as Context from "effect/Context"
 import * as Cron from "effect/Cron"
 import * as Effect from "effect/Effect"
@@ -41,7 +44,7 @@ const serve = Effect.gen(function* () {
 const expectDenied = <A, R>(self: Effect.Effect<A, unknown, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
-it("a client moves a job, needs the right to write for that, and is refused an option that would be ignored", () =>
+it("a client reschedules a job if it may write, and is refused an option that would be ignored", () =>
   run(
     Effect.flatMap(serve, ({ user }) =>
       Effect.gen(function* () {
@@ -99,7 +102,7 @@ it("a user who may only read waits for a job, but changes none", () =>
     })
   ))
 
-it("a client finds and cancels jobs in steps, but sends no predicate, and changes no flow beyond its rights", () =>
+it("a client cancels jobs in steps, but can't send `where`, nor change a flow beyond its permissions", () =>
   run(
     Effect.gen(function* () {
       const { admin, user } = yield* serve

@@ -1,4 +1,4 @@
-/** The leases and the results of a client's handlers. */
+/** Tests job handlers in a typed client: results that the Schema refuses, and the client's session on a slow link. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -19,7 +19,7 @@ import { run } from "../support/served.ts"
 const collections = { refunds: DJobs.make("refunds", { value: Schema.Int, result: Schema.Int }) }
 const { refunds } = Collections.remote(collections)
 
-it("a client's `process` fails if the result of its handler is refused, unless the job was put off", () =>
+it("a client's `process` fails if the result of its handler is refused, unless the job was postponed", () =>
   run(
     Effect.gen(function* () {
       const served = StoreServer.layerWith(collections, { port: 0 })

@@ -1,4 +1,4 @@
-/** The worker of a typed client rests, and the client's session closes. In simulated time. */
+/** The worker of a typed client parks when it has no work, and the client's session then closes. In simulated time. */
 import { Clock, Effect, Layer, Logger, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DQueue, Store } from "@weft/domain"
@@ -46,7 +46,7 @@ const test = (name: string, body: (site: Site) => Effect.fn.Return<void, unknown
 
 const untilIdle = Effect.sleep("100 seconds")
 
-test("a client's worker rests without a session, and wakes for jobs", function* ({
+test("a client's worker parks without a session, and wakes for jobs", function* ({
   calls,
   locally,
   remotely,

@@ -62,7 +62,7 @@ it("a client saves checkpoints, also in the function that stores its work, and o
     })
   ))
 
-it("an older client does not go on from a checkpoint of which it would see only a part", () =>
+it("an older client fails with Undecodable on a checkpoint that has fields which its Schema lacks", () =>
   run(
     Effect.gen(function* () {
       const row = { row: Schema.Int }

@@ -55,7 +55,7 @@ const jobIn = (id: string, state: DJobs.State) =>
   )
 
 describe("a tuple space in a store", () => {
-  it("the tuple of a dead waiter returns at once, and has lost no delivery", () =>
+  it("a tuple that was handed to a dead waiter is requeued, which does not count as a delivery", () =>
     run(
       Effect.gen(function* () {
         const once = { tasks: StoreTupleSpace.make("tasks", { tuple, maxDeliveries: 1 }) }
@@ -166,7 +166,7 @@ describe.each(Object.entries(kinds))("a leased %s", (_, kind) => {
       })
     ))
 
-  it("goes back at once if its taker is interrupted before the response", () =>
+  it("is requeued immediately if its taker is interrupted before the response", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -182,7 +182,7 @@ describe.each(Object.entries(kinds))("a leased %s", (_, kind) => {
       })
     ))
 
-  it("comes back after the lease of a client that is gone", () =>
+  it("is requeued when the lease of a dead client expires", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -268,7 +268,7 @@ describe("a worker in a client", () => {
           result: Option.some(20),
           progress: { attempts: 3 }
         })
-        // Its result does not fit the Schema.
+        // Its result does not match the Schema.
         expect(yield* local(jobIn("3", "dead"))).toMatchObject({ attempts: 3 })
         expect((yield* local(jobIn("4", "completed"))).result).toEqual(Option.some(40))
         expect(most).toBe(2)
@@ -303,7 +303,7 @@ describe("a worker in a client", () => {
       })
     ))
 
-  it("is interrupted by a cancel at another server, has a timeout, and puts a job off", () =>
+  it("is interrupted by a cancel at another server, enforces timeouts, and can postpone a job", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -374,7 +374,7 @@ describe("a worker in a client", () => {
       })
     ))
 
-  it("gives its jobs back after its grace, which is no attempt", () =>
+  it("requeues its jobs after its grace period, which does not count as an attempt", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)

@@ -1,4 +1,7 @@
-/** Functions and queries are declared like an `Rpc`, and their failures say where they are. */
+/**
+ * `ServerFunction` and `ServerQuery` accept the same payloads as Effect's `Rpc`. The stack traces of their failures
+ * show where they are defined.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -90,7 +93,7 @@ const first = <A, E, R>(results: Stream.Stream<A, E, R>) => Effect.map(Stream.ru
 const stackOf = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(Effect.sandbox(self)), Cause.pretty)
 const range = { from: 1n, to: 4n }
 
-it("takes no payload, a struct or a class, from clients and directly", () =>
+it("a payload may be absent, a struct or a class, in remote and in direct calls", () =>
   run(
     Effect.gen(function* () {
       const { services } = yield* start()
@@ -138,7 +141,7 @@ it("passes the instance of a subclass to a direct call as it is", async () => {
   expect(await run(Effect.provide(echo(named), Store.layerMemory))).toBe(named)
 })
 
-it("takes them from atoms", () =>
+it("atoms accept an absent payload, and an instance of a class", () =>
   run(
     Effect.gen(function* () {
       const atoms = Atoms.make(declared, `ws://${(yield* start()).address}`)
@@ -149,7 +152,7 @@ it("takes them from atoms", () =>
     })
   ))
 
-it("refuses another payload where it is declared", () => {
+it("a declaration throws if its payload is neither fields, a struct nor a class", () => {
   for (const make of [ServerFunction.make, ServerQuery.make, Api.fn, Api.query] as Array<any>)
     for (const payload of [Schema.String, { id: String }, null])
       expect(() => make("f", { payload })).toThrow('The payload of "f" must be')

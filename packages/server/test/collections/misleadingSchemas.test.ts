@@ -1,4 +1,7 @@
-/** Clients work with Schemas that encode differently each time, and with classes that are equal by their id. */
+/**
+ * Updates, idempotency keys and live queries compare values. That must work for Schemas that encode differently each
+ * time (`Sealed`), for classes that are equal by their id (`Entity`), and for private fields (`Hidden`).
+ */
 import { Data, Effect, Exit, Layer, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DDoc, DRef, Store } from "@weft/domain"
@@ -47,7 +50,7 @@ const withClient = (
     }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
   )
 
-withClient("an update of a document ends, and loses no write that came in between", function* () {
+withClient("an update of a document terminates, and loses no write that came in between", function* () {
   const run = Effect.runSyncWith(yield* Effect.context<Store>())
   yield* remote.doc.update(({ owner }) => {
     run(doc.set({ owner: entity("b") }))
@@ -66,7 +69,7 @@ withClient("an idempotency key recognizes its payload, and refuses another", fun
   expect(String(yield* Effect.flip(pay("b")))).toContain("a different payload")
 })
 
-withClient("the error names the rule if neither JSON nor content can be compared", function* () {
+withClient("the error asks for a deterministic encoding if neither JSON nor content can be compared", function* () {
   const pay = remote.paySealed({ card: new Hidden("a") }, { idempotencyKey: "order" })
   for (const call of [Effect.asVoid(pay), remote.sealed.update((same) => same)])
     expect(String(yield* Effect.flip(call))).toContain("has to be deterministic")

@@ -37,7 +37,7 @@ const refusalOf = (local: object, call: Call) => {
   )
 }
 
-/** Replaces some steps of a subject by one of their calls, with a spoilt argument. */
+/** Replaces some steps of a subject by one of their calls, with an invalid argument. */
 const withBadInput = (subject: Subject, local: object): Subject => ({
   ...subject,
   make: () => local,

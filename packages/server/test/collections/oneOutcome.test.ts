@@ -1,4 +1,7 @@
-/** A call has one outcome for ever: late copies, old copies, the caller's keys, secret results, and bugs. */
+/**
+ * A server stores the outcome of a typed call, so that all its copies (retries) get the same one, and it takes effect
+ * at most once. Covers late copies, wrong clocks, idempotency keys, `Redacted` results, and defects.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -142,7 +145,7 @@ describe("a call has one outcome", () => {
     return withStore(Effect.provideService(Effect.provide(test, logger), References.MinimumLogLevel, "Error"))
   })
 
-  it.each(["knows", "does not know"])("a client that sleeps during a call, and %s it, pays once", (knows) =>
+  it.each(["knows", "does not know"])("a client that is suspended for hours during a call, and %s it, pays once", (knows) =>
     withStore(
       Effect.gen(function* () {
         const [server, laptop] = [yield* machine, yield* machine]
@@ -226,7 +229,7 @@ it("the store has neither a Redacted result nor what decrypts it, and a copy sti
     })
   ))
 
-it("finds a Redacted wherever a Schema has one", () => {
+it("hasRedacted finds a Redacted wherever a Schema has one", () => {
   const secret = Schema.RedactedFromValue(Schema.String)
   class Login extends Schema.Class<Login>("Login")({ secret }) {}
   const treeOf = (leaf: Schema.Codec<any, any>) => {
@@ -239,7 +242,7 @@ it("finds a Redacted wherever a Schema has one", () => {
   expect(hasRedacted(treeOf(Schema.String).ast)).toBe(false)
 })
 
-it("an idempotency key belongs to its user, holds on every server, and needs the right", () =>
+it("an idempotency key belongs to its user, holds on every server, and needs the permission", () =>
   run(
     Effect.gen(function* () {
       const users = { ada: Redacted.make("the token of ada"), bob: Redacted.make("the token of bob") }

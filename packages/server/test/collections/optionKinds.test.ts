@@ -1,4 +1,7 @@
-/** Each option of a declaration refuses a value of the wrong kind, which Node lets through without the compiler. */
+/**
+ * Each option of a declaration refuses a value of the wrong type at run time, because Node runs TypeScript without
+ * checking types.
+ */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -67,7 +70,7 @@ const optionsOf = (declare: (options: object) => unknown): ReadonlyArray<string>
 /** An initial value has the type of its Schema, which may need services or wait, so it is checked when it is read. */
 const isValue = (name: string) => name === "initial"
 
-it.each(Object.entries(declarations))("%s refuses each option of the wrong kind", (_, declare) => {
+it.each(Object.entries(declarations))("%s refuses each option of the wrong type", (_, declare) => {
   declare({})
   const accepted = optionsOf(declare).filter((name) => !thrownBy(() => declare({ [name]: Symbol("wrong") })))
   expect(accepted.filter((name) => !isValue(name))).toEqual([])
@@ -84,7 +87,7 @@ it.each([
   expect(() => declare({ retry: { times: 3 } })).toThrow(`${name} expects \`retry\` to be a Schedule`)
 })
 
-it("an operation refuses a switch that is a string", async () => {
+it("an operation refuses a string for a boolean option", async () => {
   const values = Weft.DSet.make("a", { value }).values({ reverse: "false" as never })
   const error = await Effect.runPromise(Effect.provide(Effect.flip(values), Weft.Store.layerMemory))
   expect(error.reason._tag).toBe("InvalidInput")
@@ -100,7 +103,7 @@ it.each<[string, object, (options: any) => Effect.Effect<unknown, unknown, any>]
   ["values", { values: "false" }, (options) => Effect.succeed(Weft.Store.changes(options))],
   ["grace", { grace: "soon" }, (options) => Layer.build(WeftWorkflow.layer(options))],
   ["trusted", { trusted: "false" }, (options) => Effect.succeed(Replicated.define(options))]
-])("refuses a wrong kind of `%s`", (name, options, use) =>
+])("refuses a wrong type of `%s`", (name, options, use) =>
   expect(inMemory(Effect.scoped(Effect.suspend(() => use(options))))).rejects.toThrow(name)
 )
 
@@ -116,7 +119,7 @@ it("refuses an object that is not a date, which would count as one in 1970", () 
     })
   ))
 
-it("a Raft node refuses a switch that is a string", async () => {
+it("a Raft node refuses a string for a boolean option", async () => {
   const started = Effect.scoped(Effect.suspend(() => Replicated.make({ observer: "false" } as never)))
   await expect(Effect.runPromise(started)).rejects.toThrow("expects `observer` to be true or false")
 })

@@ -1,4 +1,7 @@
-/** Lists of live pages: over RPC beside a writer, and with pages that load late, grow, or become empty. */
+/**
+ * Tests `Paging`, which joins live pages of a query into one list. The list must match the store, without gaps or
+ * duplicates, while a writer makes pages grow or become empty, and while pages load late.
+ */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as FiberMap from "effect/FiberMap"
@@ -132,7 +135,7 @@ const listOf = (read: (span: Paging.Span) => ReturnType<typeof feed>) => {
 }
 
 for (const order of orders) {
-  it.effect(`a list has no gap and no double entry while pages load late: ${JSON.stringify(order)}`, () =>
+  it.effect(`a list has no gap and no duplicate while pages load late: ${JSON.stringify(order)}`, () =>
     Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const client = listOf((span) => feed({ ...order, ...span }))
@@ -230,7 +233,7 @@ it.effect("a list whose entries are mostly removed again does not reach its limi
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a list comes to rest if its query filters all entries out", () =>
+it.effect("a list stops loading pages if its query filters all entries out", () =>
   Effect.gen(function* () {
     const client = listOf((span) => Effect.map(newest(span), (page) => ({ ...page, entries: [] })))
     yield* fill(0, 20)

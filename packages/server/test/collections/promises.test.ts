@@ -1,4 +1,7 @@
-/** A handler or a body that returns a promise does not compile, and dies. So nothing counts as done before its work is. */
+/**
+ * A handler or a body that returns a promise does not compile, and dies. Otherwise a job or a commit would count as
+ * done while the promise is still pending.
+ */
 // These tests make the mistakes that the two rules report.
 // @effect-diagnostics promiseInEffectSuccess:off lazyPromiseInEffectSync:off
 import { Cause, Context, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
@@ -85,7 +88,7 @@ it("a transaction that returns a promise writes nothing, and work under a lock d
   Effect.gen(function* () {
     const count = DCounter.make("count")
     const body = Effect.andThen(count.increment, sent)
-    // As a query of Drizzle or Prisma, which is no Promise.
+    // As a query of Drizzle or Prisma, which is a thenable, not a Promise.
     const query: PromiseLike<void> = { then: (...next) => send().then(...next) }
     // @ts-expect-error the result is a promise
     yield* dies(Tx.transact(body))

@@ -1,4 +1,4 @@
-/** Queries and `follow` over RPC: results, errors, permissions, and streams that go on at another server. */
+/** Queries and `follow` over RPC: results, errors, permissions, and streams that resume at another server. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -112,7 +112,7 @@ it.live("a slow client gets the newest result, and no backlog", () =>
   )
 )
 
-it.live("a query needs the right to its name before it runs, and shows nothing of after its loss", () =>
+it.live("a query needs the permission for its name before it runs, and emits nothing after that is revoked", () =>
   connected(
     Effect.gen(function* () {
       yield* permissions.set("ada", { read: ["*"], write: ["*"] })
@@ -126,7 +126,7 @@ it.live("a query needs the right to its name before it runs, and shows nothing o
       assert.deepStrictEqual(yield* next, [])
       yield* Tx.transact(Effect.andThen(scores.set("secret", 1), permissions.remove("ada")))
       assert.include(String(yield* Effect.flip(next)), "Denied")
-      // Rights are checked outside of a run, so that commit may have caused one more. No later one does.
+      // Permissions are checked outside of a run, so that commit may have caused one more. No later one does.
       const denied = runs
       yield* scores.set("secret", 2)
       yield* remote.scores.size.pipe(Effect.ignore)
@@ -178,7 +178,7 @@ const twoServers = Effect.gen(function* () {
   return { first, second, failOver, client: yield* Layer.build(connect(between.port)) }
 })
 
-it.live("a live query goes on at another server, never back in time, and without a repeated result", () =>
+it.live("a live query resumes at another server, never back in time, and without a repeated result", () =>
   Effect.gen(function* () {
     const { client, failOver, first, second } = yield* twoServers
     for (const server of [first, second]) yield* server.set("a", 1)
@@ -197,7 +197,7 @@ it.live("a live query goes on at another server, never back in time, and without
   })
 )
 
-it.live("follow goes on at another server with a snapshot", () =>
+it.live("follow resumes at another server with a snapshot", () =>
   Effect.gen(function* () {
     const { client, failOver, second } = yield* twoServers
     const next = yield* Effect.provideContext(nextOf(remote.scores.follow()), client)
@@ -208,7 +208,7 @@ it.live("follow goes on at another server with a snapshot", () =>
   })
 )
 
-it.live("a live query that reaches no server logs that after the timeout, and goes on", () =>
+it.live("a live query that reaches no server logs that after the timeout, and keeps trying", () =>
   Effect.gen(function* () {
     const port = yield* proxy(() => 1)
     const warned = Latch.makeUnsafe()

@@ -1,4 +1,7 @@
-/** Each rule of a job queue holds for each way to run a job, beside the store and in a client. In simulated time. */
+/**
+ * Pauses, holds, deadlines, rate limits and `maxActive` of a job queue apply to each way to run a job, both in a
+ * process that has the store and in a typed client. In simulated time.
+ */
 import { Array, Effect, Exit, Fiber, Layer, Logger, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, Store } from "@weft/domain"
@@ -111,7 +114,7 @@ const connect = Effect.fnUntraced(function* (sim: Sim, store: Backend["Service"]
 describe.each(["process", "client"].flatMap((where) => Object.keys(ways).map((way) => [way, where])))(
   "%s in a %s",
   (way, where) => {
-    it.each(Object.keys(rules))("keeps to %s", (rule) => {
+    it.each(Object.keys(rules))("respects %s", (rule) => {
       const sim = new Sim({ seed: 1 })
       const program = Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -137,7 +140,7 @@ describe.each(["process", "client"].flatMap((where) => Object.keys(ways).map((wa
   }
 )
 
-it.each(["process", "client"])("a worker in a %s names the jobs that hold up its stop", (where) => {
+it.each(["process", "client"])("a worker in a %s logs the jobs that delay its shutdown", (where) => {
   const [sim, logs] = [new Sim({ seed: 1 }), [] as Array<string>]
   const program = Effect.gen(function* () {
     const store = MemoryBackend.make()
@@ -165,7 +168,7 @@ it.each(["process", "client"])("a worker in a %s names the jobs that hold up its
   return sim.run(Effect.provide(Effect.scoped(program), Logger.layer([logger])) as Effect.Effect<void, unknown>)
 })
 
-it("a client's duplicate of an expired job runs, and so does the `onDead` of a worker elsewhere", () => {
+it("if a client adds a duplicate of an expired job, a worker runs `onDead` for the old one, then the new one", () => {
   const [sim, log] = [new Sim({ seed: 1 }), [] as Array<string>]
   const note = (what: string) => (value: number) => Effect.sync(() => void log.push(`${what} ${value}`))
   const program = Effect.gen(function* () {

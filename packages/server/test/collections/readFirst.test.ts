@@ -1,4 +1,7 @@
-/** Writes that return stored values, from a client whose Schema differs from the server's. */
+/**
+ * Writes that return stored values, from a client whose Schema differs from the server's. Such a client reads the value
+ * first, and writes only if it can decode it, so that it removes no value that it can't read.
+ */
 import { Effect, type Exit, Option, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DList, DMap, DQueue } from "@weft/domain"
@@ -91,7 +94,7 @@ describe.each([
   )
 })
 
-it("a value that becomes unreadable between the read and the write stays", () =>
+it("a value that becomes unreadable between the read and the write is not overwritten", () =>
   run(
     Effect.gen(function* () {
       const { hook, schema } = watched()
@@ -103,7 +106,7 @@ it("a value that becomes unreadable between the read and the write stays", () =>
     })
   ))
 
-it("a take of all that there is ends although a producer is faster than the client", () =>
+it("takeAll, pollUpTo and takeBetween terminate although a producer is faster than the client", () =>
   run(
     Effect.gen(function* () {
       const { hook, schema } = watched()
@@ -145,7 +148,7 @@ it("a value whose JSON differs each time is confirmed by its content", () =>
     })
   ))
 
-it("if only the code of a check differs, a take is still requeued", () =>
+it("if the Schemas differ only in the code of a filter, an undecodable take is requeued", () =>
   run(
     Effect.gen(function* () {
       const below = (max: number) => Schema.Int.check(Schema.makeFilter((value: number) => value < max))

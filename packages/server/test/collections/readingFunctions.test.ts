@@ -1,4 +1,7 @@
-/** A function that only reads is a reader, although the server stores the outcome of its call. */
+/**
+ * A server function that only reads runs on a snapshot, and does not conflict with writers, although the server stores
+ * the outcome of its call.
+ */
 import { Array, Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap, Tx } from "@weft/domain"
@@ -42,7 +45,7 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
     return { counts, gate, local, remote: Collections.remote({ report }), use: (yield* client()).use }
   })
 
-  it("a long function that only reads ends, although each run is overtaken, and runs its hook once", () =>
+  it("a long function that only reads ends, although a writer commits during each run, and runs its hook once", () =>
     run(
       Effect.gen(function* () {
         const { counts, remote, use } = yield* bank((write) => write)
@@ -74,7 +77,7 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
       })
     ))
 
-  it("it sees the write of an earlier call of its client that ends while it runs", () =>
+  it("a reading function sees the write of an earlier call of its client that ends while it runs", () =>
     run(
       Effect.gen(function* () {
         const hasRead = Latch.makeUnsafe()

@@ -1,4 +1,7 @@
-/** A selection that is `undefined`, or an option that can't hold, is refused: locally, and over RPC. */
+/**
+ * A filter that is `undefined` (which would match everything), or an unknown option, fails with `InvalidInput`:
+ * locally, and over RPC.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
@@ -89,7 +92,7 @@ it.each<[string, Calls]>([
       Remote.use(({ call }) => call("map.takeFirst", { range: { prefix: missing } }))
     ]
   ]
-])("%s: nothing is changed", (_, calls) => {
+])("%s: each call fails with InvalidInput, and changes nothing", (_, calls) => {
   const backend = MemoryBackend.make()
   const client = Effect.map(serveApi(local, backend), ({ port }) => Client.layer(local, `ws://127.0.0.1:${port}`))
   return Effect.gen(function* () {
@@ -106,7 +109,7 @@ it.each<[string, Calls]>([
   }).pipe(Effect.provide([Layer.unwrap(client), Store.layer(layerOf(backend))]), run)
 })
 
-it("a kind refuses a shared option that it does not have", () => {
+it("a declaration throws for an option that only another kind of collection has", () => {
   const shared = { store: Store, timeToLive: "1 hour", value } as const
   const indexed = { ...shared, key: value, indexes }
   const timed = { payload: {}, success: Schema.Void, run: () => Effect.void, timeout: 5 }

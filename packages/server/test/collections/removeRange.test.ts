@@ -1,4 +1,4 @@
-/** The limit of `removeRange`, which holds in a transaction, and not for a client. */
+/** `deleteRangeKeys` limits `removeRange` in a transaction. A client is not limited, because it removes in steps. */
 import { Array, Context, Effect, Layer, Schema } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"

@@ -1,4 +1,4 @@
-/** Streams keep their place when their client goes to another server. */
+/** Streams resume at their position when their client fails over to another server. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
@@ -65,7 +65,7 @@ it.each(Object.entries(subjects))(
     )
 )
 
-it("if the store begins an epoch during the handler of a subscription, the next message says so", () =>
+it("if the store begins an epoch during the handler of a subscription, the next message has hasMissed", () =>
   run(
     Effect.gen(function* () {
       const { client, local } = yield* twoServers(all)

@@ -1,4 +1,6 @@
-/** The spans of calls to a store and to a server. */
+/**
+ * Tests the tracing spans of calls to a store and to a server. Each request has one, and none records keys or values.
+ */
 import { inspect } from "node:util"
 import { Effect, Fiber, Layer, Option, Schema, Stream, Tracer } from "effect"
 import { TestClock } from "effect/testing"
@@ -90,7 +92,7 @@ describe("a store", () => {
     }).pipe(Effect.provide(far({ ...server, read })), traced, run)
   })
 
-  it("has a span for a consumer for which another one takes", () => {
+  it("has a span for a take that shares the commit of another consumer", () => {
     const { spansOf, traced } = recording()
     return Effect.gen(function* () {
       yield* orders.offerAll([1, 2, 3])
@@ -99,7 +101,7 @@ describe("a store", () => {
     }).pipe(Effect.provide(far()), traced, run)
   })
 
-  it("has none in memory", () => {
+  it("has no spans if it is in memory", () => {
     const { namesOf, traced } = recording()
     return Effect.gen(function* () {
       yield* stock.set("a", "")

@@ -1,5 +1,5 @@
 /**
- * The suite of tuple spaces through a typed client. Two processes of `weft serve --module` share a file. In the middle
+ * Runs the tuple space suite through a typed client. Two processes of `weft serve --module` share a file. In the middle
  * of a test, the one that the client uses is killed: in every test with `WEFT_SCALE=full`, else in some.
  */
 import type { ChildProcess } from "node:child_process"
@@ -39,7 +39,7 @@ let [tests, kills, aheadMillis] = [0, 0, 0]
 const start = (port?: number) =>
   weftServe(`file:${file}`, port, ["--module", path.join(import.meta.dirname, "spacesWorker.ts")])
 
-/** Replaces the file at once, because servers read it at any time. */
+/** Replaces the file atomically, because servers read it at any time. */
 const setClocksAhead = (millis: number) => {
   fs.writeFileSync(`${file}.next`, `${(aheadMillis = millis)}`)
   fs.renameSync(`${file}.next`, `${file}.ahead`)
@@ -112,7 +112,7 @@ const make = Effect.fnUntraced(function* (definition: TupleSpaceSuite.SuiteDefin
       if (isAhead !== aheadMillis > 0) setClocksAhead(isAhead ? 3_600_001 : 0)
       if (--callsUntilKill !== 0) return
       killed = once(first.process, "exit")
-      // While this call is on its way, or runs.
+      // Kills the server while this call is in flight.
       setTimeout(() => first.process.kill("SIGKILL"), random.between(0, 3))
     })
   const [space, other] = [spaceOf("space"), spaceOf("other")]

@@ -1,4 +1,4 @@
-/** The tables give the types of servers and clients. The compiler checks this file, too. */
+/** Type tests: the types of servers and clients are derived from the tables of operations in `src/collections`. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Option from "effect/Option"
@@ -17,7 +17,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 
 class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
 
-it("refuses an operation that does not fit its Schemas, and a call that does not fit its operation", () => {
+it("the compiler rejects an operation that does not match its Schemas, and a call that does not match it", () => {
   const counter = DCounter.make("counter")
   // @ts-expect-error The result is a number.
   rpc("read", {}, Schema.String, () => counter.get)
@@ -72,7 +72,7 @@ it("derives the RPCs, the handles and the services of an API", () => {
   void alarms.offer(new Date(0), { priority: 1 })
   // @ts-expect-error Only priority queues have priorities.
   void inbox.offer(new Date(0), { priority: 1 })
-  // @ts-expect-error A Layer is of no kind.
+  // @ts-expect-error A Layer is not a collection.
   expect(() => Collections.rpcs({ layer: Layer.empty })).toThrow('"layer" is not a collection')
 })
 

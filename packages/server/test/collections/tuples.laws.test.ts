@@ -1,4 +1,4 @@
-/** A tuple space on a store in the memory of a server, over sockets that are cut. */
+/** A remote tuple space loses and duplicates no tuple while a proxy cuts the client's connections. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
@@ -27,7 +27,7 @@ const connected = Effect.gen(function* () {
   return { ...between, context }
 })
 
-it("each tuple is put out once and taken once while connections are cut", { timeout: 600_000 }, () =>
+it("each tuple is added once and taken once while connections are cut", { timeout: 600_000 }, () =>
   run(
     Effect.gen(function* () {
       const { space } = Collections.remote(spaces)

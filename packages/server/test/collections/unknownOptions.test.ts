@@ -175,7 +175,7 @@ it("the options of a declaration can be spread", () => {
   ]).not.toThrow()
 })
 
-it("a list of names compiles only if it equals the type", () => {
+it("checkOptions compiles only if its list of names matches the type of the options", () => {
   const options: { a?: number; b?: { c: number } } = {}
   checkOptions("A test", options, { a: true, b: { c: true } })
   // @ts-expect-error `a` is missing.

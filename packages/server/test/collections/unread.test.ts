@@ -17,7 +17,7 @@ const collections = {
 }
 const client = Collections.remote(collections)
 
-/** Runs a program of a client in the scope of a server and its store. The clock stands still, so no backoff ends. */
+/** Runs a client's effect against a server and its store. The clock is frozen, so no backoff ends. */
 const connected = <A, E>(
   run: () => Effect.Effect<A, E, Collections.Remote | Store>,
   { format }: { readonly format?: Format } = {}
@@ -28,7 +28,7 @@ const connected = <A, E>(
     return yield* Effect.provide(run(), remote)
   }).pipe(Effect.provide(Layer.provideMerge(Store.layerMemory, TestClock.layer())), Effect.scoped, Effect.runPromise)
 
-describe("items that are not delivered", () => {
+describe("delayed items and dead letters", () => {
   for (const format of ["ndjson", "binary"] as const) {
     it(`${format}: are listed, requeued and removed`, () =>
       connected(
@@ -59,7 +59,7 @@ describe("items that are not delivered", () => {
 })
 
 describe("a value that the server cannot read", () => {
-  it("is a failure among the results, and holds up no others", () =>
+  it("is a failure in `results`, which still returns the other values", () =>
     connected(() =>
       Effect.gen(function* () {
         const Newer = Schema.Struct({ ...User.fields, age: Schema.optionalKey(Schema.BigInt) })

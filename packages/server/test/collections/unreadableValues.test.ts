@@ -1,6 +1,7 @@
 /**
- * Runs each operation of each handle, local and remote, against a value that only a newer release can read. An operation
- * without a row fails the test of its handle.
+ * Runs each operation of each handle, local and remote, against a value that only a newer release can read. The table
+ * `kinds` says whether each operation succeeds or fails with `Undecodable`. An operation that is missing there fails
+ * the test.
  */
 import { Deferred, Effect, Exit, Option, Result, Schema, SchemaGetter, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -55,7 +56,7 @@ interface Kind {
   readonly failsOnlyRemotely?: Record<string, Call>
   /** It returns no value, but must decode some. For a client, the server does that. */
   readonly failsOnlyLocally?: Record<string, Call>
-  /** Members that are no operations, or never decode a stored value. */
+  /** Members that are not operations, or never decode a stored value. */
   readonly others: string
 }
 
@@ -385,7 +386,7 @@ describe.each(Object.entries(kinds))("%s", (_, kind) => {
     ["remote", "fails"],
     ["local", "throws"],
     ["remote", "throws"]
-  ] as const)("%s, with a decoder that %s", (side, how) =>
+  ] as const)("%s handle, with a decoder that %s: each operation succeeds or fails as listed", (side, how) =>
     run(
       Effect.gen(function* () {
         const [older, newer] = [apiOf(releases[how][0]), apiOf(releases[how][1])]
@@ -402,7 +403,7 @@ describe.each(Object.entries(kinds))("%s", (_, kind) => {
           const rewrite = Effect.map(Effect.andThen(write, local(cellsOf(name))), (cells) => (before = cells))
           outcomes[name] = outcomeOf(yield* Effect.exit(on(Effect.scoped(call(handle, rewrite)))))
           if (outcomes[name] === "fails") expect(yield* local(cellsOf(name)), name).toEqual(before)
-          // The type of a remote handle makes it list each operation of its local twin.
+          // The type of a remote handle makes it list each operation of the local handle.
           const rows = new Set([...Object.keys(calls), ...kind.others.split(" ")])
           if (side === "remote") expect(Object.keys(handle as object).filter((key) => !rows.has(key))).toEqual([])
         }

@@ -1,4 +1,7 @@
-/** Members share the runs of a private query, and nobody gets a result of a version at which it was no member. */
+/**
+ * The `authorize` option of live queries. Here it admits the members of a team. Members share the runs of the query,
+ * and no user gets a result from a version at which that user was not a member.
+ */
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { Cause, Effect, Exit, Latch, Layer, Schema, Stream } from "effect"
 import { HttpRouter } from "effect/http"
@@ -84,7 +87,7 @@ const setups = {
   }))
 }
 
-it.each(Object.entries(setups))("a write runs a private query once, and checks no member again: %s", (_, setup) =>
+it.each(Object.entries(setups))("a write reruns the query once, and reruns no `authorize`: %s", (_, setup) =>
   run(
     Effect.gen(function* () {
       const { counts, local, visit } = yield* team(yield* setup)
@@ -144,7 +147,7 @@ it("a refused subscriber causes no runs", () =>
     })
   ))
 
-it("a check that is late admits no newer result", () =>
+it("while `authorize` is still rerunning, the subscriber gets no newer result", () =>
   run(
     Effect.gen(function* () {
       const { gates, holdEnds, local, visit } = yield* team()
@@ -156,7 +159,7 @@ it("a check that is late admits no newer result", () =>
     })
   ))
 
-it("a new member does not get the earlier result of a query that is late", () =>
+it("while the query is still rerunning, a new member does not get its earlier result", () =>
   run(
     Effect.gen(function* () {
       const { gates, holdEnds, local, visit } = yield* team()
@@ -190,7 +193,7 @@ it("every way to call a query authorizes its caller", () =>
     })
   ))
 
-it("only `true` admits, and a function refuses the option", async () => {
+it("`authorize` admits only on `true`, and a ServerFunction rejects the option", async () => {
   const options = { payload: {}, success: Schema.Int, run: () => edits.get, authorize: () => members.get("ada") }
   // @ts-expect-error `Option.none()` is truthy
   const query = ServerQuery.make("careless", options)

@@ -1,4 +1,4 @@
-/** Code of the application that never ends. */
+/** A server recovers if application code hangs in a live query or in `Tx.onCommit`. */
 import { Clock, Duration, Effect, Exit, Latch, Logger, References, Schema, Scope } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, Tx } from "@weft/domain"
@@ -24,7 +24,7 @@ const start = Effect.fnUntraced(function* (api: object, times: ReadonlyArray<num
   return { ...made, pass: (millis: number) => ends.get(millis)!.release }
 })
 
-it.each(["authorize", "run"])("a live query whose `%s` hangs starts again, with twice the time", (hung) =>
+it.each(["authorize", "run"])("a live query whose `%s` hangs is restarted, with twice the time limit", (hung) =>
   run(
     Effect.gen(function* () {
       const counts = { begun: 0, interrupted: 0 }

@@ -1,4 +1,8 @@
-/** Results that depend on the time. The servers' clock jumps ahead here, so no timer has fired yet. */
+/**
+ * The `lifetime` of live query results that depend on the time. The servers' clock jumps ahead here without firing a
+ * timer. The query `noticed` reads Effect's Clock, and `unnoticed` reads the time in a way that the server can't
+ * detect.
+ */
 import { Clock, Effect, Exit, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, DMap } from "@weft/domain"
@@ -47,7 +51,7 @@ const start = Effect.gen(function* () {
 it.each([
   ["noticed", 1001],
   ["unnoticed", 10_001]
-] as const)("a new subscriber gets no old result, although another subscriber has stayed: %s", (name, millis) =>
+] as const)("a new subscriber gets no expired result, even if the query is still shared: %s", (name, millis) =>
   run(
     Effect.gen(function* () {
       const { client, remote, time } = yield* start
@@ -72,7 +76,7 @@ it("an open query runs again at the end of its lifetime", () =>
     })
   ))
 
-it.each([false, true])("an authorization admits nothing after its lifetime (the next one is late: %s)", (isLate) =>
+it.each([false, true])("an expired authorization admits no new result (the next check hangs: %s)", (isLate) =>
   run(
     Effect.gen(function* () {
       const { client, holdEnds, local, remote, time } = yield* start
@@ -89,7 +93,7 @@ it.each([false, true])("an authorization admits nothing after its lifetime (the 
   )
 )
 
-it("results agree although one expires while another query runs", () =>
+it("a snapshot stays consistent if an entry expires between the runs of two queries", () =>
   run(
     Effect.gen(function* () {
       const { client, local, remote } = yield* start

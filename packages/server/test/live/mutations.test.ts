@@ -1,4 +1,8 @@
-/** The queue of a page's mutations, against two real servers. `browser/atoms.test.ts` has changes of the user. */
+/**
+ * `live.mutate` against two real servers: a browser client's queued mutations (edits) take effect once and in order.
+ * The progress is the server's record of which ones have ended, and the client follows it as a live query.
+ * `browser/atoms.test.ts` tests a change of the logged-in user.
+ */
 import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import { Backup, DMap, Tx } from "@weft/domain"
@@ -72,7 +76,7 @@ const start = Effect.fnUntraced(function* (servers: Parameters<typeof world>[1] 
   live.subscribe(log)
   yield* until(() => valueOf(log) === "")
 
-  /** What the page has shown: the real log, and then the letters of its pending mutations. */
+  /** What the client has shown: the real log, and then the letters of its pending mutations. */
   const shown: Array<string> = []
   const pending = new Set<{ readonly letter: string }>()
   const render = () => {
@@ -141,13 +145,13 @@ test("edits whose responses are lost show once, and the next server has their ou
   expect(shown).toEqual(["a", "ax", "axb", "ab"])
 })
 
-test("edits wait out an overload in their order", function* () {
+test("edits are retried during an overload, and keep their order", function* () {
   const { edit, outcomes } = yield* start({ maxCalls: 6, viewOf: (store) => FarStore.remote(store) })
   for (const i of upTo(20)) edit(i % 2 === 0 ? "one" : "other", "a")
   expect(yield* outcomes).toEqual(upTo(20))
 })
 
-test("no edit passes one at which the store has failed", function* () {
+test("no edit overtakes an earlier one whose read from the store has failed", function* () {
   let failures = 0
   const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
     ...FarStore.uncached(store),
@@ -182,7 +186,7 @@ test("a burst shares commits, and a lone edit costs one", function* () {
   expect(commits).toBeLessThan(maxSentMutations / 2)
 })
 
-test("pages that edit still share the runs of their query", function* () {
+test("clients that edit still share the runs of their query", function* () {
   const { client } = yield* start()
   const pages = [yield* client(), yield* client(), yield* client()]
   for (const { follow } of pages) yield* follow(log)
@@ -192,13 +196,13 @@ test("pages that edit still share the runs of their query", function* () {
   expect(runs).toBe(3)
 })
 
-test("a failure that the store does not keep blocks no other edit", function* () {
+test("an edit that fails without a stored outcome blocks no other edit", function* () {
   const { edit, outcomes } = yield* start()
   for (const name of ["one", "faulty", "other"] as const) edit(name, "a")
   expect(yield* outcomes).toEqual([0, "Unavailable", 1])
 })
 
-test("a denial blocks no other edit, and the progress needs no right", function* () {
+test("a denied edit blocks no other, and following the progress needs no permission", function* () {
   const token = Redacted.make("a")
   const { edit, outcomes, shown } = yield* start({ users: { ada: token } }, { token })
   for (const name of ["other", "one", "other", "one"] as const) edit(name, "a")
@@ -206,7 +210,7 @@ test("a denial blocks no other edit, and the progress needs no right", function*
   expect(shown.join()).not.toContain("old")
 })
 
-test("an edit that waits for data is passed, stays shown, and takes effect once after a failover", function* () {
+test("an edit that waits for data is overtaken, stays shown, and takes effect once after a failover", function* () {
   const { edit, failOver, local, outcomes, shown } = yield* start()
   edit("whenOpen", "w")
   yield* Fiber.join(edit("one", "a"))
@@ -217,7 +221,7 @@ test("an edit that waits for data is passed, stays shown, and takes effect once 
   expect(shown).toEqual(["w", "wa", "aw", "awb", "abw"])
 })
 
-test("edits that wait for data leave room for others", function* () {
+test("edits that wait for data have a limit of their own, so other edits still run", function* () {
   const { edit } = yield* start()
   for (const _ of upTo(maxWaitingMutations)) edit("whenOpen", "w")
   expect(yield* Fiber.join(edit("whenOpen", "w"))).toBe("LimitExceeded")
@@ -251,7 +255,7 @@ for (const [millis, outcome] of [
     expect(shown).toEqual(["a", "ab"])
   })
 
-test("after a restore has lost its numbers, a page goes on with the edits that have no response", function* () {
+test("after a restore rolls back the progress, a client resends its unacknowledged edits", function* () {
   const { edit, failOver, goOffline, link, local, outcomes, shown, untilStored } = yield* start()
   yield* Fiber.join(edit("one", "a"))
   const backup = yield* local(Stream.runCollect(Backup.stream()))
@@ -265,7 +269,7 @@ test("after a restore has lost its numbers, a page goes on with the edits that h
   expect(shown).toEqual(["a", "ax", "axb", "axbc", "abc"])
 })
 
-test("a page whose clock is ahead loses no edit, even if it misses the first refusal", function* () {
+test("a client whose clock is ahead loses no edit, even if it misses the first refusal", function* () {
   const { edit, failOver, link, outcomes, skipped } = yield* start()
   skipped.page = 2 * hour
   link.losesResponses = true
@@ -275,7 +279,7 @@ test("a page whose clock is ahead loses no edit, even if it misses the first ref
   expect(yield* outcomes).toEqual([0, 1])
 })
 
-test("a frame without the progress is not shown", function* () {
+test("after a failover, no result is shown until the progress has been read, so no edit shows twice", function* () {
   const mayRespond = Latch.makeUnsafe(true)
   // The second server is slow to read outcomes and the progress.
   const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
@@ -328,7 +332,7 @@ test("a slow query shows no result from before an edit that has ended", function
   expect([...seen]).toEqual([Exit.succeed(""), Exit.succeed("za")])
 })
 
-test("if the server refuses the query of the progress, results go on as not current", function* () {
+test("if the server refuses the progress query, results still arrive, but count as stale", function* () {
   const { edit, live, local, shown } = yield* start({ maxCalls: 2 })
   edit("one", "a")
   yield* local(append("z"))

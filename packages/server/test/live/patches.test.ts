@@ -1,4 +1,7 @@
-/** The difference between two results makes the second of the first, and is about as long as what has changed. */
+/**
+ * Patches between two results of a live query: applying one to the old result gives the new one, and its size is about
+ * that of the change.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -17,7 +20,7 @@ const lengthOfPatch = (before: unknown, after: unknown): number => {
 
 const seed = Prng.chooseSeed()
 
-it(`a patch makes any JSON of any other (WEFT_SEED=${seed})`, () => {
+it(`a patch turns any JSON value into any other (WEFT_SEED=${seed})`, () => {
   const random = Prng.make(seed)
   const leaves = [null, true, 0, 1, -1.5, "", ",", "]", '"', "😀", "\ud83d", "a longer string", "x".repeat(600), [], {}]
   const any = (depth: number): unknown => {
@@ -56,11 +59,11 @@ it.each<[string, unknown, unknown]>([
   ["a list in a list", [[1, rows]], [[1, rows.toSpliced(100, 0, row(-1))]]],
   ["two of many equal values", seats, seats.with(10, "mine").with(1900, "mine")],
   ["a new one among equal values", seats, seats.toSpliced(1000, 0, "mine")]
-])("%s costs less than two entries", (_, before, after) => {
+])("the patch for %s is smaller than two entries", (_, before, after) => {
   expect(lengthOfPatch(before, after)).toBeLessThan(150)
 })
 
-it(`a list that keeps the texts of its items has the text of a fresh one (WEFT_SEED=${seed})`, () => {
+it(`a list encodes to the same text with and without its cached items (WEFT_SEED=${seed})`, () => {
   const random = Prng.make(seed)
   const Item = Schema.Struct({ n: Schema.Number, text: Schema.String, tags: Schema.Array(Schema.Int) })
   const encode = encoderOf("result", "v", Schema.Array(Item))

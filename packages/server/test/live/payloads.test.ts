@@ -1,4 +1,4 @@
-/** A call keeps the payload with which it began, although its caller changes the object. */
+/** A call sends the payload as it was when the call began, even if the caller mutates the object afterwards. */
 import { Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { AtomRegistry } from "effect/reactivity"
 import { expect, it } from "vitest"
@@ -48,7 +48,7 @@ const filledIn = () => {
   return { change, form, text: JSON.stringify(form) }
 }
 
-it("calls and mutations that wait for a connection", () =>
+it("calls and mutations that wait for a connection send their original payload", () =>
   run(
     Effect.gen(function* () {
       const { disconnect, failOver, live, use } = yield* (yield* world(served)).client()
@@ -64,7 +64,7 @@ it("calls and mutations that wait for a connection", () =>
     })
   ))
 
-it("a stream that waits for a connection", () =>
+it("a stream that waits for a connection sends its original range", () =>
   run(
     Effect.gen(function* () {
       const shop = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
@@ -81,7 +81,7 @@ it("a stream that waits for a connection", () =>
     })
   ))
 
-it("the call of an atom that waits for its client", () =>
+it("the call of an atom that waits for its client sends its original payload", () =>
   run(
     Effect.gen(function* () {
       const { ports } = yield* world(served)

@@ -1,4 +1,4 @@
-/** What many subscribers of a query cost, and that none of them gets what is meant for another. */
+/** Subscribers of one live query share its runs and its encoding, but none gets a result that is meant for another. */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -141,7 +141,7 @@ it("a query whose payload Schema reads the identity runs for each subscriber", (
     })
   ))
 
-it("the unsent results of a user's subscribers are bounded, also over TCP, and the largest subscriber ends", () =>
+it("the unsent results of a user's subscribers are bounded, also over TCP, and the largest backlog is dropped", () =>
   run(
     Effect.gen(function* () {
       const { client, hall, local } = yield* chat({ users, maxClientBytes: 640_000 })
@@ -171,12 +171,12 @@ it("the unsent results of a user's subscribers are bounded, also over TCP, and t
     })
   ))
 
-it("each subscriber of a shared query needs the right, and gets nothing of the commit that takes it", () =>
+it("each subscriber of a shared query needs permission, and sees nothing of the commit that revokes it", () =>
   run(
     Effect.gen(function* () {
       const { client, hall, local } = yield* chat({ users })
       const [ada, bob] = [yield* client({ token: users.ada }), yield* client({ token: users.bob })]
-      // So the query would go on as that of a user without the right.
+      // Bob subscribes first, so the shared query was started by the user who loses the permission.
       yield* Effect.andThen(bob.follow(hall), ada.follow(hall))
       const seen: Array<unknown> = []
       bob.live.onSnapshot(() => seen.push(bob.valueOf(hall)?.[0]?.n))

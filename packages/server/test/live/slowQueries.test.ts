@@ -1,4 +1,7 @@
-/** Live queries whose bodies take up to a minute, beside steady writers. The servers have their default settings. */
+/**
+ * Live queries that take up to a minute still deliver results under steady writes, and delay no other query. The
+ * servers have their default settings.
+ */
 import { Effect, Exit, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, DMap, Tx } from "@weft/domain"
@@ -22,7 +25,9 @@ const slowly = {
 const fibers = { refused: new Set<number>(), run: new Set<number>() }
 let lastCount = 0
 
-/** Refuses a state that it has seen before. The step that runs with a slow query sees such a state. */
+/**
+ * Refuses a state that it has seen before. This happens when `authorize` runs again in the transaction of a slow query.
+ */
 const admitOnce = Effect.gen(function* () {
   const count = yield* edits.get
   if (count === lastCount) fibers.refused.add(yield* Effect.fiberId)
@@ -62,7 +67,7 @@ const onOneServer = (test: Parameters<typeof onSite>[1]) =>
     api
   )
 
-/** Subscribes. Returns the values that the page has shown so far, also those that were not current. */
+/** Subscribes. Returns the values that the client has shown so far, also those that were not current. */
 const follow = Effect.fnUntraced(function* (live: Live.LiveClient, query: Live.LiveQuery<number, unknown>) {
   const shown = new Set<number>()
   const look = Effect.sync(() => {

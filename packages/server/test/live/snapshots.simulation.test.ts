@@ -1,4 +1,7 @@
-/** A client's snapshot is of one version, and has the client's own writes. */
+/**
+ * All live query results in a client's snapshot are from one version (they "agree"), and reflect the client's own
+ * writes (read-your-writes).
+ */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -163,10 +166,10 @@ it("queries agree although every commit changes them before they can be checked"
     })
   ))
 
-/** Its stream of changes lags for ever. */
+/** Its stream of changes lags forever. */
 const deaf = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
 
-it("queries agree although an entry comes and goes between two looks at it", () =>
+it("queries agree although an entry is added and removed between two reads of it", () =>
   run(
     Effect.gen(function* () {
       const afterRuns: Array<Effect.Effect<unknown, unknown>> = []
@@ -184,7 +187,7 @@ it("queries agree although an entry comes and goes between two looks at it", () 
     })
   ))
 
-it("quiet queries agree, and then rest, although the version rises with each look at the store", () =>
+it("unchanged queries agree and then stop reading, although the version rises with each read", () =>
   run(
     Effect.gen(function* () {
       let commit: Effect.Effect<unknown, unknown> = Effect.void
@@ -207,7 +210,7 @@ it("quiet queries agree, and then rest, although the version rises with each loo
     })
   ))
 
-it.each(["commit", "subscription"])("an entry expires in all queries at once, if a %s shows it", (event) =>
+it.each(["commit", "subscription"])("an entry expires in all queries together, if a %s reveals it", (event) =>
   run(
     Effect.gen(function* () {
       const real = yield* Clock.Clock
@@ -251,7 +254,7 @@ it("a new subscriber of a failed query leaves no old error in the snapshot", () 
     })
   ))
 
-it("a stream has a write when its call returns, and the call waits for no consumer", () =>
+it("a live stream has emitted a write when its call returns, and a stuck consumer delays no call", () =>
   run(
     Effect.gen(function* () {
       const { use } = yield* (yield* world(bank)).client()
@@ -285,7 +288,7 @@ it("a new stream begins with what others have committed, although the snapshot h
     })
   ))
 
-it("a query that waits or fails holds up no call, and comes back", () =>
+it("a query that waits or fails delays no call, and later has results again", () =>
   run(
     Effect.gen(function* () {
       const { follow, live, use, valueOf } = yield* (yield* world(bank)).client()
@@ -304,7 +307,7 @@ it("a query that waits or fails holds up no call, and comes back", () =>
     })
   ))
 
-it("a run that hangs leaves the snapshot after its time, and returns when it ends", () =>
+it("a query that hangs leaves the snapshot after `maxHoldMillis`, and is back when its run ends", () =>
   run(
     Effect.gen(function* () {
       const gate = yield* Deferred.make<void>()
@@ -324,7 +327,7 @@ it("a run that hangs leaves the snapshot after its time, and returns when it end
     })
   ))
 
-it("an optimistic call that waits holds back no snapshot, and ends with its change", () =>
+it("an optimistic call that waits delays no snapshot, and ends when the snapshot shows its write", () =>
   run(
     Effect.gen(function* () {
       const { follow, live, use, valueOf } = yield* (yield* world(bank)).client()
@@ -375,7 +378,7 @@ it.each([true, false])(
     )
 )
 
-it("results keep their identity through a reconnect, of which the snapshot tells", () =>
+it("results keep their identity through a reconnect, and the snapshot reports the connection state", () =>
   run(
     Effect.gen(function* () {
       const { disconnect, failOver, follow, live } = yield* (yield* world(bank)).client()
@@ -412,7 +415,7 @@ it("a take that is interrupted while it waits for the snapshot has taken nothing
     })
   ))
 
-it("a write that one server has answered is in the snapshot, although the next server's reads lag", () =>
+it("a write that one server has acknowledged is in the snapshot, although the next server's reads lag", () =>
   run(
     Effect.gen(function* () {
       // The second server reads a store of its own, and its commits go to the real one.
@@ -452,7 +455,7 @@ it("a write that one server has answered is in the snapshot, although the next s
     })
   ))
 
-it("after a lost response, the next server shows an optimistic call only together with its end", () =>
+it("after a lost response, an optimistic call's write shows only when the call ends, never twice", () =>
   run(
     Effect.gen(function* () {
       const gate = yield* Deferred.make<void>()

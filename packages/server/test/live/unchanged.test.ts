@@ -1,4 +1,4 @@
-/** Unchanged parts of a result stay the same objects, and no change is mistaken for none. */
+/** Structural sharing in live query results: unchanged parts stay the same objects, and no change is missed. */
 import { DateTime, Option, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -53,6 +53,6 @@ it.each<[string, unknown, unknown]>([
   ["a URL", new URL("http://a"), new URL("http://b")],
   ["a time zone", DateTime.makeZonedUnsafe(0, { timeZone: 0 }), DateTime.makeZonedUnsafe(0, { timeZone: 3_600_000 })],
   ["a cycle", cycleOf(1), cycleOf(2)]
-])("a row that may differ is a new one: %s", (_, earlier, row) => {
+])("a row that may differ is not reused: %s", (_, earlier, row) => {
   expect(withUnchangedParts([earlier], [row])[0]).toBe(row)
 })

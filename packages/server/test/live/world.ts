@@ -19,7 +19,10 @@ import { maxHoldMillis } from "../../src/protocol/live/liveFrames.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { longQueueTime } from "../support/longQueueTime.ts"
 
-/** On this clock, `maxHoldMillis` pass only while the latch is open. So a busy machine makes no query late. */
+/**
+ * On this clock, `maxHoldMillis` pass only while the latch is open. So no query exceeds that limit only because the
+ * machine is busy.
+ */
 const clockWith = (clock: Clock.Clock, holdEnds: Latch.Latch): Clock.Clock =>
   Object.assign(Object.create(clock), {
     sleep: (time: Duration.Duration) => (Duration.toMillis(time) === maxHoldMillis ? holdEnds.await : clock.sleep(time))

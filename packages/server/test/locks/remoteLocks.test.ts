@@ -43,7 +43,7 @@ import { twoServers } from "../support/twoServers.ts"
 const seed = Prng.chooseSeed()
 const { desk, tools, writes } = remote
 
-/** Runs a test beside a server. Its `Store` is another process of the same store. */
+/** Runs a test against a server. Its `Store` is another process of the same store. */
 const served = <A, E>(
   test: (port: number) => Effect.Effect<A, E, Store | Backend | Scope.Scope>,
   options: StoreServer.OptionsWithCollections = {},
@@ -70,7 +70,7 @@ const connect = <E>(client: Layer.Layer<Collections.Remote, E>) =>
         Effect.provideContext(self, context)
   )
 
-/** Waits until so many requests hold or wait for a path of one step. */
+/** Waits until `count` requests hold or wait for a top-level path. */
 const untilRequests = (count: number) =>
   until(locks.desk.status, (all) => all.filter(({ path }) => path.length === 1).length === count)
 
@@ -97,7 +97,7 @@ describe("round trips", () => {
     "an election": <A, E, R>(self: Effect.Effect<A, E, R>) => tools.election("a").lead(() => self)
   }
 
-  it.each(Object.entries(kinds))("%s takes one, also with a new session", (_, withLock) =>
+  it.each(Object.entries(kinds))("%s is acquired in one round trip, even with a new session", (_, withLock) =>
     served((port) =>
       Effect.gen(function* () {
         const traffic = new Traffic()
@@ -131,7 +131,7 @@ describe("round trips", () => {
 it(`every request takes effect once while connections are cut (seed ${seed})`, () =>
   served(() =>
     Effect.gen(function* () {
-      // The client of this server connects again at once.
+      // The client of this server reconnects immediately.
       const port = yield* serve(Collections.rpcs(locks), Collections.layerHandlers(locks))
       const link = yield* proxy(() => port)
       const connection = Collections.layerRemote(locks, { retry: Schedule.spaced(2) })
@@ -163,7 +163,7 @@ it(`every request takes effect once while connections are cut (seed ${seed})`, (
     })
   ))
 
-it("holders keep their locks and waiters their positions at another server", () =>
+it("after a failover, holders keep their locks and waiters their positions", () =>
   run(
     Effect.gen(function* () {
       const { client, local } = yield* twoServers(locks)
@@ -191,12 +191,12 @@ it("holders keep their locks and waiters their positions at another server", () 
     })
   ))
 
-it("a tree may have a store and a Schema of its own, and only trees and tools of a store are members", () => {
+it("a lock tree may have its own store and Schema, and a single lock or a LocalLock can't be served", () => {
   class Billing extends Store.named<Billing>()("billing") {}
   const bills = Lock.make("bills", { store: Billing, path: Schema.Tuple([Schema.String, Schema.BigInt]) })
   const api = { bills, desk: locks.desk, writes: locks.writes }
   const client = Collections.remote(api)
-  // @ts-expect-error Its tree is the member.
+  // @ts-expect-error An API takes the tree, not one of its locks.
   expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("not a collection")
   // @ts-expect-error It has no store.
   expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrow("not a collection")
@@ -231,7 +231,7 @@ const rawClient = (port: number, session: string, token?: Redacted.Redacted) =>
 
 const a = encode(["a"])
 
-it("a copy of a request or of a downgrade that comes late does nothing", () =>
+it("a late duplicate of a lock request or of a downgrade has no effect", () =>
   served((port) =>
     Effect.gen(function* () {
       const as = yield* connect(clientOf([port]))
@@ -264,10 +264,10 @@ it("a copy of a request or of a downgrade that comes late does nothing", () =>
   ))
 
 describe("a client's session", () => {
-  it("that was removed lets no call under its lock commit, and the next request has a new one", () =>
+  it("once removed, fails calls under its lock with LockLost, and is replaced by the next request", () =>
     served((port) =>
       Effect.gen(function* () {
-        // So long that only the fence can tell the client.
+        // The lease is so long that the client learns of the loss only from the lock check of a commit.
         const as = yield* connect(Layer.provide(clientOf([port]), longLease))
         const removal = Effect.flatMap(sessionName, (name) => removeSession(sessionId(undefined, name)))
         const work = Effect.all([writes.add(1), removal, writes.add(10)])
@@ -278,7 +278,7 @@ describe("a client's session", () => {
       })
     ))
 
-  it("ends by the client's clock if no server answers, and only then does a server release its locks", () =>
+  it("ends by the client's clock if no server responds, and only then does a server release its locks", () =>
     served(
       (port) =>
         Effect.gen(function* () {
@@ -311,7 +311,7 @@ describe("a client's session", () => {
       1500
     ))
 
-  it("ends a write of its holder that no interruption ends", () =>
+  it("on expiry, ends even an uninterruptible write of the lock holder with LockLost", () =>
     Clients.simulated(
       Effect.gen(function* () {
         const link = yield* Clients.linkTo(yield* Clients.serveDesk())
@@ -352,7 +352,7 @@ describe("a client's session", () => {
       })
     ))
 
-  it("closes with its connection, and releases beyond maxCalls", () =>
+  it("closes with its connection, and can release a lock although maxCalls is reached", () =>
     served((port) =>
       Effect.gen(function* () {
         yield* Effect.gen(function* () {
@@ -393,7 +393,7 @@ describe("a user", () => {
       { token, users }
     )
 
-  it("locks and sees only the paths and primitives that its rights cover", () =>
+  it("locks and sees only the paths and primitives that its permissions cover", () =>
     withUsers((port) =>
       Effect.gen(function* () {
         const [ada, bob, eve] = yield* Effect.forEach([users.ada, users.bob, users.eve], (own) =>
@@ -424,7 +424,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't use the session of another one, even with its name", () =>
+  it("can't use another user's session, even if it knows the name", () =>
     withUsers((port) =>
       Effect.gen(function* () {
         const ada = yield* connect(clientOf([port], { token: users.ada }))
@@ -441,7 +441,7 @@ describe("a user", () => {
       })
     ))
 
-  it("gets no more permits of a member than the server has declared, and no other tool by it", () =>
+  it("can't override the permits or the name of a semaphore that the server has declared", () =>
     withUsers((port) =>
       Effect.gen(function* () {
         const ada = yield* connect(clientOf([port], { token: users.ada }))

@@ -1,6 +1,6 @@
 /**
- * The suites of locks and coordination through the typed client. Two `weft serve` share a file. In the middle of some
- * tests, the one that the client talks to is killed. With `WEFT_SCALE=full` that happens in every test that can have it.
+ * Runs the lock and coordination suites through the typed client. Two `weft serve` share a file. In the middle of some
+ * tests, the one that the client talks to is killed. With `WEFT_SCALE=full` that happens in every test that allows it.
  */
 import { once } from "node:events"
 import * as fs from "node:fs"
@@ -81,10 +81,10 @@ const connect = (mayKill: boolean) =>
     return Layer.succeedContext(client)
   })
 
-/** After so many commits in a row without another message, the server has done what the client has asked. */
+/** After this many commits in a row without another message, the server has done what the client has asked. */
 const quietCommits = 2
 
-/** Waits until the client is quiet, and has so many calls in flight. */
+/** Waits until the client is quiet, and has at least `minOpen` calls in flight. */
 const quiet = (minOpen: number) =>
   Effect.gen(function* () {
     const commit = Effect.orDie(Effect.provideContext(remote.writes.increment, client))
@@ -96,7 +96,7 @@ const quiet = (minOpen: number) =>
     }
   })
 
-/** A server dies when a request waits there. */
+/** Waits until the client is quiet. If a kill is due and a request is waiting, kills the server. */
 const settle = Effect.gen(function* () {
   yield* quiet(0)
   const waiting = [...traffic.open.values()].filter((tag) =>
@@ -115,7 +115,7 @@ const options = { settle, momentStep }
 LockSuite.suite("tree locks over RPC", {
   ...options,
   tree: (limit) => {
-    // Throws for a limit that is none.
+    // Throws for an invalid limit.
     Lock.make("checked", limit)
     // What a dead server has reserved of the limit is free again only after its lease.
     return Effect.flatMap(connect(limit === undefined), (layer) =>

@@ -1,4 +1,4 @@
-/** The HTTP endpoints of a server, over real sockets. */
+/** The monitoring endpoints of a server (health, readiness, metrics, traces), over real sockets. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -22,7 +22,7 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import { attack, prng, random } from "../support/hostile.ts"
 import { run, serve } from "../support/served.ts"
 
-/** Answers of a server about its store. */
+/** Serves the monitoring endpoints for a store. `get` fetches one of them. */
 const monitor = (backend: Layer.Layer<Backend>, options?: Monitoring.Options) =>
   Effect.map(Layer.build(Monitoring.layer({ port: 0, ...options }).pipe(Layer.provide(backend))), (context) => {
     const { address } = Context.get(context, HttpServer)
@@ -35,7 +35,7 @@ const monitor = (backend: Layer.Layer<Backend>, options?: Monitoring.Options) =>
     return { get, port }
   })
 
-it("tells the state, the metrics and the spans of a server", () =>
+it("reports the health, the metrics and the spans of a server", () =>
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.layer()
@@ -103,7 +103,7 @@ it("a server is degraded while its store refuses commits, although reads work", 
     })
   ))
 
-it("stays ready without its store if it has the option for that", () =>
+it("with readyWithoutStore, a server stays ready while its store is down", () =>
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
@@ -150,7 +150,7 @@ it("a server whose node was removed from the cluster says so", () =>
     })
   ))
 
-it("survives bytes that are no requests", { timeout: 1_200_000 }, () =>
+it("survives malformed HTTP requests", { timeout: 1_200_000 }, () =>
   run(
     Effect.gen(function* () {
       const { get, port } = yield* monitor(MemoryBackend.layer())

@@ -1,4 +1,8 @@
-/** Pages and typed clients go on after `copyFrom`. The stores are files, because those in memory have no identity. */
+/**
+ * Browser clients and typed clients continue after `copyFrom` has copied their store into partitions, and each call
+ * takes effect once. An edit is a call through `live.mutate`. The stores are files, because those in memory have no
+ * identity.
+ */
 import { Context, Effect, Exit, Fiber, Layer, Option, Schema, Scope } from "effect"
 import { expect, it } from "vitest"
 import { Backends } from "@weft/backends"
@@ -75,7 +79,7 @@ const setUp = Effect.gen(function* () {
   return { connect, file, link, partitions, serve, serveAll, url }
 })
 
-it("edits and calls take effect once through two copies, also those whose replies were lost", () =>
+it("edits and calls take effect once across two runs of copyFrom, also those whose replies were lost", () =>
   run(
     Effect.gen(function* () {
       const { connect, file, link, partitions, serve, serveAll } = yield* setUp
@@ -117,7 +121,7 @@ it("edits and calls take effect once through two copies, also those whose replie
     })
   ))
 
-it("an edit whose reply was lost takes effect once, if its page returns only after two copies", () =>
+it("an edit whose reply was lost takes effect once, if its client returns after two runs of copyFrom", () =>
   run(
     Effect.gen(function* () {
       const { connect, file, link, partitions, serve, serveAll } = yield* setUp
@@ -136,7 +140,7 @@ it("an edit whose reply was lost takes effect once, if its page returns only aft
     })
   ))
 
-it("a source behind a server is closed, and `weft move --cancel` opens it", () =>
+it("copyFrom closes a source behind a server for writes, and `weft move --cancel` reopens it", () =>
   run(
     Effect.gen(function* () {
       const { file, partitions, serve, url } = yield* setUp
@@ -152,7 +156,7 @@ it("a source behind a server is closed, and `weft move --cancel` opens it", () =
     })
   ))
 
-it("a client goes on that has slept through two copies and a move, but no client of the raw store", () =>
+it("after two runs of copyFrom and a move, an idle typed client continues, but a raw store client fails", () =>
   run(
     Effect.gen(function* () {
       const { connect, file, partitions, serve, serveAll, url } = yield* setUp
@@ -172,7 +176,7 @@ it("a client goes on that has slept through two copies and a move, but no client
     })
   ))
 
-it.each(["weft.calls", "weft.pipelines"])("no client goes on without %s", (name) =>
+it.each(["weft.calls", "weft.pipelines"])("a client fails with OtherStore if copyFrom has left out %s", (name) =>
   run(
     Effect.gen(function* () {
       const { connect, file, partitions, serve, serveAll } = yield* setUp
@@ -186,7 +190,7 @@ it.each(["weft.calls", "weft.pipelines"])("no client goes on without %s", (name)
   )
 )
 
-it("the edit of a page waits at a server that was forgotten", () =>
+it("an edit waits while its server still uses the closed source, and commits at the new server", () =>
   run(
     Effect.gen(function* () {
       const { connect, file, partitions, serve, serveAll } = yield* setUp
@@ -208,7 +212,7 @@ it("the edit of a page waits at a server that was forgotten", () =>
     })
   ))
 
-it("a partition requeues no cells of its source", () =>
+it("a partition refuses to requeue an item that was taken before copyFrom", () =>
   run(
     Effect.gen(function* () {
       const { file, partitions } = yield* setUp
@@ -227,7 +231,7 @@ it("a partition requeues no cells of its source", () =>
     }).pipe(Effect.provideService(Caller, administrator))
   ))
 
-it("a tuple space is listed as what can't be placed", () =>
+it("copyFrom fails for a tuple space, and names it in the error", () =>
   run(
     Effect.gen(function* () {
       const { file, partitions } = yield* setUp

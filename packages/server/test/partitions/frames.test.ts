@@ -31,7 +31,7 @@ const partition = () => {
 const frameOf = (versions: PartitionVersions, ...queries: ReadonlyArray<SharedQuery>) =>
   Effect.runSync(Effect.gen(() => versions.agree(new Set(queries), -1, () => Effect.undefined)))
 
-it("a replica that is behind its leader is left out of the first frame, and of one that needs all commits", () => {
+it("a replica that lags its leader is left out of the first frame, and of one that needs its latest commit", () => {
   const { query, state, watch } = partition()
   const versions = new PartitionVersions(partition().watch, -1)
   const versionAt = (leader: number, ...needs: ReadonlyArray<boolean>) => {
@@ -49,7 +49,7 @@ it("only the server's store must have reached the version that the client has se
   expect([own, other].map(({ watch }) => partitions!.get(watch))).toEqual([undefined, 5])
 })
 
-it("the version of a partition does not go back, and a result that is older is behind", () => {
+it("a frame's version never decreases in a partition, and an older result is marked as behind", () => {
   const { query, state, watch } = partition()
   const versions = new PartitionVersions(watch, -1)
   state.result = new Result(undefined, 7)
@@ -59,7 +59,7 @@ it("the version of a partition does not go back, and a result that is older is b
   expect([version, behind.length, isOutdated]).toEqual([7, 1, true])
 })
 
-it("a client gets no result of a partition that is down, and none from before a frame that went without it", () => {
+it("a client gets no result of a partition that is down, and none from before a frame that omitted it", () => {
   const { query, state, watch } = partition()
   const subscription = new Subscription(
     1,

@@ -1,4 +1,6 @@
-/** Functions that name their partition: one outcome, permissions, the audit log, and what they refuse. */
+/**
+ * Server functions with the `partition` option: exactly-once calls, permissions, the audit log, and what they refuse.
+ */
 import { Clock, Effect, Fiber, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
@@ -54,7 +56,7 @@ describe("a function with a partition", () => {
       })
     ))
 
-  it("is not said to have changed nothing by a release that can't find its partition", () =>
+  it("fails with CommitUnknown if it is retried on a release that can't find its partition", () =>
     run(
       Effect.gen(function* () {
         const deposit = ServerFunction.make("deposit", {
@@ -95,7 +97,7 @@ describe("a function with a partition", () => {
       })
     ))
 
-  it("may wait for a later call, has its partition's services, and can send", () =>
+  it("may wait for a later call, has its partition's services, and can send a job to another one", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world()
@@ -143,7 +145,7 @@ describe("a function with a partition", () => {
     )
   })
 
-  it.each([true, false])("needs the right in the server's store, and is audited in its own (apart: %s)", (isApart) =>
+  it.each([true, false])("is permitted by the server's store, audited in its partition (apart: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world({ ...tokens, audit: true }, { isOwnStoreApart: isApart })
@@ -183,7 +185,7 @@ describe("a function with a partition", () => {
       })
     ))
 
-  it.each([true, false])("ends a live query and a waiting call with their right (apart: %s)", (isApart) =>
+  it.each([true, false])("a revocation ends a live query and a waiting call (separate own store: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world(tokens, { isOwnStoreApart: isApart })
@@ -202,7 +204,7 @@ describe("a function with a partition", () => {
     )
   )
 
-  it("refuses a lock of its client, and what needs the server's store, in every partition", () =>
+  it("fails inside a client's withLock, or if it needs the server's own store, in every partition", () =>
     run(
       Effect.gen(function* () {
         const { client, stored } = yield* world()

@@ -18,7 +18,7 @@ import { forEver, openPage, type PageOptions } from "../support/simulatedSite.ts
 
 export const count = 3
 
-/** The indexes of the stores that are no partitions. */
+/** The indexes of the stores that are not partitions. */
 export const [apart, archived] = [count, count + 1]
 
 export type Fault = "hangs" | "fails"
@@ -62,7 +62,7 @@ const makeApi = (login: Login.Login<Login.Identity>) => {
   return {
     deposit: ServerFunction.make("deposit", { ...ofAccount, run: ({ account }) => deposit(account) }),
     balance: ServerQuery.make("balance", { ...ofAccount, run: ({ account }) => balanceOf(account) }),
-    /** Only a stored right allows this one. */
+    /** Only a permission in the store allows this call. */
     audit: ServerQuery.make("audit", { ...ofAccount, run: ({ account }) => balanceOf(account) }),
     myDeposit: ServerFunction.make("myDeposit", {
       ...plain,

@@ -1,4 +1,7 @@
-/** A store that is down stops only the calls and the queries that need it. All times are simulated. */
+/**
+ * A store that is down stops only the calls and the queries that need it. All times are simulated. `inBank` serves a
+ * bank in partitions, and `page` opens a client (`outageWorld.ts`).
+ */
 import { Duration, Effect, Exit, Fiber, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -24,7 +27,7 @@ const codeOf = (call: Effect.Effect<unknown, StoreError>) =>
 const start = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.forkChild(call, { startImmediately: true })
 
 describe.each(faults)("a store that %s", (fault) => {
-  it.each([0, apart])("delays no call for another one, whichever it is (own store: %i)", (own) =>
+  it.each([0, apart])("delays no call to any other store (index of the server's own: %i)", (own) =>
     inBank(own, function* ({ page, remote, serve, stored, stores }) {
       yield* serve("two")
       const servers = ["one", "two"]
@@ -58,7 +61,7 @@ describe.each(faults)("a store that %s", (fault) => {
           }
           yield* Effect.sleep(250)
         }
-        // Only the first frame waits for the store, and not even that if it fails at once.
+        // Only the first frame waits for the store, and not even that if it fails immediately.
         expect(followed[0]).toBeLessThan(fault === "hangs" ? noticeMillis + usualMillis : usualMillis)
         expect(Math.max(...followed.slice(1))).toBeLessThan(usualMillis)
         const shown = (client: typeof follower) => [...queries, visits].map((query) => client.valueOf(query))
@@ -88,7 +91,7 @@ describe.each(faults)("a store that %s", (fault) => {
     })
   )
 
-  it("carries as many calls through a failover as one store does, beside as many for the others", () =>
+  it("has up to maxCalls calls waiting for it, and leaves as many slots for the other partitions", () =>
     inBank(0, function* ({ page, remote, stored, stores }) {
       const { use } = yield* page("service", { maxCalls: 20 })
       const burst = (index: number, calls: number) =>
@@ -99,7 +102,7 @@ describe.each(faults)("a store that %s", (fault) => {
       yield* Effect.sleep(noticeMillis)
       const waiting = yield* start(burst(1, 19))
       yield* Effect.sleep(1000)
-      // A call that hangs in the server keeps its place.
+      // A call that hangs in the server keeps its slot.
       const slots = fault === "hangs" ? 19 : 20
       expect(yield* burst(2, slots)).toEqual(Array(slots).fill("ok"))
       const last = yield* start(burst(1, 5))
@@ -110,7 +113,7 @@ describe.each(faults)("a store that %s", (fault) => {
       expect(yield* stored(nameIn(1))).toBe(1 + codes["ok"]!.length)
     }))
 
-  it("is named by a query that has begun before the server noticed the outage", () =>
+  it("fails a query with PartitionDown, even one that began before the server noticed the outage", () =>
     inBank(0, function* ({ page, remote, stores }) {
       const { use } = yield* page("service", { timeout: 5000 })
       yield* use(remote.balance(at(1)))
@@ -118,7 +121,7 @@ describe.each(faults)("a store that %s", (fault) => {
       expect(yield* codeOf(use(remote.balance(at(1))))).toBe("PartitionDown")
     }))
 
-  it("lets no call through on rights that the server can't know", () =>
+  it("fails the calls whose permissions the server would have to read from it", () =>
     inBank(apart, function* ({ local, page, remote, revoked, stores }) {
       yield* local(Permissions.permissions.set("login:ada", { functions: ["audit"] }))
       const [ada, bob] = [yield* page("ada", { timeout: 3000 }), yield* page("bob", { timeout: 3000 })]
@@ -141,7 +144,7 @@ describe.each(faults)("a store that %s", (fault) => {
       expect(ada.valueOf(audit)).toBe(1)
     }))
 
-  it("holds up a page's mutations, but not its other calls and queries", () =>
+  it("delays a client's mutations, but not its other calls and queries", () =>
     inBank(0, function* ({ page, remote, stores }) {
       const { live, use, valueOf } = yield* page(nameIn(1))
       const [mine, other] = [remote.balance.with(at(1)), remote.balance.with(at(2))]
@@ -160,7 +163,7 @@ describe.each(faults)("a store that %s", (fault) => {
     }))
 })
 
-it("serves the other partitions beside one that was down at the start, which is rarely probed once it is up", () =>
+it("a server that starts while a partition is down serves the others, and rarely probes it once it is up", () =>
   inBank(0, function* ({ page, remote, serve, stores }) {
     stores[1]!.stop("fails")
     yield* serve("two")
@@ -178,7 +181,7 @@ it("serves the other partitions beside one that was down at the start, which is 
     expect(stores[1]!.state.calls - calls).toBeLessThan(6)
   }))
 
-it("keeps places for other calls beside those for a named store that hangs, up to twice the limit in all", () =>
+it("calls to stores that hang leave slots for other calls, up to twice maxCalls in all", () =>
   inBank(
     0,
     function* ({ page, remote, stores }) {
@@ -202,8 +205,8 @@ it("keeps places for other calls beside those for a named store that hangs, up t
     { maxCalls: 20 }
   ))
 
-describe.each(faults)("a followed store that %s", (fault) => {
-  it("has no current results for long, though nobody calls", () =>
+describe.each(faults)("a store with live queries that %s", (fault) => {
+  it("soon makes their results stale, even without any call", () =>
     inBank(0, function* ({ page, remote, stores }) {
       const { live, valueOf } = yield* page("ada")
       const queries = indexes.map((index) => remote.balance.with(at(index)))
@@ -223,7 +226,7 @@ describe.each(faults)("a followed store that %s", (fault) => {
     }))
 })
 
-it("delays no other call for a partition that answers reads and refuses commits", () =>
+it("delays no other call for a partition that serves reads and refuses commits", () =>
   inBank(0, function* ({ page, remote, serve, stored, stores }) {
     yield* serve("two")
     const { use } = yield* page("service", { servers: ["one", "two"], isService: true })
@@ -237,7 +240,7 @@ it("delays no other call for a partition that answers reads and refuses commits"
     expect([yield* Fiber.join(waiting), yield* stored(nameIn(1))]).toEqual([2, 2])
   }))
 
-it("does not say that nothing was changed after a copy whose reply was lost", () =>
+it("a call fails with CommitUnknown if its connection breaks while its partition hangs", () =>
   inBank(0, function* ({ page, remote, stored, stores }) {
     const { sockets, use } = yield* page("service", { timeout: 5000 })
     yield* use(remote.deposit(at(1)))
@@ -280,7 +283,7 @@ it("sends no result of a named store to a user whose login has ended, also on a 
     expect(pages.map(({ live }) => live.snapshot().latest(files))).toEqual([Exit.succeed(1), Exit.succeed(0)])
   }))
 
-it.each(["is followed", "is new"])("a query that %s, and whose right hangs in its store, holds up no other", (when) =>
+it.each(["is followed", "is new"])("a query that %s, and whose permission check hangs, delays no other", (when) =>
   inBank(apart, function* ({ api, local, page, remote, stores }) {
     yield* local(Permissions.permissions.set("login:ada", { functions: ["audit"] }))
     const { live, valueOf } = yield* page("ada")
@@ -299,7 +302,7 @@ it.each(["is followed", "is new"])("a query that %s, and whose right hangs in it
   })
 )
 
-it("takes a further query on an open stream while the server's own store is down", () =>
+it("a client can add a query to its open stream while the server's own store is down", () =>
   inBank(apart, function* ({ page, remote, stores }) {
     const { live, valueOf } = yield* page("ada")
     const queries = [1, 2].map((index) => remote.balance.with(at(index)))
@@ -312,7 +315,7 @@ it("takes a further query on an open stream while the server's own store is down
     expect(queries.map(valueOf)).toEqual([0, 0])
   }))
 
-it("brings a result whose frame has lost a read, although its partition was never down", () =>
+it("a result becomes current again after one read of its frame has failed, without an outage", () =>
   inBank(0, function* ({ page, remote, stores }) {
     const { live, use, valueOf } = yield* page("ada")
     const balance = remote.balance.with(at(1))
@@ -326,7 +329,7 @@ it("brings a result whose frame has lost a read, although its partition was neve
     expect(valueOf(balance)).toBe(0)
   }))
 
-it("delays a frame only once for stores that hang together", () =>
+it("stores that hang together delay a frame only once", () =>
   inBank(apart, function* ({ page, remote, stores }) {
     const { live, use } = yield* page("ada")
     for (const index of indexes) live.subscribe(remote.balance.with(at(index)))
@@ -335,7 +338,7 @@ it("delays a frame only once for stores that hang together", () =>
     expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(noticeMillis + usualMillis)
   }))
 
-it("names the partition that is down also for a call with an idempotency key", () =>
+it("a call with an idempotency key also fails with PartitionDown", () =>
   inBank(0, function* ({ page, remote, stores }) {
     const { use } = yield* page("service", { timeout: 3000 })
     stores[1]!.stop("fails")

@@ -1,4 +1,7 @@
-/** Live queries and mutations in partitions, whose versions can't be compared. */
+/**
+ * Live queries and mutations of browser clients keep read-your-writes across partitions, although versions of different
+ * partitions can't be compared. The progress is the stored record of which mutations of a client have ended.
+ */
 import { Cause, Effect, Equal, Exit, Fiber, Latch, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { until } from "@weft/domain/test/until"
@@ -55,7 +58,7 @@ describe("live queries in partitions", () => {
     )
   )
 
-  it("have all earlier commits after a write, even those of which the server has not heard", () =>
+  it("show all earlier commits after a write, even those that the server was not notified of", () =>
     run(
       Effect.gen(function* () {
         const { client, onSecond } = yield* world({}, { isSilent: true })
@@ -133,7 +136,7 @@ describe("mutations in the user's partition", () => {
       })
     ))
 
-  it("have their progress there, so a page never shows a change before its mutation has ended", () =>
+  it("store their progress there, so a client never shows a change before its mutation has ended", () =>
     run(
       Effect.gen(function* () {
         const { page } = yield* pagesOf({ isOwnStoreApart: true })
@@ -147,10 +150,10 @@ describe("mutations in the user's partition", () => {
       })
     ))
 
-  it("end by their progress there, at a server that has not answered them", () =>
+  it("end when the progress shows them, even if the server has not responded yet", () =>
     run(
       Effect.gen(function* () {
-        // The second server holds up the copy of the mutation, but serves the queries.
+        // The second server blocks the retry of the mutation, but serves the queries.
         const gate = Latch.makeUnsafe()
         const myDouble = ServerFunction.make("myDouble", {
           payload: {},
@@ -173,7 +176,7 @@ describe("mutations in the user's partition", () => {
       })
     ))
 
-  it.each([nameIn(0), ada])("refuse a mutation that would run elsewhere, and go on (%s)", (user) =>
+  it.each([nameIn(0), ada])("are refused if they would run elsewhere, and later ones still run (%s)", (user) =>
     run(
       Effect.gen(function* () {
         const { page } = yield* pagesOf()

@@ -1,4 +1,7 @@
-/** Each rule by which a server finds the store of a call, or refuses the call. */
+/**
+ * `Router`: each rule by which a server finds the store of a call, or refuses the call. A per-user function chooses its
+ * partition by the caller, not by its payload.
+ */
 import { Context, Effect, Exit, Layer, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as InprocBackend from "@weft/backends/InprocBackend"
@@ -71,7 +74,7 @@ const test = (name: string, body: () => Effect.fn.Return<void, unknown, any>) =>
 const inBank = 'partition 0 of "Bank"'
 const elsewhere = expect.stringContaining("run in one store")
 
-test("a mutation runs only in the set and by the key of the first function of the user", function* () {
+test("a mutation is refused unless its partitions and key are those of the first per-user function", function* () {
   const call = yield* routerOf()
   const locations = yield* Effect.forEach(["deposit", "order", "tip", "visit", "pay"] as const, (name) => call(name))
   expect(locations).toEqual([
@@ -83,7 +86,7 @@ test("a mutation runs only in the set and by the key of the first function of th
   ])
 })
 
-test("other calls run where they belong, and so do mutations of a named store", function* () {
+test("plain calls run in their own partition or store, and so do mutations of a named store", function* () {
   const call = yield* routerOf()
   const locations = yield* Effect.forEach(["order", "tip", "pay", "visit"] as const, (name) =>
     call(name, { isMutation: false })
@@ -91,14 +94,14 @@ test("other calls run where they belong, and so do mutations of a named store", 
   expect([...locations, yield* call("file")]).toEqual(['partition 0 of "Shop"', inBank, inBank, "Store", "Store"])
 })
 
-test("mutations run on Store without a function of the user, and for a visitor, but not after another error", function* () {
+test("mutations use Store without a per-user function or a login, but fail on other errors", function* () {
   expect(yield* (yield* routerOf(["pay", "visit"]))("visit")).toBe("Store")
   const visit = (yield* routerOf())("visit")
   expect(yield* Effect.provideService(visit, User, unauthenticated("Log in"))).toBe("Store")
   expect(yield* Effect.provideService(visit, User, unavailable("No users"))).toContain("No users")
 })
 
-test("a caller without the right learns nothing else", function* () {
+test("a caller without permission gets the denial, not a routing error", function* () {
   const call = yield* routerOf()
   const permit = () => denied("No right")
   expect(yield* call("pay", { permit })).toContain("No right")
@@ -108,25 +111,25 @@ test("a caller without the right learns nothing else", function* () {
     ).toContain("No right")
 })
 
-test("an error of the search for a partition is redacted", function* () {
+test("an error while finding the partition is redacted", function* () {
   const call = (yield* routerOf())("pay", { isMutation: false, redact: () => denied("Redacted") })
   expect(yield* Effect.provideService(call, User, unavailable("No users"))).toContain("Redacted")
 })
 
-test("the payload of another release stops only a search that needs it", function* () {
+test("an undecodable payload fails routing only if the partition depends on it", function* () {
   const payload = yield* Schema.decodeEffect(checkedPayload({ account: Schema.String }, true))({ account: 1 })
   const call = yield* routerOf()
   expect(yield* call("pay", { isMutation: false, payload })).toContain("can't find the partition")
   expect(yield* call("deposit", { isMutation: false, payload })).toBe(inBank)
 })
 
-test("a page's progress is in the user's partition, and that of a visitor on Store", function* () {
+test("the progress of mutations is in the user's partition, or in Store without a login", function* () {
   const { ofMutations } = new Router(api, [["deposit", memberOf("deposit")]], yield* Effect.context<Scope.Scope>())
   expect(yield* ofMutations).toMatchObject({ name: "Bank", index: 0 })
   expect(yield* Effect.provideService(ofMutations, User, unauthenticated("Log in"))).toBeUndefined()
 })
 
-test("only a lock in the server's store stops a call, and only one that runs in a partition", function* () {
+test("a call is refused only if it runs in a partition under a lock of the server's store", function* () {
   const call = yield* routerOf()
   const lockIn = ({ engine }: Store["Service"]) => Effect.provideService(Fences, [{ engine } as never])
   const [own, other] = [lockIn(yield* Store), lockIn(yield* Effect.provide(Store, Shop.at(0)))]
@@ -151,7 +154,7 @@ test("an error of a partition's Layer that no client can decode is a defect", fu
   expect(yield* Effect.exit(servicesOf({ partitions, name: "Bank", index: 0 }))).toEqual(Exit.die("broken"))
 })
 
-it("an API has partitions by a function or by a query", () => {
+it("hasPartitions is true if a function or a query of the API has a partition", () => {
   const balance = ServerQuery.make("balance", { ...plain, partition: { of: Bank, by: me } })
   expect([{ a: api.pay }, { balance }, { a: api.visit }].map(hasPartitions)).toEqual([true, true, false])
 })

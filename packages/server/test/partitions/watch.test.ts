@@ -1,4 +1,7 @@
-/** The rules by which a server notices that a store is down, and what it allows then. In simulated time. */
+/**
+ * `PartitionWatch`: how a server notices by probes (test reads) that a store is down, and what it allows then. In
+ * simulated time.
+ */
 import { Context, Effect, Exit, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
@@ -40,7 +43,7 @@ describe("the watch of a partition", () => {
   const test = (name: string, body: (given: Effect.Success<typeof setUp>) => Effect.fn.Return<void, unknown>) =>
     it(name, () => new Sim().run(Effect.scoped(Effect.flatMap(setUp, (given) => Effect.gen(() => body(given))))))
 
-  test("does not probe for quick calls, for answers, or at rest", function* ({ state, watch }) {
+  test("does not probe for quick calls, for refusals, or when idle", function* ({ state, watch }) {
     for (const call of [Effect.sleep(100), Effect.fail(busy), Effect.fail(invalidInput("No"))]) {
       const all = [watch.call(call), watch.call(call), watch.read(call)]
       expect(yield* Effect.forEach(all, codeOf, { concurrency: 3 })).toEqual(Array(3).fill(yield* codeOf(call)))
@@ -49,7 +52,7 @@ describe("the watch of a partition", () => {
     expect(state.probes).toBe(0)
   })
 
-  test("probes once for slow calls, each time, and interrupts none", function* ({ state, watch }) {
+  test("probes once for overlapping slow calls, and interrupts none", function* ({ state, watch }) {
     const slow = watch.call(Effect.sleep("3 seconds"))
     yield* Effect.all([slow, Effect.delay(slow, 100)], { concurrency: 2 })
     expect(state).toMatchObject({ probes: 1, changes: 0 })
@@ -77,7 +80,7 @@ describe("the watch of a partition", () => {
     expect(yield* codeOf(watch.call(Effect.delay(invalidInput("No"), "3 seconds")))).toBe("InvalidInput")
   })
 
-  test("is up if it answers a probe with an error, and keeps the code of an error", function* ({ state, watch }) {
+  test("stays up if a probe is refused, and preserves the code of an error", function* ({ state, watch }) {
     for (const response of [busy, denied("No")]) {
       state.response = response
       const errors = [gone, unavailable("Later", { code: "Restoring" }), lostReply]
@@ -102,7 +105,7 @@ describe("the watch of a partition", () => {
     expect(watch.isDown).toBe(true)
   })
 
-  test("is down if its replica answers, but no leader", function* ({ watches }) {
+  test("is down if its replica responds, but no leader does", function* ({ watches }) {
     const replica = storeOf({
       capabilities: { reads: "local" },
       read: () => Effect.succeed({ version: 1 }),
@@ -127,7 +130,7 @@ describe("the watch of a partition", () => {
     expect(probes).toEqual([1, 2, 3, 3, 4])
   })
 
-  test("is one for each partition of each set, and for the server's store", function* ({ store, watch, watches }) {
+  test("exists once for each partition, and once for the server's store", function* ({ store, watch, watches }) {
     const [bank, shop] = [0, undefined].map((own) => ({
       stores: { indexOf: () => own },
       servicesAt: () => Effect.never
@@ -150,7 +153,7 @@ it.each([
   ["local", 6, true, { _tag: "Committed", version: 5 }, "behind"],
   ["local", 0, true, { _tag: "Conflict", version: 5 }, "behind"]
 ])(
-  "the present of %s reads, from version %i on (after others: %s, %j) is %s",
+  "presentOf with %s reads, minimum version %i, after others: %s and leader's reply %j gives %s",
   (reads, least, isAfter, reply, result) => {
     const backend = {
       capabilities: { reads },
@@ -163,7 +166,7 @@ it.each([
   }
 )
 
-it("without its own store, a server lets only those go on whose rights it knows", () => {
+it("without its own store, a server admits only callers whose permissions it already knows", () => {
   const endUser = (functions: Array<string>, confirm?: boolean) =>
     ({
       _tag: "EndUser",

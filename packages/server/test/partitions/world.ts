@@ -151,7 +151,7 @@ export const remote = Collections.remote(bank)
 export interface Setting {
   /** By default, the servers' own store is partition 0. */
   readonly isOwnStoreApart?: boolean
-  /** Whether the stores tell no server of the other one's commits. */
+  /** If true, a server is not notified of the other server's commits. */
   readonly isSilent?: boolean
   /** Members that the second server has instead of those in `bank`. */
   readonly changedOnSecond?: Partial<Record<keyof typeof bank, unknown>>

@@ -1,6 +1,7 @@
 /**
- * The law of two releases, over generated pairs of declarations and real WebSockets. A value arrives as it was sent, or
- * the call fails as `Outdated`, changes nothing, and the connection says so. A compatible change refuses nothing.
+ * Property test of a client and a server whose releases declare a function or query differently, over generated pairs
+ * of Schemas and real WebSockets. A value arrives as it was sent, or the call fails as `Outdated`, changes nothing, and
+ * the connection says so. A compatible change refuses nothing.
  */
 import { Effect, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -140,7 +141,7 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
     const page = yield* openPage(own.api, ports.get(servers[0]!)!)
     for (const server of servers) {
       if (server !== servers[0]) yield* page.moveTo(ports.get(server)!)
-      // The first call leaves before the page has compared anything.
+      // The first call leaves before the client has compared its declarations with the server's.
       const all = Object.keys(ways) as Array<keyof typeof ways>
       for (const way of random.shuffle(server === own ? all : [...all, ...all]))
         outcomes.push(yield* checkCall(page, own, server, way))

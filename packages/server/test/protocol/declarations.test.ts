@@ -1,4 +1,7 @@
-/** What a page sees of a server of another release. `declarations.simulation.test.ts` has the law. */
+/**
+ * A browser client (`page`) calls a server of another release, whose declarations differ. A call that could be misread
+ * fails as `Outdated`. `declarations.simulation.test.ts` has the property test.
+ */
 import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, DList, DMap, DRef } from "@weft/domain"
@@ -56,7 +59,7 @@ it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
   )
 )
 
-it("a page that would misread a result does not get it by its idempotency key", () =>
+it("a client that would misread a result does not get it by its idempotency key", () =>
   run(
     Effect.gen(function* () {
       const returning = (success: Schema.Codec<string, string>) => ({
@@ -73,7 +76,7 @@ it("a page that would misread a result does not get it by its idempotency key", 
     })
   ))
 
-it("a caller without the right learns nothing of the server's Schema", () =>
+it("a caller without permission learns nothing of the server's Schema", () =>
   run(
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
@@ -107,7 +110,7 @@ it.for([
   )
 )
 
-it("a mutation that does not fit, or whose function is gone, blocks no later one", () =>
+it("a mutation that is incompatible, or whose function is gone, blocks no later one", () =>
   run(
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
@@ -125,7 +128,7 @@ it("a mutation that does not fit, or whose function is gone, blocks no later one
     })
   ))
 
-it("a read of a collection loses no field of what it looks for", () =>
+it("a read fails as Outdated if its key or value has a field that the server lacks", () =>
   run(
     Effect.gen(function* () {
       const holding = (fields: Fields, key: Schema.Codec<any, readonly [number] | readonly [number, string]>) => ({
@@ -143,7 +146,7 @@ it("a read of a collection loses no field of what it looks for", () =>
     })
   ))
 
-it("a template loses no field, and so takes no other tuple", () =>
+it("a take fails if its template has a field that the server lacks, and takes no other tuple", () =>
   run(
     Effect.gen(function* () {
       const holding = (fields: Fields) => ({
@@ -158,7 +161,7 @@ it("a template loses no field, and so takes no other tuple", () =>
     })
   ))
 
-it("a signature that no Schema has is refused", () => {
+it("a malformed, cyclic or oversized signature counts as incompatible", () => {
   const member = memberOf("fn", taking({ a: NullOr(Schema.Struct({ b: Int })) }).fn)
   const { text } = member.signature!()
   const cyclic = JSON.parse(text)
@@ -186,7 +189,7 @@ const showing = (success: Schema.Codec<any, any>, error: Schema.Codec<any> = Sch
   })
 })
 
-it("a new column leaves an old tab its last result, but a new error does not", () =>
+it("an old client keeps its last result if the new one has an unknown literal, but not on an unknown error", () =>
   run(
     Effect.gen(function* () {
       const { local, serve } = yield* oneStore()
@@ -222,7 +225,7 @@ it("a new column leaves an old tab its last result, but a new error does not", (
     })
   ))
 
-it("an idle page, and a new one, hear that the server has lost its store, and that it is back", () =>
+it("an idle client, and a new one, learn that the server has lost its store, and that it is back", () =>
   run(
     Effect.gen(function* () {
       const [memory, isUp] = [MemoryBackend.make(), Latch.makeUnsafe(true)]
@@ -241,7 +244,7 @@ it("an idle page, and a new one, hear that the server has lost its store, and th
     })
   ))
 
-it("a page is outdated at a server with another store", () =>
+it("a client becomes outdated if it reconnects to a server with another store", () =>
   run(
     Effect.gen(function* () {
       const own = taking({})

@@ -1,4 +1,4 @@
-/** What is too long for one message of a server. */
+/** What a server does with changes and stream chunks that exceed the size limit of one message. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
@@ -10,7 +10,7 @@ import { layerSerialization } from "../../src/protocol/store/StoreRpcs.ts"
 
 const value = new Value(new Uint8Array(50 * 1024 * 1024))
 
-/** A commit with as many values of 50 MiB. */
+/** A commit with `values` values of 50 MiB. */
 const commit = (version: number, values: number): Change => ({
   _tag: "Commit",
   version,
@@ -19,7 +19,7 @@ const commit = (version: number, values: number): Change => ({
   changes: Array.from({ length: values }, (_, i) => ({ key: String(i), before: { value, version: 1 } }))
 })
 
-it("changes are sent in several, and a commit that is too long by itself is a gap", async () => {
+it("changes are split into several messages, and a commit too long for one becomes a Gap", async () => {
   const progress: Change = { _tag: "Progress", version: 7 }
   const all = [commit(1, 1), commit(2, 1), commit(3, 1), commit(4, 3), commit(5, 2), commit(6, 1), progress]
   const messages = await Effect.runPromise(Stream.runCollect(Stream.chunks(inMessages(Stream.fromIterable(all)))))

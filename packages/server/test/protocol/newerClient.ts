@@ -1,6 +1,6 @@
 /**
- * A program of the next version, which `newerClient.processes.test.ts` runs beside changed sources. It uses today's servers, and
- * prints the outcome of each call.
+ * A program of the next version, which `newerClient.processes.test.ts` runs with modified sources. It uses today's
+ * servers, and prints the outcome of each call.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -36,7 +36,7 @@ const cases: ReadonlyArray<Case> = [
   ["another type", String, Int, 4, false]
 ]
 
-it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, isCompatible) => {
+it.each(cases)("a write stores its value intact, or fails: %s", (_, ofServer, ofClient, value, isCompatible) => {
   const apiOf = (value: Schema.Codec<any>) => ({ notes: DMap.make("notes", { key: String, value }) })
   const [theirs, ours] = [apiOf(ofServer), apiOf(ofClient)]
   return run(
@@ -219,7 +219,7 @@ it("an item that a client can't read is not taken", () =>
     })
   ))
 
-it("the clients of a server that drop has fenced off can't write", () =>
+it("the clients of a server can't write after another process has dropped the collections", () =>
   run(
     Effect.gen(function* () {
       const api = withUrl(City)
@@ -278,7 +278,7 @@ it("a value that fails its own check once it is encoded is invalid input, and no
 it.each([
   ["throws", throwing],
   ["is forbidden", decodedBy(SchemaGetter.transformEffect(() => Effect.fail(new SchemaIssue.Forbidden({}))))]
-])("a client whose decoder %s can only write, so it passes on the server's refusal", (_, ofClient) =>
+])("a client whose decoder %s can only write, so it reports the server's refusal", (_, ofClient) =>
   run(
     Effect.map(refusalsOf(String.check(Schema.isMinLength(2)), ofClient, "x"), ([set]) =>
       expect(outcomeOf(set!)).toBe("Outdated")

@@ -64,7 +64,7 @@ describe("collections that differ between client and server", () => {
       })
     ))
 
-  it("an error that the client does not know", () => {
+  it("an error that the client does not know becomes Denied", () => {
     const Newer = RpcGroup.make(
       Rpc.make("added.get", {
         success: Schema.Int,
@@ -79,7 +79,7 @@ describe("collections that differ between client and server", () => {
   })
 })
 
-it("a store without one of the calls", () =>
+it("a call that the server of a raw store lacks fails with Denied", () =>
   run(
     Effect.gen(function* () {
       const port = yield* listen(
@@ -105,7 +105,7 @@ describe("ranges of protocols", () => {
     expect(outcome(range(2, 5), range(1, 2))).toBe(2)
   })
 
-  it("without one, the error names both ranges and the side to upgrade", () => {
+  it("if they don't overlap, the error names both ranges and the side to upgrade", () => {
     expect(outcome(range(1, 1), range(2, 3))).toMatch(/protocol 1 and the server protocols 2 to 3.*on the client/)
     expect(outcome(range(4, 5), range(2, 3))).toMatch(/protocols 4 to 5.*on the server/)
   })

@@ -27,7 +27,7 @@ const unread = { key: undefined, error: storeError(new Undecodable({ message: "n
 const snapshot: Followed<string, number> = { _tag: "Snapshot", version: 1, entries: [["a", 1]], unreadable: [unread] }
 const position = { version: 2, index: 0, origin: { client: "s", sequence: 1 }, isLocal: true, atMillis: 0 }
 
-it("clients hear of entries that the server's program cannot read", () => {
+it("the events of `follow` about unreadable entries survive a JSON round trip", () => {
   for (const sent of [snapshot, { _tag: "Unreadable", ...unread, ...position, isPresent: true } as const]) {
     expect(decode(JSON.stringify(Schema.encodeSync(json)(sent)))).toEqual(sent)
   }

@@ -1,4 +1,7 @@
-/** The calls of a function behind a slow one. The servers have their default limits. */
+/**
+ * `PipelinedCall.ts`: a client's calls of one function commit in their order, so a slow call holds up the later ones.
+ * These must keep their order, run again rarely, and delay nothing else. The servers have their default limits.
+ */
 import { Array, Effect, Fiber, Option, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DMap } from "@weft/domain"
@@ -10,7 +13,7 @@ const orders = DMap.make("orders", { key: Schema.Int, value: Schema.Int })
 
 let runs = 0
 
-/** Takes `millis`, and counts up one key. */
+/** Takes `millis`, and increments one key. */
 const place = ServerFunction.make("place", {
   payload: { key: Schema.Int, millis: Schema.Int },
   success: Schema.Void,
@@ -66,13 +69,13 @@ it.each([
   })
 )
 
-it("a call that takes longer than a burst may wait fails no later call, and none of another client", () =>
+it("a call of 19 seconds makes no later call fail, and delays no call of another client", () =>
   withApi(api, function* ({ connect, serve }) {
     yield* serve("server")
     const [slow, other] = [yield* connect("server"), yield* connect("server")]
     const errors = yield* Effect.forkChild(errorsOf(slow, 100, withSlowCall(60, 19_000)))
     yield* Effect.sleep(5000)
-    // They take 200 ms if all run at once.
+    // They take 200 ms if all run concurrently.
     const burst = Effect.forEach(Array.range(100, 107), (key) => remote.place({ key, millis: 200 }), { concurrency: 8 })
     yield* Effect.timeout(other.use(burst), 350)
     expect(yield* Fiber.join(errors)).toEqual([])
@@ -85,7 +88,7 @@ it("the calls behind a slow one whose commit conflicts run again together", () =
     yield* serve("server", 10)
     const client = yield* connect("server")
     yield* client.use(remote.orders.size)
-    // The server has no time to hear of this write before it sends the commit of the slow call.
+    // The server has no time to learn of this write before it sends the commit of the slow call.
     yield* Effect.forkChild(Effect.delay(local(orders.set(10, 5)), 10 * 50 + 1400 + 15))
     expect(yield* errorsOf(client, 50, withSlowCall(100, 1400))).toEqual([])
     expect(yield* local(orders.get(10))).toEqual(Option.some(6))
@@ -106,11 +109,11 @@ it("a burst of slow calls that conflict is refused, although some of them are al
   withApi(api, function* ({ connect, serve }) {
     yield* serve("server", 10)
     const errors = yield* errorsOf(yield* connect("server"), 0, Array.replicate({ key: 0, millis: 2000 }, 40))
-    // Those that have got a permit run until their client gives up.
+    // Those that have a permit run until their client gives up.
     expect(errors.filter((tag) => tag === "Overloaded").length).toBeGreaterThanOrEqual(20)
   }))
 
-it("slow calls that conflict with each other are still refused before their time is over", () =>
+it("slow calls that conflict with each other are still refused before they time out", () =>
   withApi(api, function* ({ connect, serve }) {
     yield* serve("server")
     const errors = yield* errorsOf(yield* connect("server"), 500, Array.replicate({ key: 0, millis: 1200 }, 60))

@@ -1,4 +1,7 @@
-/** The memory that pages may take. `crowds.processes.test.ts` compares the estimates with a real heap. */
+/**
+ * A server limits the memory that browser clients take, and drops the greediest first. A visitor is a client that is
+ * not logged in. `underLoad.processes.test.ts` compares the estimates with a real heap.
+ */
 import type { IncomingMessage } from "node:http"
 import { Effect, Exit, Layer } from "effect"
 import { expect, it } from "vitest"
@@ -50,7 +53,7 @@ it.for(Object.entries(greeds))("a visitor with %s loses its connection, and othe
   )
 )
 
-it("only the queries beyond maxLiveBytes fail, also if they are shared or grow, and their bytes come back", () =>
+it("only the queries beyond maxLiveBytes fail, also if they are shared or grow, and their bytes are freed", () =>
   run(
     Effect.gen(function* () {
       const { locally, port } = yield* start({ maxLiveBytes: 350_000, maxClientBytes: 3e6 })
@@ -70,7 +73,7 @@ it("only the queries beyond maxLiveBytes fail, also if they are shared or grow, 
     })
   ))
 
-it("the waits of one visitor don't use up the bytes of calls of the others", () =>
+it("the live queries of one visitor don't use up maxUserQueueBytes for other visitors", () =>
   run(
     Effect.gen(function* () {
       const { port } = yield* start({ maxUserQueueBytes: 20_000 })
@@ -111,7 +114,7 @@ it("a flood of messages leaves iterations of the event loop to other users and a
   return sim.run(Effect.map(all, () => expect(order.slice(0, 4)).toEqual(["flood", "ada", "flood", "visitor"])))
 })
 
-it("a shared result counts once, the greediest user and address lose, and nothing stays behind", () => {
+it("a shared result counts once, the greediest user and address are evicted, and nothing leaks", () => {
   const [memory, shared, evicted] = [new Memory({ maxClientBytes: 100 }), { bytes: 20 }, [] as Array<string>]
   const open = (user: string, address: string, bytes: number) => {
     const account = new Account(memory, "", () => evicted.push(`${address} ${bytes}`))
@@ -141,7 +144,7 @@ it.for([
   ["10.0.0.1", "198.51.100.1, 192.0.2.1:4711, 10.0.0.2", "192.0.2.1"],
   ["::1", "192.168.0.7", "192.168.0.7"],
   ["2001:db8::5:6:7:8", undefined, "2001:db8:0:0"]
-])("a request from %s for %s is one of %s", ([remoteAddress, forwarded, expected]) => {
+])("a request from %s with X-Forwarded-For %s counts as coming from %s", ([remoteAddress, forwarded, expected]) => {
   const request = { socket: { remoteAddress }, headers: { "x-forwarded-for": forwarded } }
   // The function reads only these fields.
   expect(visitorAddress(request as unknown as IncomingMessage)).toBe(expected)

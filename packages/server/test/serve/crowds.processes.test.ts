@@ -1,4 +1,7 @@
-/** A real server under a crowd, at full size only. `clientMemory.test.ts` and `loginQueue.test.ts` are the short forms. */
+/**
+ * A real server with thousands of browser clients, some of them greedy. Runs only with `WEFT_SCALE=full`.
+ * `clientMemory.test.ts` and `loginQueue.test.ts` are the short forms.
+ */
 import { fork } from "node:child_process"
 import { join } from "node:path"
 import { Duration, Effect } from "effect"
@@ -53,7 +56,7 @@ const connectionsOf: Readonly<Record<string, number>> = { "an unfinished line": 
 const kinds = Object.keys(greeds)
 
 describe.runIf(isFullScale)("a server with a heap of 512 MB", () => {
-  it("has 1,000 pages back after a restart", () =>
+  it("serves 1,000 browser clients again after a restart", () =>
     run(
       Effect.gen(function* () {
         const { port, serve } = yield* site
@@ -70,7 +73,7 @@ describe.runIf(isFullScale)("a server with a heap of 512 MB", () => {
       })
     ))
 
-  it.for([...kinds, "all of these"])("serves a user beside visitors with %s", (name) =>
+  it.for([...kinds, "all of these"])("still serves a user while flooded by visitors with %s", (name) =>
     run(
       Effect.gen(function* () {
         const { port, serve } = yield* site

@@ -89,7 +89,7 @@ const inMemory = <A, E>(program: Effect.Effect<A, E, Scope.Scope | Store>, store
   run(Effect.provide(program, store))
 
 describe("a user of served collections", () => {
-  it("may use what an administrator has allowed, until the right is taken away", () =>
+  it("may use what an administrator has allowed, until the permission is revoked", () =>
     inMemory(
       Effect.gen(function* () {
         const shared = yield* Effect.context<Store>()
@@ -122,7 +122,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("can't go on waiting for a tuple without the right", () =>
+  it("stops waiting for a tuple, with Denied, when its permission is revoked", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -136,7 +136,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("gets the result of a call that is retried after the end of the right, but can't bring back the entry that it took", () =>
+  it("gets the result of a take that is retried after a revocation, but can't requeue the entry", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -154,7 +154,7 @@ describe("a user of served collections", () => {
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
           const id = { series: "me", sequence: 1 }
           expect(yield* Effect.flip(raw["notes.requeue"](id))).toMatchObject({ reason: { _tag: "Denied" } })
-          // A queue takes its own items back without the right.
+          // A queue takes its own items back without a permission.
           expect(yield* Effect.flip(raw["inbox.requeue"](id))).toMatchObject({ reason: { _tag: "InvalidInput" } })
           expect(yield* Effect.provide(notes.size, shared)).toBe(0)
           yield* Effect.provide(permissions.set("ada", { write: ["notes"] }), shared)
@@ -166,7 +166,7 @@ describe("a user of served collections", () => {
       Store.layer(MemoryBackend.layer({ limits: { valueBytes: 4_000 } }))
     ))
 
-  it("learns that a call of a tuple space took effect, even if it is retried after the end of the right", () =>
+  it("learns that a call of a tuple space took effect, even if it is retried after a revocation", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -189,7 +189,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("can't store anything without a right, not even by requeuing what it never took", () =>
+  it("can't store anything without a permission, not even by requeuing what it never took", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })

@@ -1,4 +1,4 @@
-/** A client leaves while it sends, and then the server resets the connection. */
+/** A TCP reset crashes no client, and makes no server log an error. */
 import * as net from "node:net"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -78,7 +78,7 @@ it("a server logs no error when a client resets its connection", () =>
       const url = `weft://127.0.0.1:${(proxy.address() as net.AddressInfo).port}`
       yield* Effect.scoped(Layer.build(RemoteStore.layer({ url })))
       yield* Effect.promise(() => reset.promise)
-      // The server has seen the reset before it answers the next client.
+      // The server has seen the reset before it responds to the next client.
       yield* Layer.build(RemoteStore.layer({ url }))
       expect(logged).toEqual([])
     })

@@ -152,7 +152,7 @@ describe("a mount", () => {
       })
     ))
 
-  it("leaves other WebSockets to the application, also on a socket of the Unix domain", () =>
+  it("leaves other WebSockets to the application, also on a Unix domain socket", () =>
     inStore(
       Effect.gen(function* () {
         const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-mount-"))
@@ -169,7 +169,7 @@ describe("a mount", () => {
     ))
 
   it.skipIf(!("shouldUpgradeCallback" in http.createServer()))(
-    "leaves each other offer of an upgrade to the routes",
+    "passes all other requests with an Upgrade header to the application's routes",
     () =>
       inStore(
         Effect.gen(function* () {
@@ -196,7 +196,7 @@ describe("a mount", () => {
       )
   )
 
-  it("BrowserClient says at once that a server of plain RPC needs another client", () =>
+  it("BrowserClient says immediately that a server of plain RPC needs another client", () =>
     inStore(
       Effect.gen(function* () {
         const plain = RpcServer.layerHttp({ group: Collections.rpcs(app), path: "/rpc", protocol: "websocket" })

@@ -1,4 +1,4 @@
-/** A server with more work than it can do, in simulated time. The store does 50 things a second. */
+/** Load shedding of an overloaded server, in simulated time. The store handles 50 operations a second. */
 import { Clock, Context, Effect, Fiber, Layer, Logger, Metric, Random, Schema, type Scope } from "effect"
 import * as Headers from "effect/http/Headers"
 import { ServerClient } from "effect/rpc/Rpc"
@@ -35,7 +35,7 @@ const simulate = <A, E>(program: (sim: Sim.Sim) => Effect.Effect<A, E, Scope.Sco
   )
 }
 
-/** Does one thing after the other. */
+/** Simulates a device that handles one operation at a time. */
 const makeDevice = (sim: Sim.Sim) => {
   let freeMillis = 0
   const occupy = (millis: number) =>

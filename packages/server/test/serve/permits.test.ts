@@ -1,4 +1,7 @@
-/** Work that is more than one call: the runs of live queries, and the calls of a job's handler. */
+/**
+ * How a server's concurrency limits apply to work that spans several calls: the runs of live queries, and the calls of
+ * a job's handler.
+ */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -15,7 +18,7 @@ import { twoServers } from "../support/twoServers.ts"
 
 const counter = DCounter.make("counter")
 
-it("live queries run only as many at once as calls would", () =>
+it("the runs of live queries have the same concurrency limit as calls", () =>
   run(
     Effect.gen(function* () {
       const gate = yield* Deferred.make<void>()
@@ -41,7 +44,7 @@ it("live queries run only as many at once as calls would", () =>
         Effect.sync(() => begun),
         (count) => count >= 8
       )
-      // The server has begun all earlier calls of the connection when it answers this one.
+      // The server has begun all earlier calls of the connection when it responds to this one.
       yield* use(remote.counter.add(1))
       expect(begun).toBeLessThan(50)
       yield* Deferred.succeed(gate, undefined)

@@ -32,7 +32,7 @@ const pipelineOf = (pipeline: string) => {
 
 const outage = Effect.fail(unavailable("the store does not answer"))
 
-it.effect("a call behind a failed one is refused, although a new copy of that one has arrived", () =>
+it.effect("a call behind a failed one is refused, although a retry of the failed one has arrived", () =>
   Effect.gen(function* () {
     const [call, first, second] = [pipelineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
     const failing = yield* call(1, Effect.andThen(first.await, outage))
@@ -44,7 +44,7 @@ it.effect("a call behind a failed one is refused, although a new copy of that on
   }).pipe(withServices)
 )
 
-it.effect("a new copy of the first call does not let the third pass the second", () =>
+it.effect("a retry of the first call does not let the third overtake the second", () =>
   Effect.gen(function* () {
     const call = pipelineOf("passes")
     for (const number of [1, 2]) yield* Fiber.join(yield* call(number, outage))
@@ -54,7 +54,7 @@ it.effect("a new copy of the first call does not let the third pass the second",
   }).pipe(withServices)
 )
 
-it.effect("a new copy of the first call does not hide the second, which still runs, from the third", () =>
+it.effect("a retry of the first call does not hide the second, which still runs, from the third", () =>
   Effect.gen(function* () {
     const [call, second] = [pipelineOf("hides"), Latch.makeUnsafe()]
     yield* Fiber.join(yield* call(1, outage))
@@ -66,7 +66,7 @@ it.effect("a new copy of the first call does not hide the second, which still ru
   }).pipe(withServices)
 )
 
-it.effect("a call with a stored result does not let the third pass a first that has failed", () =>
+it.effect("a call with a stored result does not let the third overtake a first that has failed", () =>
   Effect.gen(function* () {
     const call = pipelineOf("stored")
     yield* Fiber.join(yield* call(1, outage))
@@ -75,7 +75,7 @@ it.effect("a call with a stored result does not let the third pass a first that 
   }).pipe(withServices)
 )
 
-it.effect("if a whole burst fails, each failure is told only to the next call", () =>
+it.effect("if a whole burst fails, each failure is reported only to the next call", () =>
   Effect.gen(function* () {
     const [pipelines, client, lost] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]
     let told = 0

@@ -1,4 +1,4 @@
-/** The limits of a server over real sockets: who gets a connection, and what a client makes of a refusal. */
+/** The limits of a server over real sockets: who gets a connection, and how a client handles a refusal. */
 import { Context, Effect, Fiber, Latch, Layer, Redacted, Schema } from "effect"
 import { HttpServer } from "effect/http/HttpServer"
 import { SocketServer } from "effect/socket/SocketServer"
@@ -81,7 +81,7 @@ describe("connections", () => {
     expect(new Set(losers.map((each) => (typeof each === "object" ? each.user : each)))).toEqual(
       new Set([undefined, "greedy"])
     )
-    // A look at all users for each of these would take minutes.
+    // A scan of all users for each of these would take minutes.
     for (let i = 0; i < users; i++) if (permits.add(`late ${i}`, "") !== "full") expect.unreachable()
     permits.remove("user 7", "user 7")
     expect([permits.add("user 8", "second"), permits.add("late", "late")]).toEqual([
@@ -123,7 +123,7 @@ describe("connections", () => {
     )
   )
 
-  it("the WebSocket of the page is not closed for unauthenticated connections", () =>
+  it("the dashboard's WebSocket is not closed to make room for unauthenticated connections", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serveHttp({ maxConnections: 2, handshakeTimeout: forEver })

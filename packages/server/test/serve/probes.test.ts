@@ -1,4 +1,7 @@
-/** What a server does to notice a lost store, and what that costs while nothing happens. */
+/**
+ * A server probes its store to notice an outage (`watchStore`), and sends and schedules little while it is idle. A
+ * store is late if reads or commits hang, and lost if reads do.
+ */
 import { EventEmitter } from "node:events"
 import type * as net from "node:net"
 import { PassThrough } from "node:stream"
@@ -93,7 +96,7 @@ it("a server has no timer and makes no call before its first client, and after i
     })
   ))
 
-it("the first client after a rest learns in its handshake that the store is late", () =>
+it("the first client after an idle period learns in its handshake that the store is late", () =>
   simulate(
     Effect.fnUntraced(function* () {
       const store = yield* watched(undefined)
@@ -132,7 +135,7 @@ it.for(["reads", "commits"])("if the %s of all stores hang, each server notices 
   )
 )
 
-it("one store that hangs makes no other lost, and keeps none from probing", () =>
+it("one store that hangs does not make the others count as lost, or stop their probes", () =>
   simulate(
     Effect.fnUntraced(function* () {
       const [first, ...others] = yield* inUse(5, {})
@@ -148,7 +151,7 @@ it("one store that hangs makes no other lost, and keeps none from probing", () =
     })
   ))
 
-it("a page that sends nothing needs no timer, and is told when the store is lost and when it is back", () =>
+it("an idle browser client needs no timer, and is notified when the store is lost and when it is back", () =>
   simulate(
     Effect.fnUntraced(function* (timersIn) {
       const idle = yield* keepAlive(() => ({}))

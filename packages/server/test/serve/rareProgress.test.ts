@@ -1,4 +1,7 @@
-/** What a client's stream gets of the commits of other keys. */
+/**
+ * `changesWithRareProgress`: a client's change stream learns of commits to other keys only through an occasional
+ * `Progress`, which has their version.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Queue, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"

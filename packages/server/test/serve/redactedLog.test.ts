@@ -4,7 +4,7 @@ import { TestClock } from "effect/testing"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { redactErrors } from "../../src/serve/errors/redactErrors.ts"
 
-it.effect("the log gets each hidden message once, up to a limit in each interval", () => {
+it.effect("redactErrors logs each message that it hides once, up to a limit in each interval", () => {
   const lines: Array<string> = []
   const redact = redactErrors("pay")
   const fail = (n: number) => redact(invalidInput(`${"details ".repeat(100)}of key ${n}`))

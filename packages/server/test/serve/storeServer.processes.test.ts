@@ -15,7 +15,7 @@ import { directory, weftServe } from "../support/serveProcess.ts"
 
 const total = DRef.make("total", { value: Schema.Int, initial: 0 })
 
-it("an address that is none is refused before anything is sent", () =>
+it("an invalid address is refused before anything is sent", () =>
   run(
     Effect.forEach(["weft://", "http://host", "weft://host:99999", "weft://%zz@host", "weft://a,,b"], (url) =>
       Effect.map(Effect.flip(version({ url })), ({ reason }) => expect(reason._tag, url).toBe("InvalidInput"))
@@ -43,7 +43,7 @@ const setups = {
   })
 }
 
-describe("clients go on while servers are killed and started again, and each commit counts once", () => {
+describe("clients continue while servers are killed and started again, and each commit counts once", () => {
   for (const [name, stores] of Object.entries(setups)) {
     it(name, { timeout: 600_000 }, () =>
       run(

@@ -1,4 +1,7 @@
-/** A caller names the clients of its turns, so one connection can ask for any number. Time stands still unless a test moves it. */
+/**
+ * `maxUserTurns` limits the turns on hot keys that one user holds or waits for. A caller chooses its client ids, so one
+ * connection could otherwise ask for any number. The clock is frozen unless a test advances it.
+ */
 import { expect, it } from "@effect/vitest"
 import { Array, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"

@@ -106,7 +106,7 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
     ))
 })
 
-it("a copy of a call that has failed with its own error fails again, although it could succeed now", () =>
+it("a retry of a call that has failed with its own error fails again, although it could succeed now", () =>
   run(
     Effect.gen(function* () {
       const connection = yield* Layer.build(RemoteStore.layerConnection({ url: urls("weft", [yield* serve()]) }))
@@ -157,7 +157,7 @@ it("WebSockets have the server's TLS, and certificates name their users", () =>
     })
   ))
 
-it("a user whose rights name only a function may call it, and is told which right it lacks", () =>
+it("a user who is permitted only a function may call it, and is told which other permission it lacks", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({ token, users: { ada } })

@@ -1,11 +1,11 @@
-/** How the stores of one server share its limits. */
+/** `Workload`: how the calls to the stores of one server share its limits. */
 import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { type Call, guards } from "../../src/serve/calls/middleware.ts"
 import { InFlight, type Work, Workload } from "../../src/serve/limits/Workload.ts"
 
-/** With what any call takes beside its payload, each call counts as 100,000 bytes. */
+/** With the fixed overhead of a call, each call counts as 100,000 bytes. */
 const work = { name: "call", lane: "wait", user: "ada", bytes: 100_000 - 2048, weight: 1 } as const
 
 /** Starts calls that never end, until one is refused. Returns how many have started. */
@@ -22,7 +22,7 @@ it.each(["maxQueueBytes", "maxUserQueueBytes"])("each store that hangs leaves ha
   expect(["a", "b", "c"].map((store) => fill(workload, { connection, store }))).toEqual([16, 8, 4])
 })
 
-it("a user's busy lane is not forgotten with its idle ones", () => {
+it("a user's busy lane is not evicted with its idle ones", () => {
   const [workload, connection] = [new Workload({ maxUserQueueBytes: 400_000 }), new InFlight()]
   const pass = (given: Partial<Work>) =>
     Effect.runSync(workload.call({ ...work, connection, ...given }, () => Effect.void))

@@ -1,4 +1,4 @@
-/** An ordinary page of `blog.ts`, over a real WebSocket. */
+/** A well-behaved browser client of `blog.ts`, over a real WebSocket. */
 import { Effect, Layer } from "effect"
 import { until } from "@weft/domain/test/until"
 import * as Api from "../../src/Api.ts"
@@ -8,7 +8,7 @@ import { blog, remote } from "./blog.ts"
 
 const api = Api.of(blog)
 
-/** Returns when the page shows the likes. Without a user, it is that of a visitor. */
+/** Returns when the client shows the likes. Without a user, the client is not logged in. */
 export const blogPage = Effect.fnUntraced(function* (port: number, user?: string) {
   const client = BrowserClient.layer(api, `ws://127.0.0.1:${port}`, { credentials: Effect.succeed(user) })
   const use = Effect.provideContext(yield* Layer.build(client))

@@ -1,4 +1,4 @@
-/** Serves `blog.ts` with default limits, as a child process. A login takes 100 ms, and ten can run at once. */
+/** Serves `blog.ts` with default limits, as a child process. A login takes 100 ms, and ten can run concurrently. */
 import { setTimeout } from "node:timers/promises"
 import { GCProfiler } from "node:v8"
 import { Effect, Layer, References } from "effect"

@@ -1,4 +1,4 @@
-/** Every kind of client with the same handles, their servers, and lines between them that fail. */
+/** Every kind of client with the same handles, their servers, and faulty links between them. */
 import * as net from "node:net"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -81,8 +81,8 @@ export const serveApi = (
 export const layerOf = (backend: Backend["Service"]) => Layer.succeed(Backend, backend)
 
 /**
- * Runs a test while time passes in small steps. Sockets of this process deliver their bytes between two steps. Time
- * stands still while `isPaused` holds.
+ * Runs a test while time passes in small steps. Sockets of this process deliver their bytes between two steps. Time is
+ * frozen while `isPaused` holds.
  */
 export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMillis = 10, isPaused = () => false) => {
   const pause = Effect.callback<void>((resume) => void setTimeout(() => resume(Effect.void), 1))
@@ -104,7 +104,7 @@ const slowed = (socket: net.Socket, link: { readonly bytesPerStep: number }) => 
   return { step, write }
 }
 
-/** A way to a server, whose faults a test turns on and off. */
+/** A proxy to a server, whose faults a test turns on and off. */
 export const linkTo = Effect.fnUntraced(function* (target: { readonly port: number }) {
   const open = new Set<net.Socket>()
   const link = {
@@ -114,7 +114,7 @@ export const linkTo = Effect.fnUntraced(function* (target: { readonly port: numb
     losesResponses: false,
     /** Closes each new connection. */
     isDown: false,
-    /** Passes only so many bytes in each direction at each `step`. */
+    /** Passes only this many bytes in each direction at each `step`. */
     bytesPerStep: Infinity,
     step: () => {},
     opened: 0,

@@ -33,7 +33,7 @@ const serialization = {
 }
 export type Format = keyof typeof serialization
 
-/** Serves a group on a free port until the scope ends; the port. */
+/** Serves a group on a free port until the scope ends. Returns the port. */
 export const serve = (
   group: RpcGroup.RpcGroup<any>,
   handlers: Layer.Layer<any, never, Store>,
@@ -41,7 +41,7 @@ export const serve = (
 ): Effect.Effect<number, unknown, Store | Scope.Scope> =>
   listen(RpcServer.layer(group, { disableTracing: true }).pipe(Layer.provide(handlers)), format)
 
-/** Runs a server on a free port until the scope ends; the port. */
+/** Runs a server on a free port until the scope ends. Returns the port. */
 export const listen = <R>(
   server: Layer.Layer<never, never, RpcServer.Protocol | R>,
   format: Format = "binary"
@@ -56,14 +56,14 @@ export const listen = <R>(
     return "port" in address ? address.port : 0
   })
 
-/** The protocol of a client of that port, which connects again at once. */
+/** The protocol of a client of that port, which reconnects immediately. */
 export const protocol = (port: number, format: Format = "binary") =>
   RpcClient.layerProtocolSocket({ retryPolicy: Schedule.spaced("10 millis") }).pipe(
     Layer.provide(NodeSocket.layerNet({ host: "127.0.0.1", port, noDelay: true })),
     Layer.provide(serialization[format])
   )
 
-/** Runs a server for WebSockets on a free port until the scope ends; the port. */
+/** Runs a server for WebSockets on a free port until the scope ends. Returns the port. */
 export const listenWeb = <R>(server: Layer.Layer<never, never, RpcServer.Protocol | R>) =>
   Effect.gen(function* () {
     const routes = server.pipe(
@@ -108,18 +108,21 @@ export const openRemote = (name: string): Layer.Layer<Backend, StoreError> =>
 
 export interface Proxy {
   readonly port: number
-  /** Cuts all connections; gives how many there were. What was on its way is lost. */
+  /** Cuts all connections, and returns their number. Bytes in flight are lost. */
   readonly cut: () => number
-  /** From now on what servers answer is dropped, until the next cut. */
+  /** Drops the servers' responses from now until the next cut. */
   readonly swallowResponses: () => void
 }
 
-/** Then a round ends in peace. On a busy machine, every connection may be cut before it gets a response. */
+/**
+ * After this many cuts, a round may finish undisturbed. On a busy machine, every connection may be cut before it gets a
+ * response.
+ */
 const maxCutsPerRound = 50
 
 /**
  * Retries `round` while the connections of a proxy are cut at random moments, until `minCuts` were cut, however fast
- * the machine is. Half of the time, answers are lost before. Returns how many were cut.
+ * the machine is. Half of the time, responses are lost before the cut. Returns how many were cut.
  */
 export const throughCuts = <E, R>(
   round: Effect.Effect<unknown, E, R>,
@@ -130,7 +133,8 @@ export const throughCuts = <E, R>(
   Effect.suspend(() => {
     let cuts = 0
     let peace = 0
-    // The last round may end while the proxy drops answers. Only the cut lets the answers to later calls through again.
+    // The last round may end while the proxy drops responses. Only the cut lets the responses to later calls through
+    // again.
     const cutOnce = Effect.uninterruptible(
       Effect.gen(function* () {
         if (random.chance(0.5)) swallowResponses()

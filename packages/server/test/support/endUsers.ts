@@ -97,7 +97,10 @@ export interface Page extends LoginOptions {
   readonly page?: EventTarget
 }
 
-/** Connects as a page would. Returns what runs a call on that connection, and the WebSockets that it has opened. */
+/**
+ * Connects as a browser would. Returns a function that runs a call on that connection, and the WebSockets that it has
+ * opened.
+ */
 export const visit = Effect.fnUntraced(function* (port: number, { credentials, headers, page }: Page = {}) {
   const sockets: Array<WebSocket> = []
   const open = (url: string) => {

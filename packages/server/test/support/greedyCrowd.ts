@@ -1,4 +1,4 @@
-/** Keeps greedy connections open, as a child process. Each one that the server closes comes again. */
+/** Keeps greedy connections open, as a child process. Reopens each one that the server closes. */
 import { setTimeout } from "node:timers/promises"
 import { greeds, visitGreedily } from "./greedy.ts"
 

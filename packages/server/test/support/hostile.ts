@@ -1,4 +1,4 @@
-/** Sends bytes to a port that are no messages, in random order from a printed seed. */
+/** Sends malformed messages to a port, in random order from a printed seed. */
 import * as net from "node:net"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"

@@ -26,7 +26,7 @@ export const machine = Effect.fnUntraced(function* (name: string, prefix: Readon
   let printed = ""
   shell.stdout.setEncoding("utf8").on("data", (text: string) => (printed += text))
   shell.stderr.setEncoding("utf8").on("data", (text: string) => console.log(`${name}: ${text.trimEnd()}`))
-  /** Runs a line. One that ends with `&` returns at once, and its output goes to the log of the test. */
+  /** Runs a line. One that ends with `&` returns immediately, and its output goes to the log of the test. */
   const run = Effect.fnUntraced(function* (line: string) {
     printed = ""
     shell.stdin.write(`${line.endsWith("&") ? `>&2 ${line}` : `{ ${line}; } 2>&1 </dev/null`}\necho "exit code $?"\n`)

@@ -1,4 +1,7 @@
-/** Queries that compare quotients. Each runs on a table `orders`, and PostgreSQL's answer has one order of rows. */
+/**
+ * Queries that compare quotients. Each runs on a table `orders`, and the order of its rows on PostgreSQL is
+ * deterministic.
+ */
 
 /** Each total is exactly price * quantity, and many lines have the same price. `unit` is the quotient. */
 const withUnit = (quotient: string) => (sql: string) =>
@@ -67,7 +70,7 @@ export const usesOfQuotient = (quotient: string): ReadonlyArray<string> =>
     "SELECT key FROM lines ORDER BY unit DESC, key LIMIT 50"
   ].map(withUnit(quotient))
 
-/** The same in words that PostgreSQL lacks. */
+/** The same with syntax that PostgreSQL lacks. */
 export const usesInDuckDb = (quotient: string): ReadonlyArray<string> =>
   [
     where("(unit - price)::boolean"),

@@ -1,4 +1,4 @@
-/** Servers of several releases on one store, and pages that move between them. */
+/** Servers of several releases on one store, and browser clients (pages) that move between them. */
 import { Cause, Effect, Exit, Layer } from "effect"
 import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"

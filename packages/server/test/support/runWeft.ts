@@ -17,7 +17,7 @@ export interface Result {
   readonly exitCode: number
 }
 
-/** Leaves out that a store takes long to open, as it may on a busy machine. */
+/** Removes the notice that a store is slow to open, which a busy machine may cause. */
 export const withoutWait = (errors: string): string => errors.replace(/^Waiting for .* \.\.\.\n/gm, "")
 
 /** Runs `weft` in this process, with these environment variables. Calls `onPrint` before each line that it prints. */

@@ -12,7 +12,7 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { longQueueTime } from "./longQueueTime.ts"
 
-/** Serves a store until the scope ends; the port. */
+/** Serves a store until the scope ends. Returns the port. */
 export const serve = (options: StoreServer.Options, backend: Layer.Layer<Backend> = MemoryBackend.layer()) =>
   Effect.map(
     Layer.build(StoreServer.layer({ port: 0, ...longQueueTime, ...options }).pipe(Layer.provide(backend))),
@@ -73,7 +73,7 @@ export const connect = (port: number): Effect.Effect<Raw, never, Scope.Scope> =>
     ({ socket }) => Effect.sync(() => socket.destroy())
   )
 
-/** A way to a port that records what clients send. */
+/** A proxy that records what clients send. */
 export const recorder = (port: number, sent: Array<Buffer>) =>
   Effect.map(
     Effect.acquireRelease(
@@ -91,7 +91,7 @@ export const recorder = (port: number, sent: Array<Buffer>) =>
     (server) => (server.address() as net.AddressInfo).port
   )
 
-/** A way to a port on which answers can be held back. */
+/** A proxy that can hold back responses. */
 export const slowLink = (port: number) =>
   Effect.map(
     Effect.acquireRelease(

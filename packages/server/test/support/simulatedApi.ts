@@ -23,7 +23,7 @@ interface Setting {
   readonly hasNoCache?: boolean
   readonly server?: StoreServer.OptionsWithCollections
   readonly store?: Parameters<typeof Store.layer>[1]
-  /** Replaces what clients have heard in the handshake. */
+  /** Replaces what clients have received in the handshake. */
   readonly state?: (heard: ServerState | undefined) => ServerState | undefined
 }
 

@@ -1,4 +1,7 @@
-/** Real servers with a login and their pages, over the simulated network. A page's token is the name of its user. */
+/**
+ * Real servers with a login and their browser clients (pages), over the simulated network. A page's token is the name
+ * of its user.
+ */
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { Effect, Exit, Layer, References, type Scope } from "effect"
 import { Store } from "@weft/domain"

@@ -8,7 +8,10 @@ import { StoreError } from "@weft/domain/StoreError"
 
 export type Call = readonly [method: string, ...args: ReadonlyArray<unknown>]
 
-/** Stays as it is. A client checks a value before it sends it, but a local handle only if it writes the value. */
+/**
+ * A value that `spoilt` leaves unchanged. A client checks a value before it sends it, but a local handle only if it
+ * writes the value.
+ */
 export const kept = 77
 
 const numbers = [Number.NaN, -1, 0, 1.5, 2 ** 53, Number.POSITIVE_INFINITY]

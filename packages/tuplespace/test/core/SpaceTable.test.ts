@@ -79,7 +79,7 @@ it("a returned tuple keeps its age, and expired ones are not found", () => {
 it("a predicate that throws keeps no other taker from its tuple, even if it causes a clean-up", () => {
   const table = new SpaceTable<Pair>()
   waiting(table, true, any, where("throws"))
-  // One less than are dropped together.
+  // One less than the number of cancelled waiters that triggers a clean-up.
   const left = Array.from({ length: 1023 }, () => waiting(table, true, any, any))
   const good = waiting(table, true, any, any)
   for (const { waiter } of left) table.cancel(waiter)

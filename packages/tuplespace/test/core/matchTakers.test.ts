@@ -1,4 +1,7 @@
-/** Matching of takers and tuples, by tables and by random examples that are compared with Linda's rule. */
+/**
+ * `matchTakers` pairs waiting takes (tickets) with tuples by Linda's rule: in order of arrival, each ticket gets its
+ * oldest matching tuple.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import * as matchTakers from "../../src/core/matchTakers.ts"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -28,7 +31,7 @@ const words = (text: string): ReadonlyArray<string> => (text === "" ? [] : text.
 const shown = (pairs: ReadonlyArray<matchTakers.Pair<Ticket, Tuple>>): string =>
   pairs.map(({ ticket, tuple }) => `${ticket.stamp}<${tuple.stamp}`).join(" ")
 
-/** The sequential rule: in line, each its oldest fit. */
+/** The reference: each ticket in order gets its oldest match. */
 const sequential = (tickets: ReadonlyArray<Ticket>, tuples: ReadonlyArray<Tuple>): ReadonlySet<string> => {
   const left = [...tuples]
   const pairs = new Set<string>()
@@ -41,9 +44,9 @@ const sequential = (tickets: ReadonlyArray<Ticket>, tuples: ReadonlyArray<Tuple>
 
 describe("a plan", () => {
   const rows = [
-    { name: "nobody waits", tickets: "", tuples: "1a", asked: "", want: "" },
-    { name: "one waits", tickets: "1a", tuples: "2a", asked: "1a", want: "1<2" },
-    { name: "the first in line", tickets: "1a 2a", tuples: "3a", asked: "2a", want: "1<3" },
+    { name: "without tickets, a plan is empty", tickets: "", tuples: "1a", asked: "", want: "" },
+    { name: "a lone ticket gets the tuple", tickets: "1a", tuples: "2a", asked: "1a", want: "1<2" },
+    { name: "the first ticket gets the only tuple", tickets: "1a 2a", tuples: "3a", asked: "2a", want: "1<3" },
     {
       name: "an earlier ticket goes first, and takes its own oldest",
       tickets: "1ab 2b",
@@ -51,8 +54,8 @@ describe("a plan", () => {
       asked: "2b",
       want: "1<3 2<4"
     },
-    { name: "each its oldest fit", tickets: "1a", tuples: "2a 3a", asked: "1a", want: "1<2" },
-    { name: "not a tuple of another kind", tickets: "1b", tuples: "2a", asked: "1b", want: "" }
+    { name: "a ticket gets its oldest match", tickets: "1a", tuples: "2a 3a", asked: "1a", want: "1<2" },
+    { name: "a ticket gets no tuple of another kind", tickets: "1b", tuples: "2a", asked: "1b", want: "" }
   ]
   for (const { asked, name, tickets, tuples, want } of rows) {
     it(name, () => {
@@ -92,7 +95,7 @@ describe("a plan", () => {
 })
 
 describe("immediate takes and reads", () => {
-  it("an immediate take gets the oldest tuple that nobody waits for", () => {
+  it("an immediate take gets the oldest tuple that no ticket waits for", () => {
     assert.strictEqual(
       matchTakers.oldestUnawaited([1, 2, 3], (n) => n < 2),
       2
@@ -100,7 +103,7 @@ describe("immediate takes and reads", () => {
     assert.isUndefined(matchTakers.oldestUnawaited([1, 2], () => true))
   })
 
-  it("a reader sees tuples that arrived after its look", () => {
+  it("a reader sees tuples that arrived after its search", () => {
     assert.deepStrictEqual(
       [4, 5, 6].map((version) => matchTakers.isNewFor(version, 5)),
       [false, false, true]

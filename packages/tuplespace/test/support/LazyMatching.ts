@@ -1,7 +1,7 @@
 /**
- * Tests which taker gets which tuple. By Linda's rule, a tuple goes at once to the first waiting taker that matches. A
- * store decides this some time later, in several steps. For random orders of takes and tuples, the result must be the
- * same.
+ * Tests which taker gets which tuple. By Linda's rule, a tuple goes immediately to the first waiting taker that
+ * matches. A store decides this some time later, in several steps. For random orders of takes and tuples, the result
+ * must be the same.
  */
 import { Prng } from "@weft/domain/testing/Prng"
 import * as matchTakers from "../../src/core/matchTakers.ts"

@@ -95,7 +95,7 @@ export const chaos = async (options: Options): Promise<Report> => {
     forkInterrupted.child.kill("SIGKILL")
     await gone
     start()
-    // The next kill waits for the new one, so that there are always survivors whose silence means something.
+    // The next kill waits for the new process. So there are always survivors, and their silence shows a stall.
     while (workers.some((worker) => !worker.isReady) && failures.length === 0) await pause(10)
     options.progress?.(kills + 1, acknowledged.size)
   }

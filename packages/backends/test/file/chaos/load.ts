@@ -55,7 +55,7 @@ const rotate = Effect.fnUntraced(function* (draw: (n: number) => number) {
   return "rotate"
 })
 
-/** One transaction of a worker. What it did, once it is on the disk. */
+/** One transaction of a worker. Returns what it did, once that is durable. */
 export const work = Tx.fn("work")(function* (id: string, draw: (n: number) => number) {
   const kind = draw(4)
   let did: string = "nothing"

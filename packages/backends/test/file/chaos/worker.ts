@@ -26,7 +26,7 @@ const main = Effect.gen(function* () {
   yield* say({ ready: name })
   for (let n = 0; !told.toStop; n++) {
     yield* say({ begin: `${name}:${n}` })
-    // The same draws in every attempt of one transaction are not needed: what counts is what took effect.
+    // Attempts of one transaction may draw different random numbers. Only the attempt that commits counts.
     yield* work(`${name}:${n}`, draw)
     yield* say({ ack: `${name}:${n}` })
   }

@@ -11,7 +11,7 @@ export type Operation =
   | { readonly _tag: "Create"; readonly file: string }
   | { readonly _tag: "Unlink"; readonly file: string }
   | { readonly _tag: "Rename"; readonly file: string; readonly to: string }
-  /** A file's, or that of the whole directory. */
+  /** The sync of a file, or of the whole directory. */
   | { readonly _tag: "Sync"; readonly file: string | undefined }
   /** A line on standard output. */
   | { readonly _tag: "Told"; readonly line: string }
@@ -103,7 +103,7 @@ export const losses: ReadonlyArray<PowerCut> = [
 
 const sectorBytes = 512
 
-/** The files after a crash behind `operations[count - 1]`. `random` draws what is lost. */
+/** The files after a crash that follows `operations[count - 1]`. `random` draws what is lost. */
 export const imageAt = (
   operations: ReadonlyArray<Operation>,
   count: number,

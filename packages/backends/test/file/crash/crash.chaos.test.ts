@@ -97,7 +97,7 @@ describeUnless(withoutStrace(), "power cuts", () => {
                 if (!Exit.isSuccess(exit)) continue
                 const found = expected.indexOf(exit.value.state, durable)
                 assert.isTrue(found >= durable && found <= begun, `${where}: the state is that of no allowed commit`)
-                assert.isAtLeast(exit.value.version, version, `${where}: a version that was told will be given again`)
+                assert.isAtLeast(exit.value.version, version, `${where}: an acknowledged version will be reused`)
                 if (found > acknowledged) inFlightKept++
                 if (found < acknowledged) relaxedLost++
                 images++

@@ -23,7 +23,7 @@ describeUnless(withoutStrace(), "a leftover write-ahead log", () => {
           Effect.gen(function* () {
             const backend = yield* FileBackend.make({ path: alive })
             for (let i = 0; i < 20; i++) yield* client(backend).set(`k${i}`, "x".repeat(500))
-            // As a death would leave them.
+            // The files as a crash would leave them.
             for (const side of ["", "-wal"]) fs.copyFileSync(alive + side, left + side)
           })
         )
@@ -35,7 +35,7 @@ describeUnless(withoutStrace(), "a leftover write-ahead log", () => {
         assert.strictEqual(run.status, 0, run.stderr)
         const calls = fs.readFileSync(log, "utf8").split("\n")
         const brought = calls.findIndex((call) => call.includes(`pwrite64(`) && call.includes(`${left}>`))
-        assert.isAbove(brought, 0, "the log was not brought into the file")
+        assert.isAbove(brought, 0, "the log was not checkpointed")
         const before = calls.slice(0, brought).filter((call) => call.includes(`${left}-wal>`))
         const written = before.filter((call) => call.includes("pwrite64("))
         // The removal of the dirty flag comes first, and makes the log longer.

@@ -21,13 +21,13 @@ const commits = isFullScale ? 40 : 14
 const pointsPerKind = isFullScale ? 25 : 1
 const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
-/** The calls to fail: `placesPerKind` of each kind, spread over a run. */
+/** The calls to fail: `pointsPerKind` of each kind, spread over a run. */
 const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prng: Prng) => {
   // The first truncation is that of the shared memory, for which SQLite has a code of its own.
   const faults: Array<Fault> = [{ call: "ftruncate", injection: "error=ENOSPC", when: "1" }]
   for (const call of calls) {
     for (const error of ["EIO", "ENOSPC"]) {
-      // Once and for ever; the short form takes each of the two with half of the errors.
+      // A fault hits one call, or all calls from there on ("+"). The short form uses each for half of the errors.
       const short = [(calls.indexOf(call) + (error === "EIO" ? 0 : 1)) % 2 === 0 ? "" : "+"]
       for (const forEver of isFullScale ? ["", "+"] : short) {
         const points = new Set<number>()
@@ -62,7 +62,7 @@ const sum = (verdicts: ReadonlyArray<Verdict>, of: (verdict: Verdict) => number)
 describeUnless(withoutStrace(), "a failing disk", () => {
   for (const journal of isFullScale ? (["wal", "rollback"] as const) : (["wal"] as const)) {
     it.live(
-      `errors of writes, syncs and truncations: ${journal}`,
+      `failed writes, syncs and truncations lose no acknowledged commit: ${journal}`,
       () =>
         Effect.gen(function* () {
           const quiet = yield* Effect.scoped(

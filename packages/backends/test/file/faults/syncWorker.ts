@@ -20,7 +20,7 @@ const run = (path: string) =>
     const { commit } = client(backend, "sync")
     // After the checkpoint of opening, the log is overwritten first. Its length must count only these commits.
     for (let i = 0; i < 10; i++) yield* commit(set("a", "1"))
-    // The first one is synced, with the note that there may be such.
+    // The first one is synced, and records that unsynced commits may follow.
     yield* commit(set("b", "0"), "relaxed")
     tell(`synced ${fs.statSync(`${path}-wal`).size}`)
     for (let i = 1; i <= 4; i++) yield* commit(set("b", `${i}`), "relaxed")

@@ -89,7 +89,7 @@ if (process.argv[1] === import.meta.filename) {
     string?
   ]
   tell(`pid ${process.pid}`)
-  // Small pages, and a write-ahead log that is brought into the file every few commits.
+  // Small pages, and a write-ahead log that is checkpointed every few commits.
   const walPages = Number(process.env["WAL_PAGES"] ?? 40)
   const open = FileBackend.make({ path, journal, pageBytes: 1024, walPages })
   await Effect.runPromise(

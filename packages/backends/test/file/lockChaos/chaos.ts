@@ -15,10 +15,13 @@ import * as FileBackend from "../../../src/FileBackend.ts"
 export interface Options {
   readonly file: string
   readonly seed: number
-  /** Histories that end without losing their session, at least. On a busy machine, many more lose it. */
+  /** The minimum number of histories that end without losing their session. On a busy machine, many more lose it. */
   readonly histories: number
   readonly kills: number
-  /** Pauses, at least. A process that is paused in a commit stops all others, so it may lose nothing. Then more follow. */
+  /**
+   * The minimum number of pauses. A process that is paused in a commit blocks all others, so it may keep its session.
+   * Then more pauses follow.
+   */
   readonly pauses: number
   readonly processes: number
   /** Fibers of each process. */
@@ -37,9 +40,7 @@ export interface Report extends LockChaos.Verdict {
   readonly skewed: number
   /** Results of the histories, as reported by the processes. A killed process does not report its last few. */
   readonly tally: LockChaos.Tally
-  /**
-   * Sessions of the dead that are gone, and the polls of an observer that the slowest took, of `LockChaos.maxPolls`.
-   */
+  /** How many dead sessions were removed, and how many polls the slowest removal took (limit: `LockChaos.maxPolls`). */
   readonly deadGone: number
   readonly maxPolls: number
 }
@@ -50,7 +51,7 @@ const MAX_STALL_MILLIS = 60_000
 /** If one history takes this long, it counts as a deadlock. */
 const MAX_HISTORY_MILLIS = 30_000
 
-/** If pauses cost no session, the run gives up after so many times as many. */
+/** If pauses cost no session, the run gives up after this multiple of `pauses`. */
 const MAX_PAUSES_FACTOR = 10
 
 /** Every other process of a skewed run gets one of these. */
@@ -75,7 +76,7 @@ const removeFaketime = (pid: number): void => {
 const workerFile = path.join(import.meta.dirname, "worker.ts")
 const pause = (millis: number) => new Promise<void>((go) => setTimeout(go, millis))
 
-/** What a worker tells. */
+/** What a worker reports. */
 interface Message {
   readonly session?: string
   readonly wall?: number
@@ -110,7 +111,7 @@ class Worker {
       : {}
     this.child = fork(workerFile, args, {
       stdio: ["ignore", "ignore", "pipe", "ipc"],
-      // A short life would be half spent on reading the same modules again.
+      // Otherwise a short-lived process would spend half of its time loading modules.
       env: { NODE_COMPILE_CACHE: path.join(os.tmpdir(), "weft-compile-cache"), ...process.env, ...faketime }
     })
     this.child.stderr!.on("data", (data) => (this.stderr += String(data)))
@@ -181,7 +182,7 @@ export const chaos = async (options: Options): Promise<Report> => {
         break
       }
       options.progress?.({ done, ...faults })
-      // Faults come as the histories do, those that are left at the end.
+      // Faults keep pace with the histories. The remaining ones are injected at the end.
       const isDue = lacksFaults() && done >= (faults.kills + faults.pauses + 0.5) * every
       if (!isDue || workers.some(({ isReady }) => !isReady)) continue
       const victim = random.pick(workers)
@@ -216,7 +217,7 @@ export const chaos = async (options: Options): Promise<Report> => {
     const program = Effect.gen(function* () {
       const observer = yield* Effect.forkChild(cleanups.run(options.leaseMillis))
       yield* Effect.promise(drive)
-      // The last dead are waited for as all others, in the observer's own polls.
+      // Waits for the removal of the last dead sessions, with the same limit of polls as for the others.
       for (let i = 0; i < 2000 && cleanups.remainingSessions > 0; i++) yield* Effect.sleep(options.leaseMillis / 8)
       yield* Fiber.interrupt(observer)
       const standing = yield* LockChaos.tree.status

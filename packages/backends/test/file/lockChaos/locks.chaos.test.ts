@@ -19,7 +19,7 @@ describe(`tree locks of 4 processes on a file, ${size.kills} killed and ${size.p
     const lacking = skewed && !hasFaketime ? "libfaketime is not installed" : undefined
     describeUnless(lacking, title, () =>
       it.live(
-        "break no rule",
+        "violate no invariant of locks",
         () =>
           Effect.scoped(
             Effect.gen(function* () {

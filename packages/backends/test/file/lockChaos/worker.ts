@@ -8,10 +8,10 @@ import * as LockChaos from "@weft/domain/test/LockChaos"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
 
-/** Time between two words on the oldest history that has not ended. */
+/** Time between two reports on the oldest history that has not ended. */
 const tellMillis = 2000
 
-/** Histories between two words on what became of them. */
+/** Histories between two reports of their results. */
 const tellEvery = 20
 
 const [, , path, name, seed, fibers, lease] = process.argv as [string, string, string, string, string, string, string]

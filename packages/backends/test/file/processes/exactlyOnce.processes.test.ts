@@ -86,7 +86,7 @@ describe("exactly once on one file", () => {
             )
             assert.strictEqual(count, items)
             assert.strictEqual(log.length, items)
-            // Answers must have been lost on both sides of the commit, or this showed nothing.
+            // Responses must have been lost on both sides of the commit, or this showed nothing.
             assert.isAbove(told.killedAfter, 1)
             assert.isAbove(told.committed, told.killedAfter)
             assert.strictEqual(told.heard + told.committed, items)

@@ -31,10 +31,10 @@ export interface Job {
 
 type Arguments = [string, string, string, "wal" | "rollback", string]
 
-/** Fibers of a process, so that transactions of one process meet too. */
+/** Fibers of a process, so that transactions of one process conflict, too. */
 export const clients = 4
 
-/** Room of each process for the values that it writes. */
+/** The size of each process's range of values to write. */
 const valuesPerProcess = 100_000_000
 
 if (process.argv[1] === import.meta.filename) {

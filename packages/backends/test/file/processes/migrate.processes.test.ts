@@ -1,7 +1,7 @@
 /**
- * `migrate` runs beside a writer and is killed three times. In the end every value is new, and no update is lost. The
- * short form has 2,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints the writer's latency on a
- * quiet store and during the migration.
+ * `migrate` runs concurrently with a writer and is killed three times. In the end every value is new, and no update is
+ * lost. The short form has 2,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints the writer's
+ * latency on a quiet store and during the migration.
  */
 import { fork, type ChildProcess } from "node:child_process"
 import * as path from "node:path"
@@ -57,7 +57,7 @@ const latencyOf = ({ millis }: Writes): string => {
 }
 
 it.live(
-  `migrate of ${count} entries beside a writer, killed three times`,
+  `migrate of ${count} entries, killed three times, loses no update of a concurrent writer`,
   () =>
     Effect.gen(function* () {
       const file = path.join(yield* isFullScale ? directory : memoryDirectory, "prices.weft")

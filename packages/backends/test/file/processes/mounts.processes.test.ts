@@ -1,4 +1,4 @@
-/** What may go on without the rest of a store's folder, and what may not. */
+/** When a store's file works without the other files of its folder: after it was moved, or as a mount point. */
 import { spawnSync } from "node:child_process"
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"

@@ -65,7 +65,7 @@ if (process.argv[1] === import.meta.filename) {
       note(`heard ${item}`)
     )
 
-  /** What is certain of earlier lives: asks for the commits that were sent and never heard of. */
+  /** Recovers what earlier runs have committed. Asks for the outcome of each commit that was sent but got no reply. */
   const resolve = Effect.gen(function* () {
     const done = new Set<number>()
     const open = new Map<number, { readonly client: string; readonly sequence: number }>()

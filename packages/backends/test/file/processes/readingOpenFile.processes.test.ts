@@ -65,7 +65,7 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         const file = path.join(directory, "desk.weft")
         const visit = (visitor: number, todo: Order["todo"], name = "") =>
           Effect.map(tell(visitor, { todo, path: file, journal, key: name }), (said) =>
-            // No process was taken for dead, so this is still the first epoch.
+            // No process was presumed dead, so this is still the first epoch.
             assert.strictEqual(said, todo === "go" ? "gone" : 0)
           )
         const read = Effect.promise(async () => ways[way]!(file, directory))

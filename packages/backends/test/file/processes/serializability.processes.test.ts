@@ -33,7 +33,7 @@ interface Told {
   readonly problems?: ReadonlyArray<string>
 }
 
-/** One process, which runs a workload after the other: its start takes longer than a short one. */
+/** One process, which runs all workloads in turn, because starting it takes longer than a short workload. */
 class Worker {
   private readonly child: ChildProcess
   private stderr = ""
@@ -50,7 +50,7 @@ class Worker {
     this.failed.catch(() => {})
   }
 
-  /** What it answers. */
+  /** Sends a message, and returns the worker's response. */
   ask(message: Job | "go"): Promise<Told> {
     const response = new Promise<Told>((go) => this.child.once("message", (told) => go(told as Told)))
     this.child.send(message)

@@ -17,7 +17,7 @@ if (process.argv[1] === import.meta.filename) {
       return yield* Tx.retry
     })
   )
-  // An hour between two looks: a wake-up is an event, and what holds the process is no work that ends by itself.
+  // Polls only once an hour. So only an event can wake the process, and only its wait keeps it alive.
   const layer = Store.layer(FileBackend.layer({ path: process.argv[2]!, pollInterval: 3_600_000 }))
   process.stdout.write(`saw ${String(await Effect.runPromise(Effect.provide(seen, layer)))}\n`)
 }

@@ -57,7 +57,7 @@ describe("a process that only waits", () => {
         )
         const ended = new Promise<number | null>((go) => child.once("close", go))
         yield* Effect.promise(() => Promise.race([waits, ended]))
-        // Long enough for a process that nothing holds to come to its end; one that waits does not mind.
+        // Long enough for the process to exit if its wait did not keep it alive.
         yield* Effect.raceFirst(
           Effect.promise(() => ended),
           Effect.sleep(300)

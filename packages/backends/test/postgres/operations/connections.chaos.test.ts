@@ -1,4 +1,7 @@
-/** Connections to PostgreSQL that are cut, that wait, or that pass a pooler. */
+/**
+ * Commits take effect once, and streams continue, if connections to PostgreSQL are cut, blocked, or go through a
+ * pooler.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
@@ -28,7 +31,7 @@ const noPolls = { pollInterval: 3_600_000 }
 
 const listeners = "from pg_stat_activity where application_name = 'weft listener' and query <> '' and state = 'idle'"
 
-/** Starts a stream. The result commits by another client, and waits until the stream has that commit. */
+/** Starts a stream. Returns a function that commits with another client, and waits until the stream has that commit. */
 const follow = Effect.fnUntraced(function* (reader: Client) {
   let reached = yield* reader.version
   const changes = reader.store.changes({ from: reached, values: false })
@@ -64,7 +67,7 @@ withPostgres("cut connections to PostgreSQL", () => {
     })
   )
 
-  it.effect("a TestClock holds up neither the retry of a call, nor a call behind one that is lost", () =>
+  it.effect("a TestClock blocks neither the retry of a call, nor a call behind one that is lost", () =>
     Effect.gen(function* () {
       const network = yield* networkTo(yield* serverOf())
       const client = yield* open(network.url)
@@ -148,7 +151,7 @@ withPostgres("notifications of PostgreSQL", () => {
     })
   )
 
-  it.live("are no part of a commit, so another application's NOTIFY holds up none", () =>
+  it.live("are not part of a commit, so another application's NOTIFY blocks no commit", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const client = yield* open(server.url)
@@ -200,7 +203,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
     })
   )
 
-  it.live("a crash of the server behind it loses nothing, and the store goes on", () =>
+  it.live("a crash of the server behind it loses nothing, and the store continues", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const client = yield* open((yield* scoped(() => startPgBouncer(server))).url)

@@ -1,6 +1,7 @@
 /**
- * Nobody hears of a commit that is then lost, and no acknowledged commit is lost: on a slow disk, across crashes and across
- * promotions of a synchronous standby. Each loss comes while commits are applied, and wait for the disk or the standby.
+ * No process sees a commit that is then lost, and no acknowledged commit is lost: on a slow disk, across crashes and
+ * across promotions of a synchronous standby. Each loss comes while commits are applied, and wait for the disk or the
+ * standby.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"

@@ -1,4 +1,7 @@
-/** Processes that commit, read and stream at random, and a check of all that they were told against what the server has kept. */
+/**
+ * Processes that commit, read and stream at random, and a check of all that they have observed against what the server
+ * has kept.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import type { Cell, CommitId, ReadReply, ReadRequest, Write } from "@weft/domain/core/commits/Commit"

@@ -1,4 +1,7 @@
-/** A PostgreSQL server that restarts, crashes, sleeps, fails over or is restored. The store must notice each loss. */
+/**
+ * A PostgreSQL server that restarts, crashes, sleeps, fails over or is restored. The store must notice each loss of
+ * commits, and begin a new epoch.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -22,7 +25,7 @@ import {
   untilRow
 } from "./support.ts"
 
-/** A server with one commit that every later copy has, and a client that stays. */
+/** A server with one commit that every later copy has, and a client that stays open. */
 const setUp = Effect.fnUntraced(function* (options = {}) {
   const server = yield* serverOf()
   const network = yield* networkTo(server)
@@ -39,7 +42,9 @@ const replaceBy = (network: Network, next: PostgresServer) =>
     network.target = next
   })
 
-/** A process that knows nothing comes first. It must find a new epoch, and the old process must not trust what it has read. */
+/**
+ * A new process opens the store first. It must find a new epoch, and the old process must not trust what it has read.
+ */
 const beginsEpoch = Effect.fnUntraced(function* (url: string, client: Client, lost: number, options = {}) {
   const newcomer = yield* open(url, options)
   assert.isAbove(yield* epoch(newcomer), epochOf(lost))
@@ -89,7 +94,7 @@ const restarts = (): void => {
       })
       const [spent, none] = yield* sleep(3 * defaults.restartEpochs)
       assert.strictEqual(none, 0)
-      // The week of the next one has begun.
+      // The store may already have earned one more epoch. It gets one each week.
       assert.oneOf(spent, [defaults.restartEpochs, defaults.restartEpochs + 1])
       yield* admin("update weft.stores set restarts_until = restarts_until - interval '1 week'")
       assert.deepStrictEqual(yield* sleep(5), [spent + 1, 0])
@@ -142,7 +147,7 @@ const losses = (): void => {
     })
   )
 
-  it.live("pg_restore into the same database begins an epoch, and running processes go on", () =>
+  it.live("pg_restore into the same database begins an epoch, and running processes continue", () =>
     Effect.gen(function* () {
       const { client, server } = yield* setUp(sleepy)
       const dump = path.join(server.directory, "weft.dump")
@@ -155,7 +160,7 @@ const losses = (): void => {
     })
   )
 
-  it.live("a copy of a stopped server looks unchanged: a process that has seen more notices it, or raiseEpoch", () =>
+  it.live("an old copy of a stopped server begins an epoch by raiseEpoch, or if a process has seen more", () =>
     Effect.gen(function* () {
       const { client, network, server } = yield* setUp()
       const other = yield* open(network.url, { namespace: "other" })

@@ -58,12 +58,12 @@ withPostgres("PostgreSQL with dead rows", () => {
       const before = yield* pagesOf(next)
       yield* (yield* sessionOf(server.url))(openSnapshot)
       yield* Effect.replicateEffect(next, 1000)
-      // An index may have got another level.
+      // An index may have grown by a level.
       assert.isAtMost(yield* pagesOf(next), before + 10)
     })
   )
 
-  it.live("the first commit of a short process costs no more after thousands of them, and old ones are forgotten", () =>
+  it.live("the first commit of a new client costs no more after thousands of them, and old ones are evicted", () =>
     Effect.gen(function* () {
       const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
       const { clients } = client.store.capabilities.limits
@@ -81,7 +81,7 @@ withPostgres("PostgreSQL with dead rows", () => {
     })
   )
 
-  it.live("takes and reads at the front of a queue don't pass the items that were taken before", () =>
+  it.live("takes and reads at the front of a queue don't scan the items that were taken before", () =>
     Effect.gen(function* () {
       const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
       const commit = yield* committer(client)

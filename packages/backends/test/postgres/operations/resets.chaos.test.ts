@@ -45,7 +45,7 @@ const mails = DJobs.make("mails", { value: Schema.String })
 
 const layerAt = (url: string) => Store.layer(PostgresBackend.layer(apart(url, sleepy)))
 
-/** A process with a cache, a worker, a live query and a change stream. Returns a check that all of them go on. */
+/** A process with a cache, a worker, a live query and a change stream. Returns a check that all of them continue. */
 const application = Effect.fnUntraced(function* (url: string) {
   const inProcess = Effect.provide(yield* Layer.build(layerAt(url)))
   const sent = yield* Queue.make<string>()
@@ -89,7 +89,7 @@ const emptied = (): void => {
     ["TRUNCATE of one table after the other", each("truncate", tables)],
     ["DELETE from one table after the other", each("delete from", tables.toReversed())],
     ["DROP SCHEMA and the printed SQL", ["drop schema weft cascade", migrationSql()]]
-  ] as const)("a running process goes on after %s, again and again", ([, statements]) =>
+  ] as const)("a running process continues after %s, again and again", ([, statements]) =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
       const continues = yield* application(url)
@@ -100,7 +100,7 @@ const emptied = (): void => {
     })
   )
 
-  it.live("after TRUNCATE, a process trusts nothing that it has read, whoever comes first", () =>
+  it.live("after TRUNCATE, a process trusts nothing that it has read, whichever process calls first", () =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
       const client = yield* open(url)
@@ -226,7 +226,7 @@ const dumps = (): void => {
     })
   )
 
-  it.live("no process creates the store in the middle of a restore, and a running one goes on after it", () =>
+  it.live("no process creates the store in the middle of a restore, and a running one continues after it", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* (yield* open(server.url)).set("kept", "1")
@@ -278,7 +278,7 @@ const templates = (): void => {
     })
   )
 
-  it.live("a running process waits while the database is gone, and a new one is refused at once", () =>
+  it.live("a running process waits while the database is gone, and a new one is refused immediately", () =>
     Effect.gen(function* () {
       const { create, drop, url } = yield* setUp()
       const [continues, client] = [yield* application(url), yield* open(url)]
@@ -293,7 +293,7 @@ const templates = (): void => {
     })
   )
 
-  it.live("the upkeep of a database begins no epoch", () =>
+  it.live("routine maintenance of a database begins no epoch", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const client = yield* open(server.url)

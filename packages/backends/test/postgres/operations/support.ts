@@ -53,7 +53,10 @@ export const untilCommitsWait = Effect.fnUntraced(function* (
 
 let processes = 0
 
-/** Options for a store that shares no connection with another one, as if in another process, and that outwaits any test. */
+/**
+ * Options for a store that shares no connection with another one, as if in another process, and whose timeouts outlast
+ * any test.
+ */
 export const apart = (url: string, options: PostgresBackend.Options = {}): PostgresBackend.Options => ({
   url: `${url}?application_name=process${++processes}`,
   responseTimeout: 60_000,
@@ -61,7 +64,7 @@ export const apart = (url: string, options: PostgresBackend.Options = {}): Postg
   ...options
 })
 
-/** Each run of the result is another process. */
+/** Each run of the returned effect opens the store as another process would. */
 export const open = (url: string, options?: PostgresBackend.Options) =>
   Effect.map(
     Effect.suspend(() => PostgresBackend.make(apart(url, options))),

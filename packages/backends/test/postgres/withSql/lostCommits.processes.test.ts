@@ -1,4 +1,7 @@
-/** `PostgresTx.transact` when its commit or the response is lost, and when it is interrupted. */
+/**
+ * `PostgresTx.transact` when its commit or the response is lost, and when it is interrupted. A proxy injects the faults
+ * (`Fault` in `support.ts`). "Both sides" are the SQL table and the store.
+ */
 import { assert, it } from "@effect/vitest"
 import { Clock, Deferred, Effect, Exit, Fiber, Layer, Schedule, type Scope } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -116,7 +119,7 @@ onPostgres("PostgresTx with faults", (on) => {
     const fiber = yield* Effect.forkChild(PostgresTx.transact(t.body))
     yield* Effect.repeat(t.rows, { until: (rows) => rows.length > 0, schedule: Schedule.spaced(10) })
     yield* Fiber.interrupt(fiber)
-    // On a slow machine, the store may not have told the outcome in time.
+    // On a slow machine, the store may not have reported the outcome in time.
     assert.strictEqual(t.seen.hooks, Exit.hasFails(yield* Fiber.await(fiber)) ? 0 : 1)
     assert.deepStrictEqual(yield* t.written, [["a"], ["a"]])
   }, 200)
@@ -166,7 +169,7 @@ onPostgres("PostgresTx with faults", (on) => {
     assert.strictEqual((yield* Store.outcome({ ...reason, sequence: reason.sequence + 1000 }))._tag, "Rejected")
   }, 50)
 
-  test("goes on after a crash of the server, which begins an epoch", function* (t) {
+  test("continues after a crash of the server, which begins an epoch", function* (t) {
     yield* PostgresTx.transact(t.write("before"))
     yield* Effect.promise(() =>
       on

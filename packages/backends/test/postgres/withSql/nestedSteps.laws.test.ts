@@ -1,4 +1,6 @@
-/** A workflow's step keeps its `PostgresTx` inside a transactional step, or is refused. */
+/**
+ * A workflow step with `PostgresTx`, nested in another transactional step, keeps its SQL transactional or is refused.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Logger, Option, Schema } from "effect"
 import { SqlClient } from "effect/sql/SqlClient"

@@ -11,14 +11,14 @@ import { bothLayers, makeTable, locationAt, untilAllEnded } from "./support.ts"
 const count = isFullScale ? 2_000 : 80
 const processes = 2
 
-/** One in so many transactions kills its process. */
+/** One in this many transactions kills its process. */
 const killEvery = isFullScale ? 200 : 40
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
 const worker = new URL("rowsAndJobsWorker.ts", import.meta.url).pathname
 
-/** Starts processes until each transaction has begun. Returns the last word that was said about each. */
+/** Starts processes until each transaction has begun. Returns the last reported state of each. */
 const runAll = async ({ place, transactions }: Load): Promise<Map<string, string>> => {
   const said = new Map<string, string>()
   for (let left = transactions; left.length > 0; left = left.filter(([name]) => !said.has(name))) {

@@ -34,7 +34,7 @@ const run = Effect.fnUntraced(function* ({ place, transactions }: Load) {
     else if (fate === "terminated") yield* Effect.ignore(sql`select pg_terminate_backend(pg_backend_pid())`)
     else if (fate === "killed") kill()
     else if (fate === "killedInCommit") setTimeout(kill, 1)
-    // It meets the next commit, which may be that of another fiber.
+    // The fault hits the next commit, which may be that of another fiber.
     else if (fate !== "commit") proxy.faults.push(fate)
   })
   const each = Effect.fnUntraced(function* ([name, fate]: Load["transactions"][number]) {

@@ -1,4 +1,4 @@
-/** `PostgresTx.transact` ends by itself if its connection falls silent at any statement that it sends. */
+/** `PostgresTx.transact` does not hang if its connection stops responding at any statement that it sends. */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Option, Stream } from "effect"
 import { TestClock } from "effect/testing"
@@ -60,7 +60,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
   })
 
   for (const statement of ["BEGIN", "SAVEPOINT"])
-    it.live(`fails at ${statement}, writes nothing, and goes on with another connection`, () =>
+    it.live(`fails at ${statement}, writes nothing, and continues with another connection`, () =>
       Effect.gen(function* () {
         const { proxy, run, write, written } = yield* setUp
         proxy.silenceAt(statement)
@@ -75,7 +75,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     ["SAVEPOINT", "TransactionTimeout"],
     ["commit_with_sql", "StoreError"]
   ] as const)
-    it.live(`keeps its timeout at ${statement}, however patient the store is`, () =>
+    it.live(`keeps its timeout at ${statement}, however long the store's outageTimeout is`, () =>
       Effect.gen(function* () {
         const location = locationAt(on.url())
         const proxy = yield* startProxy(location.url)

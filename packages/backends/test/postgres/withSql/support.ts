@@ -74,7 +74,8 @@ export const untilAllEnded = (server: PostgresServer) =>
 
 /**
  * What happens to a commit. `unsent`: the server never gets it. `unanswered`: the client loses its connection instead of the
- * response. `delayed`: so it does, but the server gets the commit only at `deliver`. `silent`: no response ever comes.
+ * response. `delayed`: the client loses its connection, and the server gets the commit only at `deliver`. `silent`: no
+ * response ever comes.
  */
 export type Fault = "unsent" | "unanswered" | "delayed" | "silent"
 

@@ -1,4 +1,8 @@
-/** `PostgresTx.transact` on a real server: what commits, what runs again, and what is refused. */
+/**
+ * `PostgresTx.transact` on a real server: what commits, what runs again, and what is refused. "Both sides" are a SQL
+ * table and the store. `t.insert` writes a name to the table, `t.write` to both sides, and `t.written` returns the
+ * names on each (`support.ts`).
+ */
 import * as PgClient from "@effect/sql-pg/PgClient"
 import { assert, it } from "@effect/vitest"
 import {
@@ -68,7 +72,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     return Effect.flatMap(sold, (before) => Effect.repeat(Effect.delay(sold, 10), { until: (n) => n > before + 20 }))
   })
 
-  test("a short body lines up with busy writers, and does not starve", function* (t) {
+  test("a short body takes turns with busy writers, and does not starve", function* (t) {
     yield* yield* startSellers(t)
     const order = PostgresTx.transact(Effect.andThen(sell, t.insert("order")), { retry: Schedule.recurs(15) })
     yield* Effect.replicateEffect(order, 8, { concurrency: 4 })
@@ -76,7 +80,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     assert.isAbove((yield* Store).engine.stats.turns, 0)
   })
 
-  test("a member that waits for a row lock loses its turn, and commits when the row is free", function* (t) {
+  test("a transaction that waits for a row lock loses its turn, and commits when the row is free", function* (t) {
     const moreSales = yield* startSellers(t)
     const { engine } = yield* Store
     const [isLocked, isMember, mayEnd] = [
@@ -90,7 +94,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     yield* Effect.andThen(Effect.forkChild(t.sql.withTransaction(locking)), Deferred.await(isLocked))
     const body = Effect.gen(function* () {
       yield* sell
-      // Until its first turn, each attempt loses.
+      // Until its first turn, each attempt conflicts.
       if (engine.stats.turns === 0) return yield* Effect.asVoid(elsewhere(t.location, sell))
       return yield* Effect.asVoid(Effect.andThen(Deferred.succeed(isMember, undefined), update))
     })
@@ -115,7 +119,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   })
 
   test("removes an expired entry that it relies on, although only its SQL writes", function* (t) {
-    // The removal in the background follows the clock of this write, which stands still.
+    // The removal in the background follows the clock of this write, which is frozen.
     yield* Effect.provide(names.set("hold", 1, { timeToLive: 1 }), yield* Layer.build(TestClock.layer()))
     yield* PostgresTx.transact(Effect.andThen(names.has("hold"), t.insert("sold")))
     assert.strictEqual(yield* names.evictExpired(), 0)
@@ -217,7 +221,7 @@ onPostgres("PostgresTx", (on) => {
     { maxConnections: 1 }
   )
 
-  test("a slow body holds up others only for a turn, however often it has lost, and its interruption leaves nothing", function* (t) {
+  test("a slow body that has conflicted blocks others only for a turn, and leaves nothing if interrupted", function* (t) {
     const isSlow = yield* Deferred.make<void>()
     const body = Effect.gen(function* () {
       yield* Effect.andThen(names.get("hot"), t.write("slow"))
@@ -435,7 +439,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("says what to grant to a client whose role lacks the store's rights", function* (t) {
+  test("says what to grant to a client whose role lacks the store's permissions", function* (t) {
     yield* Effect.promise(() => on.server().ask("create role guest login"))
     const guest = clientLayer(t.location.url.replace("//weft@", "//guest@"))
     const error = yield* Effect.flip(Effect.provide(PostgresTx.transact(names.set("a", 1)), guest))
@@ -443,7 +447,7 @@ onPostgres("PostgresTx", (on) => {
     assert.include(error.message, "weft postgres-sql --role")
   })
 
-  test("a body may switch to such a role, and is told to switch back", function* (t) {
+  test("a body that switches to a role without permissions is told to switch back", function* (t) {
     yield* Effect.promise(() => on.server().ask("create role tenant role weft"))
     const asTenant = Effect.andThen(t.sql`set local role tenant`, names.set("a", 1))
     assert.include((yield* Effect.flip(PostgresTx.transact(asTenant))).message, "SET LOCAL ROLE NONE")
@@ -484,7 +488,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("so is a write in a bare transaction of a second client, inside or around PostgresTx.transact", function* (t) {
+  test("refuses a write in a second client's bare transaction, inside or around PostgresTx.transact", function* (t) {
     const second = yield* Effect.provide(
       makeTable(t.location),
       yield* Layer.build(Layer.fresh(clientLayer(t.location.url)))
@@ -503,7 +507,7 @@ onPostgres("PostgresTx", (on) => {
     assert.include((yield* Effect.flip(Effect.ensuring(open, rename(key)))).message, "UnsupportedEffect")
   })
 
-  test("Tx.outside leaves both sides, and a refused cache rolls both back", function* (t) {
+  test("Tx.outside commits independently on both sides, and a refused Effect.cached rolls both back", function* (t) {
     const write = (name: string) => Effect.andThen(t.insert(name), names.set(name, 1))
     const cached = yield* Effect.cached(names.size)
     const body = Effect.all([write("inside"), Tx.outside(write("outside")), Effect.exit(cached)])
@@ -511,7 +515,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both("outside"))
   })
 
-  test("reads, locks, caches and later writes are not refused there", function* (t) {
+  test("reads, locks, caches and later writes work inside a bare sql.withTransaction", function* (t) {
     const users = DMap.indexed("users", {
       key: Schema.Int,
       value: Schema.String,

@@ -1,4 +1,8 @@
-/** An outage is no outcome of a workflow's step: each real client, each way to use it, and each kind of outage. */
+/**
+ * If a workflow step's SQL fails by an outage, the workflow stalls and retries the step. Any other error fails the
+ * step, and the workflow compensates (here: refunds). Covers each real SQL client, each way to use it, and each kind of
+ * outage.
+ */
 import * as http from "node:http"
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Context, Data, Effect, Exit, Layer, Logger, Schema, Scope } from "effect"
@@ -215,6 +219,6 @@ onPostgres("a step that uses SQL", (on) => {
        alter role reader set default_transaction_read_only = on`
     )
   })
-  describe("stalls and goes on after", () => outages(on))
+  describe("stalls and continues after", () => outages(on))
   describe("fails after", () => outcomes(on))
 })

@@ -13,7 +13,7 @@ export interface ClusterOptions {
   readonly server?: string | undefined
 }
 
-/** How long a healthy cluster may take to answer. Long, because the machine may be busy. */
+/** How long a healthy cluster may take to respond. Long, because the machine may be busy. */
 const timeoutMillis = 60_000
 
 export const pause = (millis: number): Promise<void> => new Promise((go) => setTimeout(go, millis))
@@ -70,7 +70,7 @@ export class Cluster {
     }
   }
 
-  /** Waits until a node answers, or all. */
+  /** Waits until one node responds, or all of them. */
   ready(...nodes: ReadonlyArray<Member>): Promise<void> {
     const wanted = nodes.length === 0 ? this.members : nodes
     const names = wanted.map(({ id }) => id).join(", ")

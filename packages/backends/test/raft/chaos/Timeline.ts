@@ -6,7 +6,7 @@ export interface Second {
   /** Refused, or without a response. */
   readonly failures: number
   readonly medianMillis: number
-  /** 99 of 100 operations took at most this time. */
+  /** The p99 latency of the operations. */
   readonly p99Millis: number
 }
 

@@ -123,7 +123,7 @@ export const separate = (
   }
 }
 
-/** `change` corrupts the network. It is healed after some time. */
+/** `change` disturbs the network. It is healed after some time. */
 const network =
   (change: (context: Context, shuffled: ReadonlyArray<Member>) => void | Promise<void>): Fault =>
   async (context) => {

@@ -177,7 +177,7 @@ export class Load {
   }
 
   private async runSteps(member: Member, steps: ReadonlyArray<ListStep>): Promise<Response> {
-    // A new name each time: a client whose response was lost goes on before its transaction has ended.
+    // A new name each time: a client whose response was lost continues before its transaction has ended.
     const { end, ops } = this.transactions.begin(`t${this.transactions.value()}`)
     const response = await member.ask({ kind: "transaction", steps })
     const lists = response._tag === "Lists" ? response.lists.values() : undefined

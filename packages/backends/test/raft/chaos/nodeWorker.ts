@@ -1,7 +1,7 @@
 /**
  * One node with its store, in its own process: `nodeWorker.ts ID LOG MEMBERS CONSISTENCY SERVER`. It starts at the first message of
- * its parent. It tells the port at which it listens, then that it is ready, and answers requests until it is killed. If it
- * has to stop by itself, it tells why.
+ * its parent. It reports the port at which it listens, then that it is ready, and serves requests until it is killed.
+ * If it has to stop by itself, it reports why.
  */
 import { Cause, Context, Effect, Layer, type Scope } from "effect"
 import type { Backend } from "@weft/domain/Backend"

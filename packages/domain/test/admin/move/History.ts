@@ -1,7 +1,7 @@
 /**
- * A random history in which a store moves four times among three places, under transfers, jobs, a lock, a topic, reads and a
- * live query. Messages are lost, late and doubled. Processes pause across moves, and one can't follow. Movers stop at a
- * random call, are cancelled or replaced, and wake up later.
+ * A random history in which a store moves four times among three locations, under transfers, jobs, a lock, a topic,
+ * reads and a live query. Messages are lost, delayed and duplicated. Processes pause across moves, and one can't
+ * follow. Movers stop at a random call, are cancelled or replaced, and wake up later.
  */
 import { Deferred, Effect, Fiber, Latch, Schema, Stream } from "effect"
 import { deepStrictEqual } from "node:assert"
@@ -124,7 +124,7 @@ class History {
     })
   }
 
-  /** Pauses a process in the middle of the calls that follow a move, or lets it go on. */
+  /** Pauses a process in the middle of the calls that follow a move, or resumes it. */
   private readonly pauseOrResume = Effect.gen({ self: this }, function* () {
     yield* Effect.sleep(this.prng.below(12))
     const { gate } = this.links[0]

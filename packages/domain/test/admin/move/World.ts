@@ -1,4 +1,7 @@
-/** Places, processes and movers in simulated time. The places are stores in memory that pass for durable ones on a network. */
+/**
+ * Locations, processes and movers in simulated time. The locations are stores in memory that pose as durable, remote
+ * ones.
+ */
 import { Deferred, Effect, Fiber, Latch, Layer, References, type Scope, Stream } from "effect"
 import { allKeys } from "../../../src/admin/backup/copyStore.ts"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -21,7 +24,7 @@ export const makeLocation = (options?: MemoryBackend.Options): Service => {
   return {
     ...store,
     capabilities: { ...capabilities, durability: "disk", reach: "host", isEphemeral: false },
-    // As that of a file, the cache shows a new epoch before any reply does, and its answers need no check.
+    // Like the file store's, this cache shows a new epoch before any reply does, and its results need no validation.
     readCache: {
       version: () => sync!.version,
       cell: (key) => sync!.cell(key),
@@ -92,7 +95,7 @@ export class World {
     return Move.cancel({ from: new Link().layer(this.locations[from]!), to: new Link().layer(this.locations[to]!) })
   }
 
-  /** Runs a mover from a to b until a phase begins. It is then as good as dead, unless the test calls `wake`. */
+  /** Runs a mover from a to b until a phase begins. It then hangs as if it had died, until the test calls `wake`. */
   stopAt(phase: Move.Progress["phase"]) {
     return Effect.gen({ self: this }, function* () {
       const [reached, woken] = [Deferred.makeUnsafe<void>(), Latch.makeUnsafe()]
@@ -105,7 +108,7 @@ export class World {
     })
   }
 
-  /** Returns each key of a place with its version. */
+  /** Returns each key of a location with its version. */
   cellsOf(location: string) {
     return Effect.map(this.locations[location]!.read({ keys: [], ranges: [allKeys] }), ({ ranges }) =>
       ranges[0]!.map(({ cell, key }) => [key, cell.version])

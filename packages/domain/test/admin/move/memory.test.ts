@@ -1,4 +1,7 @@
-/** What survives V8's minor collections stays until the heap has grown severalfold, and so decides a mover's peak. */
+/**
+ * The mover must not retain the pages that it has written. Whatever survives V8's minor garbage collections stays until
+ * the heap has grown severalfold, and so determines the peak memory of a move.
+ */
 import { getHeapStatistics, setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { expect, it } from "@effect/vitest"
@@ -12,7 +15,7 @@ const collect: (options: { readonly type: "minor" }) => void = runInNewContext("
 
 const [rounds, pages, pageCells, keyBytes] = [21, 20, 100, 1_000]
 
-/** The place lacks these keys, so it keeps nothing of their deletion. */
+/** Returns deletions of keys that the target does not have, so that the target itself retains nothing. */
 const makePage = () =>
   Array.from({ length: pageCells }, (_, i) => ({ key: Buffer.alloc(keyBytes, `${i} `).toString(), value: undefined }))
 

@@ -1,4 +1,7 @@
-/** The short form plays 40 moves, `WEFT_SCALE=full` 5,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds. */
+/**
+ * Moves a store between locations under load and random faults (`History.ts`): 40 moves by default, 5,000 with
+ * `WEFT_SCALE=full`. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ */
 import { expect, it } from "vitest"
 import { chooseSeed } from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -8,7 +11,7 @@ const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 5_000 : 40)
 const first = chooseSeed()
 
 it(
-  `nothing is lost or counted twice, no read is stale, and no two holders commit, in ${count * movesPerHistory} moves`,
+  `nothing is lost or counted twice, no read is stale, and locks stay exclusive, in ${count * movesPerHistory} moves`,
   { timeout: 3_600_000 },
   async () => {
     for (let seed = first; seed < first + count; seed++)

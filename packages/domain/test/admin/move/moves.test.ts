@@ -1,4 +1,7 @@
-/** Each rule of a move by itself. `moves.simulation.test.ts` has them together, under faults. */
+/**
+ * `Move`, one rule per test, on the simulated locations a, b and c of `World.ts`. `stopAt` pauses a move from a to b at
+ * a phase, and `wake` resumes it. `moves.simulation.test.ts` tests the rules together, under faults.
+ */
 import { Effect, Fiber, Layer, Logger, Option, References, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -26,7 +29,7 @@ const allNotes = { start: encode(["notes"]), end: prefixEnd(encode(["notes"])) }
 
 type Run = Effect.Success<ReturnType<World["start"]>>
 
-/** Each test begins with a process that has written 100 notes and one visit to the place a. */
+/** Each test begins with a process that has written 100 notes and one visit to location a. */
 const test = (
   name: string,
   body: (world: World, run: Run) => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, never>
@@ -50,7 +53,7 @@ const tamper = Effect.fnUntraced(function* (location: Service, ...writes: Array<
   yield* (yield* DirectWriter.make(location)).commit({ base, reads: [], writes })
 })
 
-test("processes follow a store that moves on and back, and versions rise", function* (world, run) {
+test("processes follow a store through several moves, and versions rise", function* (world, run) {
   const asleep = yield* world.start("asleep")
   let expected = yield* asleep(visits.get)
   for (const [from, to] of [
@@ -71,7 +74,7 @@ test("processes follow a store that moves on and back, and versions rise", funct
   expect(yield* refusalOf(world.move("a", "c"))).toContain('has moved to "b"')
 })
 
-test("the old place refuses a process that has no places, or a wrong one", function* (world) {
+test("a process that can't resolve the new location fails with Moved", function* (world) {
   const plain = () => Layer.build(Store.layer(new Link().layer(world.locations["a"]!)))
   const [reader, writer] = [yield* plain(), yield* plain()]
   for (const store of [reader, writer]) yield* Effect.provide(visits.add(1), store)
@@ -113,14 +116,14 @@ test("the mover names the processes that could not follow, and refuses unless fo
   expect(yield* refusalOf(holder(visits.add(1)))).toContain('moved to "b"')
 })
 
-test("a process that starts during the copy is named, unless it has ended", function* (world) {
+test("a late process that can't follow stops the move, unless it has ended", function* (world) {
   const { wake } = yield* world.stopAt("compare")
   const stray = (name: string) => Effect.flatMap(world.start(name, { resolve: () => "c" }), (run) => run(visits.get))
   yield* Effect.andThen(Effect.scoped(stray("short")), stray("long"))
   expect(yield* refusalOf(wake)).toContain("could not follow: long. ")
 })
 
-test("an unfit target is refused, and neither place changes", function* (world, run) {
+test("an unsuitable target is refused, and neither location changes", function* (world, run) {
   const { locations } = world
   yield* run(notes.set(0, "x".repeat(5_000)))
   yield* (yield* world.start("other", { first: "b" }))(visits.add(1))
@@ -144,7 +147,7 @@ const tightWrites = {
   valueBytes: mails.offer("x".repeat(1_990))
 }
 for (const [limit, write] of Object.entries(tightWrites)) {
-  test(`a cell without room below the target's ${limit} moves only if forced`, function* (world, run) {
+  test(`a cell that is close to the target's ${limit} moves only if forced`, function* (world, run) {
     world.locations["b"] = makeLocation({ limits: { [limit]: 2_000 } })
     yield* run(write)
     expect(yield* refusalOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
@@ -167,7 +170,7 @@ for (const phase of ["copy", "follow"] as const) {
   })
 }
 
-test("after a move, an outage ends in the log when the new place answers", function* (world) {
+test("after a move, an outage is logged as over when the new location responds", function* (world) {
   const lines: Array<string> = []
   const log = yield* makeBackendLog(Effect.void).pipe(
     Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])),
@@ -185,7 +188,7 @@ test("after a move, an outage ends in the log when the new place answers", funct
 })
 
 for (const phase of ["copy", "compare", "follow", "fence"] as const) {
-  test(`a move that is cancelled at "${phase}" leaves both places as they were`, function* (world, run) {
+  test(`a move that is cancelled at "${phase}" changes neither location`, function* (world, run) {
     const before = yield* world.cellsOf("a")
     const { wake } = yield* world.stopAt(phase)
     expect([yield* world.cancel("a", "b"), yield* world.cancel("a", "b")]).toEqual([true, false])
@@ -196,7 +199,7 @@ for (const phase of ["copy", "compare", "follow", "fence"] as const) {
 }
 
 for (const phase of ["fence", "handOver"] as const) {
-  test(`a write waits for a mover that has died at "${phase}", until the next one`, function* (world, run) {
+  test(`after a mover dies at "${phase}", writes wait for the next mover`, function* (world, run) {
     yield* world.stopAt(phase)
     expect(yield* refusalOf(run(visits.add(1)))).toContain("run it again")
     const waiting = yield* Effect.forkScoped(run(visits.add(1)))
@@ -211,7 +214,7 @@ test("an interrupted mover lifts its fence, and a holder keeps its lock", functi
   expect(yield* run(Lock.write("/a").withLock(Effect.andThen(interrupted, visits.addAndGet(1))))).toBe(2)
 })
 
-test("a mover lifts its fence if the target falls silent, and ends if the store does", function* (world, run) {
+test("a mover unfences if the target hangs, and fails if the source hangs", function* (world, run) {
   const link = new Link()
   const onProgress = ({ phase }: Move.Progress) => (phase === "fence" ? Effect.asVoid(link.gate.close) : Effect.void)
   const to = link.layer(world.locations["b"]!)
@@ -230,7 +233,7 @@ test("of two movers with different targets, the later one wins", function* (worl
 })
 
 for (let call = 1; call <= 9; call++) {
-  test(`a mover that wakes up at its call ${call} leaves the copy of its successor alone`, function* (world, run) {
+  test(`a replaced mover that resumes at call ${call} does not harm the new copy`, function* (world, run) {
     const link = new Link()
     link.onCall = () => void (link.calls === call && link.gate.closeUnsafe())
     const old = yield* Effect.forkScoped(world.move("a", "b", { link }))
@@ -255,7 +258,7 @@ for (const [what, damage] of Object.entries(damages)) {
 }
 
 for (const location of ["a", "b"]) {
-  test(`a failover of ${location} behind the fence stops the move`, function* (world, run) {
+  test(`a failover of ${location} after the fence stops the move`, function* (world, run) {
     const { wake } = yield* world.stopAt("fence")
     const store = world.locations[location]!
     yield* store.raiseEpoch!((yield* store.read({ keys: [], ranges: [] })).version)
@@ -275,7 +278,7 @@ test("a target that loses commits after the point of no return is copied again",
   expect(yield* run(notes.get(99))).toEqual(Option.some("old"))
 })
 
-test("a lost reply is looked up in the old place, which later commits don't need", function* (world) {
+test("only commits from before a move are looked up in the old location", function* (world) {
   const [a, b] = [world.locations["a"]!, world.locations["b"]!]
   const lost = Effect.fail(commitUnknown("lost", { client: "", sequence: 0 }))
   let afterCommit: Effect.Effect<unknown, any> = Effect.void
@@ -291,7 +294,7 @@ test("a lost reply is looked up in the old place, which later commits don't need
   expect(yield* run(Store.outcome(id))).toEqual(yield* b.outcome(id))
 })
 
-test("a mover and clients work through a server that follows", function* (world) {
+test("a move and clients work through a server that follows the move", function* (world) {
   const layerOf = (name: string) => Layer.succeed(Backend, world.locations[name]!)
   for (const name of ["a", "b"])
     world.locations[`server ${name}`] = yield* Effect.provideService(
@@ -305,7 +308,7 @@ test("a mover and clients work through a server that follows", function* (world)
   expect(yield* client(visits.addAndGet(1))).toBe(2)
 })
 
-test("a backup has nothing of a move, and a restore breaks none", function* (world, run) {
+test("a backup omits the state of a move, and a restore can't break a move", function* (world, run) {
   const { wake } = yield* world.stopAt("fence")
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const [inB, inC] = [yield* world.start("b", { first: "b" }), yield* world.start("c", { first: "c" })]
@@ -315,7 +318,7 @@ test("a backup has nothing of a move, and a restore breaks none", function* (wor
   expect(yield* run(visits.get)).toBe(1)
 })
 
-test("the new address does not call a commit from before the move rejected", function* (world, run) {
+test("the outcome of a commit from before a move is never Rejected", function* (world, run) {
   const lastIdOf = (of: Run) =>
     Effect.map(of(Store), ({ engine }) => ({ client: engine.clientId, sequence: engine.sequence }))
   const inA = yield* lastIdOf(run)
@@ -332,7 +335,7 @@ test("the new address does not call a commit from before the move rejected", fun
 })
 
 for (const requestWrites of [1_000, 20]) {
-  test(`a server that restarts at a place for ${requestWrites} writes does not deny a lost commit`, function* (world) {
+  test(`a lost reply is CommitUnknown after a move (requestWrites: ${requestWrites})`, function* (world) {
     world.locations["b"] = makeLocation({ limits: { requestWrites } })
     let server = yield* forwarding(world.locations["a"]!)
     const restarted = yield* forwarding(world.locations["b"])
@@ -358,7 +361,7 @@ for (const requestWrites of [1_000, 20]) {
   })
 }
 
-test("the target stays closed if the old place loses its fence before the handover", function* (world, run) {
+test("the target stays closed if the source loses its fence before the handover", function* (world, run) {
   const { wake } = yield* world.stopAt("handOver")
   const { cells } = yield* world.locations["a"]!.read({ keys: [fence], ranges: [] })
   const value = jsonValue({ ...fenceOf(cells[0]), state: "copying" })
@@ -369,7 +372,7 @@ test("the target stays closed if the old place loses its fence before the handov
   expect(yield* (yield* world.start("new", { first: "b" }))(visits.get)).toBe(2)
 })
 
-test("a place that has only a part of a store does not move", function* (world, run) {
+test("a location with an incomplete copy can't be the source of a move", function* (world, run) {
   const { wake } = yield* world.stopAt("copy")
   expect(yield* refusalOf(world.move("b", "c"))).toContain("only a part")
   yield* wake
@@ -382,7 +385,7 @@ test("a restore that begins during a move stops it", function* (world) {
   expect(yield* refusalOf(wake)).toContain("has stopped")
 })
 
-test("no restore replaces the only place to which a store can still go", function* (world, run) {
+test("a restore refuses the target of a move that is being handed over", function* (world, run) {
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const { wake } = yield* world.stopAt("handOver")
   const inB = yield* world.start("b", { first: "b" })
@@ -391,7 +394,7 @@ test("no restore replaces the only place to which a store can still go", functio
   expect(yield* run(visits.get)).toBe(1)
 })
 
-test("a mover that marks the target after a cancel leaves it free", function* (world, run) {
+test("a mover that claims its target after a cancel leaves the target usable", function* (world, run) {
   const b = world.locations["b"]!
   const cancel = yield* Effect.cached(Effect.orDie(world.cancel("a", "b")))
   world.locations["late"] = { ...b, commit: (requests) => Effect.flatMap(cancel, () => b.commit(requests)) }
@@ -400,7 +403,7 @@ test("a mover that marks the target after a cancel leaves it free", function* (w
   expect(yield* run(visits.get)).toBe(1)
 })
 
-test("an operation that destroys data does not follow a move, and works again when the store is back", function* (world, run) {
+test("destructive operations fail at an old location, until the store moves back", function* (world, run) {
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const lines = Stream.fromIterable(yield* run(Stream.runCollect(Archive.export([notes]))))
   const calls: ReadonlyArray<Effect.Effect<unknown, Error, Store>> = [
@@ -426,7 +429,7 @@ test("an operation that destroys data does not follow a move, and works again wh
   for (const call of calls) yield* run(call)
 })
 
-test("a forced backup has the old place as it was, and its restore repeats no epoch", function* (world, run) {
+test("a forced backup reads the old location, and its restore reuses no epoch", function* (world, run) {
   const forced = Effect.map(Stream.runCollect(Backup.stream({ force: true })), Stream.fromIterable)
   const backups = [yield* run(forced)]
   yield* world.move("a", "b")
@@ -453,14 +456,14 @@ for (const location of ["a", "b"])
     expect(yield* run(visits.addAndGet(1))).toBe(2)
   })
 
-test("a move may use the last epochs, and its old place can still be backed up", function* (world, run) {
+test("a move may use the last epochs, and its source can still be backed up", function* (world, run) {
   yield* world.locations["a"]!.raiseEpoch!(makeVersion(maxEpoch - 3, 0))
   yield* world.move("a", "b")
   yield* world.locations["a"]!.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
   expect(yield* run(Backup.verify(Backup.stream({ force: true })))).toMatchObject({ records: expect.any(Number) })
 })
 
-test("a forced backup fails if a move back overwrites the old place", function* (world, run) {
+test("a forced backup fails if a move back overwrites the old location", function* (world, run) {
   yield* world.move("a", "b")
   const moveBack = yield* Effect.cached(world.move("b", "a"))
   const overtaken = Stream.runForEach(Stream.drop(Backup.stream({ force: true }), 1), () => moveBack)

@@ -30,7 +30,7 @@ export const layerCheck = ({ run, users }: Process) => run(Effect.scoped(Layer.b
 export class Fleet {
   readonly random: Prng
   readonly log: Array<string> = []
-  /** The eras of the releases that have served. */
+  /** The `era` of each release that has served (see `Release.ts`). */
   readonly eras = new Set([0])
   serving: ReadonlyArray<Process> = []
   /** Says which requests may fail at present. */
@@ -167,7 +167,7 @@ export class Fleet {
     })
   }
 
-  /** Lets some requests arrive. Throws if any request so far has failed without an excuse. */
+  /** Lets some requests arrive. Throws if any request so far has failed although it was not allowed to. */
   get expectService(): Step {
     return Effect.gen({ self: this }, function* () {
       yield* Effect.sleep(8 * requestGapMillis)

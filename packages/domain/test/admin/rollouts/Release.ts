@@ -5,7 +5,7 @@ import { DMap, Migrations } from "../../../src/index.ts"
 export type User = Readonly<Record<string, any>>
 
 export interface Release {
-  /** Each era has the points of a user once more, under a name and with an offset of its own. */
+  /** Selects the name and the offset of a second field that holds a user's points. */
   readonly era: number
   /** The `storedVersion` of its Schema. */
   readonly version?: number | undefined

@@ -32,7 +32,10 @@ const write = (fleet: Fleet, release: Release, id: number, fields: User = {}) =>
   return fleet.script(release, ({ users }) => users.set(id, { ...userOf(release, id, 0), ...fields }))
 }
 
-/** The check passes, or has just the error `expected`. So the release must work: first as a canary, then alone. */
+/**
+ * Asserts that the check passes, or has only the error `expected`. The release must then work: first as a canary, then
+ * alone.
+ */
 const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release, expected = /^$/) {
   fleet.log.push(`deploy ${JSON.stringify(release)}`)
   assert.match(yield* check(fleet, release), expected)
@@ -107,7 +110,7 @@ const withoutLayerCheck = Effect.fnUntraced(function* (fleet: Fleet) {
   situations.note("a request has timed out during a build", fleet.excused > 0)
 })
 
-/** The next release has one more index, so two builds at different positions go on together. */
+/** The next release has one more index, so two builds run concurrently at different positions. */
 const killedBuilder = Effect.fnUntraced(function* (fleet: Fleet) {
   const next = withIndex(fleet)
   const killed = Effect.timeout(fleet.script(next, build), fleet.buildMillis * (0.3 + 0.4 * fleet.random.unit()))
@@ -157,7 +160,7 @@ const typo = (isNeeded: boolean) =>
     yield* deploy(fleet, next)
   })
 
-/** A release removes the latest field again, by a migration. It starts and reads, and is taken back. */
+/** A release removes the latest field again, by a migration. It starts and reads, and is rolled back. */
 const readerWithEarlierSchema = Effect.fnUntraced(function* (fleet: Fleet) {
   const earlier = fleet.release
   const running = withField(earlier, `tag${fleet.serial()}`)
@@ -169,7 +172,7 @@ const readerWithEarlierSchema = Effect.fnUntraced(function* (fleet: Fleet) {
   yield* deploy(fleet, running)
 })
 
-/** Step 1 of a rolling deploy is skipped, and the canary is taken back after one write. */
+/** Step 1 of a rolling deploy is skipped, and the canary is rolled back after one write. */
 const canaryWithoutWayBack = Effect.fnUntraced(function* (fleet: Fleet) {
   const [before, id] = [fleet.release, fleet.serial()]
   const canary = { ...before, era: id, from: before }
@@ -201,7 +204,7 @@ const killedMigrate = Effect.fnUntraced(function* (fleet: Fleet, release: Releas
   situations.note("migrate is killed before its end", yield* Effect.isFailure(killed))
 })
 
-/** The guide's four steps, up to `last`. With `goesBack`, the guide's way back follows. */
+/** The guide's four steps, up to `last`. With `goesBack`, the guide's rollback follows. */
 const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean, next?: Release) =>
   Effect.fnUntraced(function* (fleet: Fleet) {
     const { random, release: before } = fleet
@@ -235,7 +238,7 @@ const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean, next?: Release) =
     yield* deploy(fleet, before)
   })
 
-/** Takes back any earlier migration by a migration forwards, also one that was rolled back. */
+/** Reverts any earlier migration by a forward migration, even one that was rolled back. */
 const takeBack = Effect.fnUntraced(function* (fleet: Fleet) {
   if (fleet.eras.size === 1) yield* rollingDeploy(4, false)(fleet)
   const era = fleet.random.pick([...fleet.eras].filter((each) => each !== fleet.release.era))

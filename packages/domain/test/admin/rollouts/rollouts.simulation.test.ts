@@ -54,4 +54,4 @@ for (const first of names) {
   })
 }
 
-it("each situation has come", () => situations.assertAllReached())
+it("the histories have reached every listed situation", () => situations.assertAllReached())

@@ -1,4 +1,6 @@
-/** Whatever makes a collection, a lock or a coordination tool throws `RangeError` for a bad option, and names it. */
+/**
+ * Each constructor of a collection, a lock or a coordination tool throws `RangeError` for a bad option, and names it.
+ */
 import { Duration, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import * as Weft from "../../../src/index.ts"

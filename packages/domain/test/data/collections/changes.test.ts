@@ -55,7 +55,7 @@ const during = <K, V>(
   })
 
 describe("changes", () => {
-  it("of a map: in commit order, those of one commit in key order, and none of failed transactions", () =>
+  it("of a map come in commit order, then in key order, and omit failed transactions", () =>
     run(
       Effect.gen(function* () {
         const seen = yield* during(
@@ -106,7 +106,7 @@ describe("changes", () => {
       })
     ))
 
-  it("of the other collections", () =>
+  it("are reported for a DCounter, DRef, DSet, DDoc and DQueue", () =>
     run(
       Effect.gen(function* () {
         const counter = DCounter.make("counter")
@@ -192,7 +192,7 @@ describe("changes", () => {
     )
   })
 
-  it("report gaps", () =>
+  it("report a Gap if the log was truncated past their start", () =>
     run(
       Effect.gen(function* () {
         for (let i = 0; i < 20; i++) yield* map.set("k", i)

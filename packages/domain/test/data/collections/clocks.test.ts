@@ -95,7 +95,7 @@ it("a clock that was an hour ahead stops no jobs when it is set back", () =>
     })
   ))
 
-it("a clock that is set back does not let a worker sleep that waits for the rate limit", () =>
+it("a clock that is set back does not prolong a worker's wait for the rate limit", () =>
   run(({ clock, set }) =>
     Effect.gen(function* () {
       const jobs = DJobs.make("jobs", { value: Schema.String, rateLimit: { max: 1, per: 200 } })
@@ -109,7 +109,7 @@ it("a clock that is set back does not let a worker sleep that waits for the rate
     })
   ))
 
-it("a resting worker corrects a delay soon after the clock is set back", () =>
+it("a parked worker corrects a delay soon after the clock is set back", () =>
   run(({ clock, set }) =>
     Effect.gen(function* () {
       const jobs = DJobs.make("jobs", { value: Schema.String })
@@ -125,7 +125,7 @@ it("a resting worker corrects a delay soon after the clock is set back", () =>
     })
   ))
 
-it("a session that nobody has removed goes on after its process was blocked for longer than a lease", () =>
+it("a session that nobody has removed survives a pause of its process longer than a lease", () =>
   Effect.gen(function* () {
     const { sync: _, ...memory } = MemoryBackend.make()
     const clock = yield* Clock.Clock

@@ -1,4 +1,7 @@
-/** What counters by key cost, and how they fail. In simulated time, where a round trip takes 2 ms. */
+/**
+ * `DCounter.byKey`: the round trips of an addition, and the error of `addAndGet` if its result is lost. In simulated
+ * time, where a round trip takes 2 ms.
+ */
 import { Array, Duration, Effect, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { closedError, unavailable } from "../../../src/backend/errors.ts"
@@ -38,10 +41,10 @@ it.each([undefined, "1 hour"] as const)(
 )
 
 it.each([
-  ["has forgotten the commit", Stream.succeed({ _tag: "Gap", from: 0, to: 9, reason: "trimmed" } as const)],
+  ["has truncated its log", Stream.succeed({ _tag: "Gap", from: 0, to: 9, reason: "trimmed" } as const)],
   ["is closed", Stream.fail(closedError())],
   ["stays out of reach", Stream.fail(unavailable("No connection"))]
-])("`addAndGet` says that it has counted, if its sum is lost and the store %s", (_, feed) =>
+])("`addAndGet` fails with mayHaveTakenEffect if its result is lost and the store %s", (_, feed) =>
   Effect.gen(function* () {
     const views = DCounter.byKey("views", { key: Schema.Int })
     const far = FarStore.remote(MemoryBackend.make())

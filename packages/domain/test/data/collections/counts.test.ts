@@ -1,4 +1,4 @@
-/** A call that passes many rows and returns few needs memory for a few pages. */
+/** `count` and other calls that scan many rows and return few need memory for only a few pages. */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import * as Effect from "effect/Effect"
@@ -71,7 +71,7 @@ it.each<[string, Call, unknown]>([
   ["a large offset", posts.by.tag.keys({ offset: rows - 1 }), [pages - 1]],
   ["count of a list", list.count(0), rows],
   ["indexOf of a list", list.indexOf(1), Option.none()]
-])("%s keeps nothing of the rows that it has passed", async (_, call, expected) => {
+])("%s does not retain the rows that it has scanned", async (_, call, expected) => {
   const [first, last] = [6, 18]
   const bytes: Array<number> = []
   const measure = (page: number) =>
@@ -82,7 +82,7 @@ it.each<[string, Call, unknown]>([
   expect(perRow).toBeLessThan(50)
 })
 
-it("a count that others push over maxSnapshotBytes names the cure, and then succeeds", () =>
+it("a count fails if writers push it over maxSnapshotBytes, and the error's advice works", () =>
   new Sim().run(
     Effect.gen(function* () {
       const notes = DMap.indexed("notes", {
@@ -102,7 +102,7 @@ it("a count that others push over maxSnapshotBytes names the cure, and then succ
     }).pipe(withoutReports, Effect.scoped, Effect.orDie)
   ))
 
-it("a count outlives its snapshot", async () => {
+it("a count succeeds although a new epoch ends its snapshot", async () => {
   const raiseEpoch = (page: number) => (page === 3 ? server.raiseEpoch!(0) : Effect.void)
   expect(await runWatched(posts.by.tag.count(), raiseEpoch)).toBe(rows)
 })

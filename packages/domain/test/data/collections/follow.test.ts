@@ -1,4 +1,7 @@
-/** `stream` and `follow` on stores that forget, or that report changes late. */
+/**
+ * `stream` and `follow` of a map, on stores that truncate their log, limit their responses, or report changes late. A
+ * "copy" is the local map that a follower builds from `follow`.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -52,7 +55,7 @@ it("after a gap, follow begins again with a snapshot", () =>
     expect(copy).toEqual(new Map(yield* map.entries()))
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { recentCommits: 16 } }))), Effect.runPromise))
 
-it("followers that lag behind what the store remembers get gaps", () =>
+it("followers that lag behind the store's log get gaps", () =>
   Effect.gen(function* () {
     const gaps = yield* checkResumedFollowers("forgotten", isFullScale ? 10_000 : 300)
     expect(gaps).toBeGreaterThan(0)
@@ -74,7 +77,7 @@ const late = (options?: MemoryBackend.Options) =>
     )
   ).pipe(Layer.provide(MemoryBackend.layer(options)))
 
-/** A served store returns no more than one message can have. Its items may be large. */
+/** A store that refuses responses of over 100 rows, as a server does if they exceed its frame size. */
 const brief = Layer.effect(
   Backend,
   Effect.map(Backend, ({ sync: _, ...backend }) =>
@@ -90,7 +93,7 @@ const brief = Layer.effect(
   )
 ).pipe(Layer.provide(MemoryBackend.layer()))
 
-it("a large collection is streamed, exported, imported and cleared from a store with short answers", () =>
+it("a large collection is streamed, exported, imported and cleared on a store with small responses", () =>
   Effect.gen(function* () {
     const entries = Array.from({ length: 1_200 }, (_, i) => [i, i] as const)
     yield* map.setMany(entries)
@@ -107,7 +110,7 @@ for (const { name, run } of [followLaws[0]!, archiveLaws.at(-1)!]) {
   it(`without old versions, ${name}`, () => run.pipe(Effect.provide(Store.layer(late())), Effect.runPromise))
 }
 
-it("a stream fails if the store has forgotten changes since its first page, although it knows the last ones", () =>
+it("a stream fails if the log was truncated past its first page, although it has the last changes", () =>
   Effect.gen(function* () {
     yield* map.setMany(Array.from({ length: 2_000 }, (_, i) => [i, 0] as const))
     const seen = new Set<number>()
@@ -126,7 +129,7 @@ it("a stream fails if the store has forgotten changes since its first page, alth
     expect(failure).toContain("lost its snapshot")
   }).pipe(Effect.provide(Store.layer(late({ limits: { recentCommits: 4 } }))), Effect.runPromise))
 
-it("a snapshot that takes longer than the store remembers is read once, and a slow consumer misses no change", () =>
+it("a snapshot that outlasts the store's log is read once, and a slow consumer misses no change", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make({ limits: { recentCommits: 16 } })
     const { run: write } = yield* FarStore.openProcess(server)
@@ -216,7 +219,7 @@ it("follow shows an entry again that has become readable", () =>
     expect(yield* next).toMatchObject([{ _tag: "Added", key: 1, value: "read" }])
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise))
 
-it("follow waits for the end of a restore, and then goes on with a snapshot", () =>
+it("follow waits for the end of a restore, and then continues with a snapshot", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const { run } = yield* FarStore.openProcess(server)

@@ -189,7 +189,7 @@ const attempts = (mine: Op, theirs: Op, wrap: boolean): Promise<number> =>
 for (const wrap of [false, true]) {
   describe(`read sets ${wrap ? "without" : "with"} the synchronous methods`, () => {
     for (const [name, mine, theirs] of apart) {
-      it(`apart: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(1))
+      it(`no conflict: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(1))
     }
     for (const [name, mine, theirs] of meeting) {
       it(`conflict: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(2))

@@ -1,4 +1,7 @@
-/** Indexes of maps into which another program writes very many entries, or that have many keys for each entry. */
+/**
+ * The indexes of a `DMap` stay correct, and within the store's limits, under a large backlog: a program without the
+ * index has written very many entries, or each entry has many index keys.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
@@ -38,7 +41,7 @@ const fill = (from: number) =>
 
 for (const wrap of [false, true]) {
   const memory = MemoryBackend.layer({ limits: { requestWrites: 11_000 } })
-  it(`index them in steps, ${wrap ? "without" : "with"} the synchronous methods`, () =>
+  it(`an index catches up on a backlog in several commits, ${wrap ? "without" : "with"} the synchronous methods`, () =>
     Effect.gen(function* () {
       yield* numbers.set(-1, { n: -1 })
       // The program with the index can't read these, which come first.
@@ -69,7 +72,7 @@ const observed = (onRead: (request: ReadRequest, reply: ReadReply) => Effect.Eff
     )
   ).pipe(Layer.provide(MemoryBackend.layer()))
 
-it("contain all changes of their own transaction", () =>
+it("an index shows thousands of unindexed writes of its own transaction", () =>
   Effect.gen(function* () {
     yield* numbers.set(-1, { n: -1 })
     const changeAndRead = Effect.andThen(fill(0), numbers.by.same.entries({ equals: 6_999 }))
@@ -77,7 +80,7 @@ it("contain all changes of their own transaction", () =>
     expect(yield* numbers.size).toBe(7_001)
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { requestWrites: 30_000 } }))), Effect.runPromise))
 
-it("read the entries of another program in parts", async () => {
+it("an index reads the entries of another program in batches", async () => {
   let most = 0
   const counting = observed(({ keys }) => Effect.sync(() => void (most = Math.max(most, keys.length))))
   await Effect.gen(function* () {
@@ -89,7 +92,7 @@ it("read the entries of another program in parts", async () => {
   }).pipe(Effect.provide(Store.layer(counting)), Effect.runPromise)
 })
 
-it("check the unique keys of `setMany` in a few round trips", async () => {
+it("`setMany` checks its unique keys in a few round trips", async () => {
   let reads = 0
   await Effect.gen(function* () {
     yield* numbers.set(-1, { n: -1 })
@@ -99,7 +102,7 @@ it("check the unique keys of `setMany` in a few round trips", async () => {
   }).pipe(Effect.provide(Store.layer(observed(() => Effect.sync(() => void reads++)))), Effect.runPromise)
 })
 
-it("are built of entries that are together too large for one message", async () => {
+it("an index is built from entries that are together too large for one message", async () => {
   const tooLarge = storeError(
     new LimitExceeded({ message: "too large", limit: "maxFrameBytes", max: 100, actual: 101 })
   )
@@ -112,7 +115,7 @@ it("are built of entries that are together too large for one message", async () 
   }).pipe(Effect.provide(Store.layer(small)), Effect.runPromise)
 })
 
-it("go on after another program has written entries that are together too large for one message", () =>
+it("an index catches up on another program's entries that together exceed one message", () =>
   Effect.gen(function* () {
     const options = { key: Schema.Int, value: Schema.String }
     const texts = DMap.indexed("texts", {
@@ -134,7 +137,7 @@ it("go on after another program has written entries that are together too large 
     Effect.runPromise
   ))
 
-it("with many keys for each entry are built, read and removed in transactions that the store accepts", () =>
+it("an index with many keys per entry is built, read and cleared within the limits of a commit", () =>
   Effect.gen(function* () {
     const entries = (count: number) => Array.from({ length: count }, (_, i) => [i, { n: i }] as const)
     const keys = { key: Schema.Int, of: ({ n }: { readonly n: number }) => entries(12).map(([i]) => 100 * n + i) }

@@ -1,4 +1,7 @@
-/** Builds of indexes in several processes, beside requests with time limits, kills and pauses. Time is simulated. */
+/**
+ * Builds (backfills) of indexes by several processes must finish and equal the data, despite requests that time out,
+ * kills and pauses. Time is simulated.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -27,7 +30,10 @@ const plain = DMap.make("numbers", options)
 const inSim = <A, E>(test: Effect.Effect<A, E, any>, seed = 1) =>
   new Sim({ seed }).run(test.pipe(Effect.scoped, Effect.orDie, Effect.provide(Logger.layer([]))) as Effect.Effect<A>)
 
-/** Starts a process. While it `isStopped`, its calls don't reach the store. `seen` has the values that its `of` has got. */
+/**
+ * Starts a process. While it `isStopped`, its calls don't reach the store. `seen` has the values that its `of` has
+ * received.
+ */
 const startProcess = Effect.fnUntraced(function* (server: Backend["Service"]) {
   const state = { isStopped: false, seen: new Set<number>() }
   const there: Effect.Effect<void> = Effect.suspend(() =>
@@ -71,7 +77,7 @@ const timeToServe = Effect.fnUntraced(function* ({ first, run }: Process, limit:
   return (yield* Clock.currentTimeMillis) - began
 })
 
-it("requests with a short limit succeed within the time of two builds", async () => {
+it("requests with a short timeout succeed within the time of two builds", async () => {
   const withLimit = (limit: number) =>
     inSim(Effect.flatMap(Effect.flatMap(filledStore, startProcess), (process) => timeToServe(process, limit)))
   const build = await withLimit(Infinity)
@@ -79,7 +85,7 @@ it("requests with a short limit succeed within the time of two builds", async ()
   for (const limit of [build / 3, 20]) expect(await withLimit(limit)).toBeLessThan(2 * build)
 })
 
-it("one process builds, and another one goes on where it has died", () =>
+it("one process builds, and another one resumes the build where the first has died", () =>
   inSim(
     Effect.gen(function* () {
       const server = yield* filledStore
@@ -100,7 +106,7 @@ it("one process builds, and another one goes on where it has died", () =>
     })
   ))
 
-it("a run from before a clear stays out of a build that was begun from the same snapshot", () =>
+it("entries that a build read before a clear don't enter a build begun from the same snapshot", () =>
   inSim(
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -147,7 +153,7 @@ it("processes that end after one request complete a build", () =>
     })
   ))
 
-it("a process that ends with the lease keeps no short-lived process from making progress", () =>
+it("a short-lived process advances a build although a dead builder holds its lease", () =>
   inSim(
     Effect.gen(function* () {
       const server = yield* filledStore

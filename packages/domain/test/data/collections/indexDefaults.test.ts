@@ -1,4 +1,8 @@
-/** What the defaults of a Schema mean for its indexes. Each step is a process of its own, and time is simulated. */
+/**
+ * An index must notice when a decoding default of the Schema changes, because that changes the keys of entries that
+ * lack the field. A default "counts" if such a change is refused. A "pass" compares the whole map with its index. Each
+ * step is a process of its own, and time is simulated.
+ */
 import { Effect, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -11,7 +15,7 @@ type Any = Schema.Codec<any, any>
 type InProcess = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.Effect<A, unknown>
 
 const [key, text] = [Schema.Int, Schema.String]
-/** No sample has the entry `oldKey`. */
+/** The entry `oldKey` is outside the sample that each process compares with the index. */
 const [size, oldKey] = [800, 700]
 
 const test = (name: string, steps: (run: InProcess) => Generator<Effect.Effect<any, unknown>, void>) =>
@@ -174,7 +178,7 @@ test("a release with another default does not join a build", function* (run) {
   for (const plan of ["basic", "free", "basic"]) yield* run(gives(count(indexed(planned(plan)), plan), 1))
 })
 
-test("two releases that migrate do not rebuild an index in turns", function* (run) {
+test("two releases that migrate do not keep rebuilding each other's index", function* (run) {
   yield* run(withOldEntry)
   for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(planned(plan))))
   yield* run(refuses(Migrations.migrate(indexed(planned("free")))))

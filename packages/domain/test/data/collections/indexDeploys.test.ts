@@ -1,4 +1,8 @@
-/** What indexes cost after a deploy and in a parallel load, in calls of `of` and in ranges. Time is simulated. */
+/**
+ * What indexes cost after a deploy and in a parallel load, in calls of their key function `of` and in ranges. If `of`
+ * has changed, a process compares a sample of the entries with the index, and then all of them in a background "pass".
+ * Time is simulated.
+ */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
@@ -64,7 +68,7 @@ it("no write waits for a pass after a migration was deleted or `of` was minified
       const start = yield* deployed
       const step4 = yield* start(original)
       expect([step4.waitedFor < 200, step4.inBackground]).toEqual([true, 0])
-      // These processes end in the middle of their pass, and each goes on from where the last one was.
+      // These processes end in the middle of their pass, and each resumes where the last one stopped.
       const shortLife = start(minified, () => calls > 2_800)
       const first = yield* shortLife
       expect([first.write, first.waitedFor < 800, first.inBackground < count]).toEqual(["Success", true, true])
@@ -73,7 +77,7 @@ it("no write waits for a pass after a migration was deleted or `of` was minified
     })
   ))
 
-it("a difference that the sample lacks is logged as an error, and the next process knows it at once", async () => {
+it("a changed index key outside the sample is logged as an error, and fails the next process", async () => {
   const errors: Array<string> = []
   const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Error" && errors.push(String(message))))
   await inSim(
@@ -88,9 +92,9 @@ it("a difference that the sample lacks is logged as an error, and the next proce
 })
 
 it.each([
-  ["stops an index that the other code has spoiled", "Bob", "SchemaMismatch"],
-  ["keeps an index that still fits its code", "bob", 1]
-] as const)("after a difference, a running process with the earlier code %s", (_, email, expected) =>
+  ["stops an index that the new code has corrupted", "Bob", "SchemaMismatch"],
+  ["keeps an index that still matches its code", "bob", 1]
+] as const)("after `of` has changed keys, a process with the earlier code %s", (_, email, expected) =>
   inSim(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
@@ -191,7 +195,7 @@ it("a migration with a new index leaves no entries and no index cells in the rea
     })
   ))
 
-it("a catch-up does not lose to a writer that keeps adding other entries", () =>
+it("the catch-up of an index does not conflict with a writer that keeps adding other entries", () =>
   inSim(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())

@@ -1,4 +1,4 @@
-/** What the compiler and `DMap.indexed` make of the declaration of an index. */
+/** Declarations of indexes in `DMap.indexed`: the types that are inferred, and the mistakes that are refused. */
 import type * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

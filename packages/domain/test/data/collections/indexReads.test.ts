@@ -1,4 +1,7 @@
-/** What a read of an index costs, and that the savings return no wrong row. */
+/**
+ * What a read of an index costs, and that its optimizations return no wrong row. A writer without the index leaves the
+ * old index cells stale, and sets a "stale flag" for the entry.
+ */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
@@ -67,7 +70,7 @@ it.each<readonly [string, Schema.Codec<any, any>, (n: number) => unknown]>([
   ["a transformation", Schema.DateFromMillis, (n) => new Date(n)],
   ["bytes", Schema.Uint8Array, (n) => Uint8Array.of(n)],
   ["tuples of any length", Schema.Array(Schema.Int), (n) => numbers(n)]
-])("a stale cell is told from a current one, if index keys have %s", (_, key, keyOf) =>
+])("stale index cells are distinguished from current ones, if index keys have %s", (_, key, keyOf) =>
   inMemory(
     Effect.gen(function* () {
       const at = { key: key as Schema.Codec<unknown, string>, of: (all: ReadonlyArray<number>) => all.map(keyOf) }

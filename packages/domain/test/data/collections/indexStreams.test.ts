@@ -1,4 +1,7 @@
-/** How the `stream` of an index keeps its version outside a transaction. The exported suite has the law of its results. */
+/**
+ * How the `stream` of an index keeps its version outside a transaction. In the titles, "it" is that stream. The
+ * exported suite tests its results.
+ */
 import { Array, Effect, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
@@ -47,7 +50,7 @@ describe.for([
     expect(reader.engine.past.log.snapshots.size).toBe(0)
   })
 
-  test("it has an entry that expires after its start", function* () {
+  test("it includes an entry that expires after its start", function* () {
     const { secondPage, writer } = yield* setUp(connect)
     yield* writer.run(builder.setMany(others, { timeToLive: "1 minute" }))
     expect(yield* secondPage(Effect.sleep("2 minutes"))).toEqual(others)
@@ -80,7 +83,7 @@ describe.for([
   })
 })
 
-test("it goes on at its version after an outage", function* () {
+test("it continues at its version after an outage", function* () {
   let failures = 0
   const failing = (server: Service): Service =>
     remote({

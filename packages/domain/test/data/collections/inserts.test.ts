@@ -1,4 +1,7 @@
-/** What inserts cost on a store across a network, and that their guesses stay hidden. In simulated time. */
+/**
+ * What inserts cost on a store across a network, and that their guesses stay hidden. To save a read, an insert guesses
+ * that its keys are absent, and the commit validates that. In simulated time.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -70,7 +73,7 @@ it.each<[string, Call]>([
   ["set with a time to live", (n) => sessions.set(n, user(n))],
   ["add of a set", (n) => seen.add(n)],
   ["addMany of a set", (n) => seen.addMany(numbers(5, 5 * n))]
-])("an insert by %s needs one call, also in two processes at once", (_, call) =>
+])("an insert by %s needs one call, also in two concurrent processes", (_, call) =>
   simulate(
     Effect.gen(function* () {
       const open = farStore()
@@ -129,7 +132,7 @@ it("no code of the caller sees a guess", () =>
     })
   ))
 
-it("a wrong guess costs no Schedule of the calls that have read its writes", () =>
+it("a wrong guess uses up no retries of the calls that have read its writes", () =>
   simulate(
     Effect.gen(function* () {
       const open = farStore()
@@ -175,7 +178,7 @@ it("a process that may no longer write is denied only the calls that would write
     })
   ))
 
-it("no result and no error follows from a guess, under a small limit", async () => {
+it("a guess never changes a result or an error, even with a small requestWrites", async () => {
   const calls = ["set", "setMany", "getAndSet", "getOrSet", "compareAndSet", "modify", "add", "addMany"]
   const errors = ["NotUnique", "LimitExceeded", "InvalidInput"]
   const situations = new Situations([...calls, ...errors])

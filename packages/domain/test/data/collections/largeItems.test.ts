@@ -1,4 +1,7 @@
-/** Items that fit into a commit one by one, but not all together. */
+/**
+ * Queues, jobs and bytes near the store's size limits: single items of the maximum size, and items that fit into a
+ * commit one by one, but not all together.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -25,7 +28,7 @@ const limits = { requestBytes: 5_000 }
 
 const smallValues = () => Store.layer(Layer.sync(Backend, () => MemoryBackend.make({ limits: { valueBytes: 5_000 } })))
 
-it("an item that is as large as allowed has no room for the error of its handler, and is still given back", () =>
+it("an item of maximum size is requeued, although its handler's error does not fit into it", () =>
   Effect.gen(function* () {
     yield* queue.offer("x".repeat(4_980))
     yield* Effect.ignore(queue.process(() => Effect.fail("y".repeat(400))))
@@ -90,7 +93,7 @@ it("dead jobs can be removed, however many failures they have together", () =>
     Effect.runPromise
   ))
 
-it("jobs that are due at once run, however large they are together", () =>
+it("jobs that are due at the same time run, however large they are together", () =>
   Effect.gen(function* () {
     const jobs = DJobs.make("due jobs", { value: Schema.String })
     for (let i = 0; i < 40; i++) yield* jobs.add("x".repeat(300), { delay: 1 })
@@ -101,7 +104,7 @@ it("jobs that are due at once run, however large they are together", () =>
     Effect.runPromise
   ))
 
-it("bytes of which a store can't remove all blocks at once can be cut off", () =>
+it("a DBytes can be truncated although its blocks are too many to delete in one commit", () =>
   Effect.gen(function* () {
     const bytes = DBytes.make("bytes")
     const block = 16 * 1024
@@ -118,13 +121,13 @@ it("bytes of which a store can't remove all blocks at once can be cut off", () =
   ))
 
 for (const isSync of [true, false]) {
-  const name = isSync ? "in memory" : "answering later"
+  const name = isSync ? "in memory" : "with asynchronous responses"
   const layer = () =>
     Store.layer(
       Layer.sync(Backend, () => (isSync ? MemoryBackend.make({ limits }) : later(MemoryBackend.make({ limits }))))
     )
 
-  it(`are handled by as many fibers at once, ${name}`, () =>
+  it(`large items are processed by one fiber each, concurrently, ${name}`, () =>
     Effect.gen(function* () {
       let handled = 0
       const handler = () => Effect.sync(() => void handled++)
@@ -140,7 +143,7 @@ for (const isSync of [true, false]) {
       expect(handled).toBe(count)
     }).pipe(Effect.provide(layer()), Effect.runPromise))
 
-  it(`return to their queue if the process that handles them dies, ${name}`, () =>
+  it(`large items are requeued if the process that handles them dies, ${name}`, () =>
     Effect.gen(function* () {
       for (let i = 0; i < count; i++) yield* queue.offer("x".repeat(1_000))
       let started = 0
@@ -158,7 +161,7 @@ for (const isSync of [true, false]) {
     }).pipe(Effect.provide(layer()), Effect.runPromise))
 }
 
-it("are taken by many fibers at once, also from a store with short answers", () =>
+it("large items are taken by concurrent fibers, even from a store with small responses", () =>
   Effect.gen(function* () {
     for (let i = 0; i < count; i++) yield* queue.offer("x".repeat(1_000))
     const takes = Array.from({ length: count }, () => queue.take)
@@ -175,7 +178,7 @@ it("are taken by many fibers at once, also from a store with short answers", () 
     Effect.runPromise
   ))
 
-it("return to their queue if their taker is interrupted", () =>
+it("large items are requeued if their taker is interrupted", () =>
   Effect.gen(function* () {
     for (let i = 0; i < count; i++) yield* queue.offer("x".repeat(1_000))
     yield* atEveryMoment((forkInterrupted) =>
@@ -193,7 +196,7 @@ it("return to their queue if their taker is interrupted", () =>
     Effect.runPromise
   ))
 
-it("return to their queue if a transaction is interrupted that took them one by one", () => {
+it("large items are requeued if a transaction that took them one by one is interrupted", () => {
   let onCommit = (): void => undefined
   const inner = later(MemoryBackend.make({ limits }))
   const commit = (requests: Parameters<typeof inner.commit>[0]) =>

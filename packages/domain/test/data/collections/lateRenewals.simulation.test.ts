@@ -1,10 +1,10 @@
 /**
- * A slow transaction has read an entry as alive, and renews it after its expiry time. Meanwhile a writer passes over the
- * expired entries. The renewal commits before any one of the writer's calls to the store, or after the last. Either the
- * writer has seen the entry and it stays, or the writer has not and the renewal finds nothing.
+ * A slow transaction has read an entry as alive, and renews it after its expiry time. Meanwhile a writer's read skips
+ * the expired entries. The renewal commits before any one of the writer's calls to the store, or after the last. Either
+ * the writer has seen the entry and it stays, or the writer has not and the renewal finds nothing.
  *
- * `support/collections/expiryLaws.ts` has this law for each collection and store, but only with small writers of the
- * store.
+ * `support/collections/expiryLaws.ts` has this law for each collection and store, but not for SQL transactions, or for
+ * writers that remove expired entries in several commits.
  */
 import { Array, Duration, Effect, Fiber, identity, Latch, Option, Schema } from "effect"
 import { deepStrictEqual } from "node:assert"

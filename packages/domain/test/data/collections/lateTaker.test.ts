@@ -9,7 +9,7 @@ const sourceOf = (item: Effect.Effect<string>) => ({
 })
 
 it.effect.each(Array.range(3, 12))(
-  "a taker that yields every %i steps gets its item if the group ends meanwhile",
+  "GroupTake serves a taker that joins as the previous group ends (it yields every %i steps)",
   (steps) =>
     Effect.gen(function* () {
       const group = new GroupTake<string>(yield* Store, Store)

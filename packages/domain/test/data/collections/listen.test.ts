@@ -1,4 +1,4 @@
-/** The laws of listening on a store where commits always overtake reads. */
+/** Runs `listenLaws` on a store whose reads are delayed, so that commits always overtake them. */
 import * as Effect from "effect/Effect"
 import { it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"

@@ -1,4 +1,4 @@
-/** Items that have expired while no program ran. */
+/** Many items have expired while no process ran, and are still stored. Operations must get past them in few reads. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -38,7 +38,7 @@ const makeStore = (limits?: Partial<Limits>) => {
   return { countItems, reads, run }
 }
 
-it("the first entries of a map after them are found in few reads", async () => {
+it("the first entries of a map after 1,000 expired ones are found in few reads", async () => {
   const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })
   const { reads, run } = makeStore()
   const entries = Array.from({ length: 1_000 }, (_, i) => [i, i] as const)
@@ -57,7 +57,7 @@ it("the first entries of a map after them are found in few reads", async () => {
   )
 })
 
-it("the first item of a queue after them is taken with few reads", async () => {
+it("the first item of a queue after 1,000 expired ones is taken with few reads", async () => {
   const queue = DQueue.make("queue", { value: Schema.Int })
   const { reads, run } = makeStore()
   const numbers = Array.from({ length: 1_000 }, (_, i) => i)
@@ -72,7 +72,7 @@ it("the first item of a queue after them is taken with few reads", async () => {
   )
 })
 
-it("a subscription finds the next message after them in few reads", async () => {
+it("a subscription finds the next message after 1,000 expired ones in few reads", async () => {
   const options = { value: Schema.Int }
   const topic = DTopic.make("topic", options)
   const { reads, run } = makeStore()
@@ -95,7 +95,7 @@ it("a subscription finds the next message after them in few reads", async () => 
   )
 })
 
-it("the first entry of a map after them is found, also if they are large", async () => {
+it("the first entry of a map is found after many large expired ones", async () => {
   const map = DMap.make("map", { key: Schema.Int, value: Schema.String })
   const { run } = makeStore({ requestBytes: 20_000 })
   const large = Array.from({ length: 10 }, (_, i) => i)
@@ -136,7 +136,7 @@ it("large messages of a topic can be read, and are removed like large items of a
   )
 })
 
-it("an offer to a queue that is full of them removes them", async () => {
+it("an offer to a queue that is full of expired items removes them", async () => {
   const queue = DQueue.make("queue", { value: Schema.Int, capacity: 2 })
   const { run } = makeStore()
   await run(queue.offerAll([1, 2], { timeToLive: 1_000 }))

@@ -8,7 +8,7 @@ import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import { number, raw } from "../../stm/support.ts"
 
-it.effect("a process does not look at each living session for what a dead one has left", () =>
+it.effect("a process finds the cleanup actions of a dead session without a transaction per live one", () =>
   Effect.gen(function* () {
     const { stats } = (yield* Store).engine
     const add = (id: string, isAlive: boolean) =>

@@ -9,7 +9,7 @@ const inStore = Effect.provide(Store.layer(MemoryBackend.layer({ limits: { keyBy
 const mapOf = (value: Schema.Codec<any, any>) => DMap.make("m", { key: text, value })
 const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) => Effect.map(Effect.flip(self), ({ message }) => message)
 
-it("plain fields in the place of a Schema are refused without the compiler, too", () => {
+it("plain fields instead of a Schema are refused at run time, too", () => {
   const plain: any = { title: text }
   for (const [option, make] of [
     ["`key` of DMap.make", () => DMap.make("m", { key: plain, value: text })],
@@ -66,7 +66,7 @@ it.effect("an index by fields blames its fields for a stored entry, and not `of`
   }).pipe(inStore)
 )
 
-it.effect("a Date in Schema.Unknown is told from its string", () =>
+it.effect("a Date in Schema.Unknown is refused, with the advice to use Schema.Date", () =>
   Effect.gen(function* () {
     const value = { at: new Date(0) }
     expect(yield* messageOf(mapOf(Schema.Unknown).set("a", value))).toMatch(/the Date .* as the string .*`Schema.Date`/)
@@ -88,7 +88,7 @@ it.effect("a Schema that can't be stored gets the advice for its own fault", () 
   }).pipe(inStore)
 )
 
-it.effect("the error of a value that does not fit names the field, and quotes no record or string", () =>
+it.effect("the error of an invalid value names the field, and quotes no record or string", () =>
   Effect.gen(function* () {
     const map = mapOf(Schema.Struct({ name: text, more: Schema.optionalKey(Schema.Unknown) }))
     for (const [value, shown] of [

@@ -1,5 +1,6 @@
 /**
- * Changing a value that was read never passes for a write, and never changes what others read.
+ * Mutating a value that was read neither writes it nor changes what others read. Also tests Schema changes that alter
+ * how a `DDoc` is divided into cells.
  */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Option, Schema, SubscriptionRef } from "effect"
@@ -10,7 +11,7 @@ const Names = Schema.mutable(Schema.Array(Schema.String))
 const owner = new Owner({ name: "Ada" })
 
 describe("a value that was read", () => {
-  it.effect("of a DDoc is frozen at every depth, before and after the first write", () =>
+  it.effect("from a DDoc is frozen at every depth, before and after the first write", () =>
     Effect.gen(function* () {
       const theme = Schema.Struct({ dark: Schema.mutableKey(Schema.Boolean), fonts: Names })
       const value = Schema.Struct({ theme, owner: Owner, logo: Schema.Uint8Array })
@@ -30,7 +31,7 @@ describe("a value that was read", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
-  it.effect("of a View is frozen, because all its readers share it", () =>
+  it.effect("from a View is frozen, because all its readers share it", () =>
     Effect.gen(function* () {
       const owners = DMap.make("owners", { key: Schema.String, value: Owner })
       yield* owners.set("a", owner)
@@ -49,7 +50,7 @@ describe("a DDoc whose Schema changes", () => {
   it.effect.each([
     [Theme, Schema.NullOr(Theme), "value.theme: had a cell for each field"],
     [Theme.check(Schema.isMinProperties(1)), Theme, "value.theme: was stored in one cell"]
-  ] as const)("needs a migration if a part moves to other cells: %#", ([old, next, why]) =>
+  ] as const)("needs a migration if the storage layout of a field changes: %#", ([old, next, why]) =>
     Effect.gen(function* () {
       yield* docOf(old).at("theme").set({ dark: true })
       const { reason } = yield* Effect.flip(docOf(next).at("theme").get)

@@ -28,7 +28,7 @@ describe.each<readonly [string, Effect.Effect<boolean, unknown, Store>]>([
   ["an index", hasOne(leases.by.value.entries())],
   ["a body that fails", Effect.flip(Tx.transact(Effect.flip(members.has(1)))).pipe(Effect.map((has) => has === true))]
 ])("%s", (_, isThere) => {
-  it.each(Array.cartesian([false, true], [0, 1, 2]))("with a cache: %s, reply %i is late", (hasCache, late) =>
+  it.each(Array.cartesian([false, true], [0, 1, 2]))("sees a renewal (cache: %s, late reply: %i)", (hasCache, late) =>
     simulate(function* () {
       const open = farStore()
       const delays: Array<number> = []
@@ -42,7 +42,7 @@ describe.each<readonly [string, Effect.Effect<boolean, unknown, Store>]>([
     })
   )
 
-  it.each(["in memory", "on a network"])("in a slow transaction %s", (where) =>
+  it.each(["in memory", "on a network"])("sees a renewed entry in a slow transaction %s", (where) =>
     simulate(function* () {
       const server = MemoryBackend.make()
       const open = where === "in memory" ? openProcess(server) : farStore(server)()

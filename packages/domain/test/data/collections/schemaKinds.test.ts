@@ -1,4 +1,4 @@
-/** The laws of collections and jobs, with classes and with codecs that wait. */
+/** The laws of collections and jobs, with classes and with asynchronous codecs. */
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as CollectionSuite from "../../support/CollectionSuite.ts"
 

@@ -1,4 +1,7 @@
-/** The edges of serializable expiry, in simulated time. `support/collections/expiryLaws.ts` has the law itself. */
+/**
+ * Edge cases of serializable expiry, in simulated time. A writer that sees an entry as expired removes it in its
+ * commit, so a slower transaction can't renew it. `support/collections/expiryLaws.ts` has the law itself.
+ */
 import { Array, Duration, Effect, Fiber, Option, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -37,7 +40,7 @@ const makeStore = (where: string, limits?: Partial<Limits>) => {
 }
 
 describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
-  it("a seat is sold once, also by a single operation", () =>
+  it("an expired unique key that a single `set` has taken can't be renewed by a slow transaction", () =>
     simulate(function* () {
       const { leave, open } = makeStore(where)
       yield* leave(seats.set(1, 7, { timeToLive: 500 }))
@@ -49,7 +52,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect(yield* ada.run(Effect.all([seats.keys(), seats.by.seat.count(), seats.size]))).toEqual([[2, 3], 2, 2])
     }))
 
-  it("a reader removes nothing, also if its result is recorded, and a writer does", () =>
+  it("a reader removes no expired entry, even inside a writer, but a writer does", () =>
     simulate(function* () {
       const { leave, open, storedHolds } = makeStore(where)
       yield* leave(holds.set(1, 1, { timeToLive: 500 }))
@@ -62,7 +65,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect(storedHolds()).toBe(0)
     }))
 
-  it("a writer removes what a view has passed over", () =>
+  it("a writer removes the expired entries that a View has skipped", () =>
     simulate(function* () {
       const { leave, open, storedHolds } = makeStore(where)
       yield* leave(holds.set(1, 1, { timeToLive: 500 }))
@@ -73,7 +76,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect(storedHolds()).toBe(0)
     }))
 
-  it("a view shows a transaction the messages of its own time", () =>
+  it("a View shows a transaction the messages that were alive at the transaction's time", () =>
     simulate(function* () {
       const news = DTopic.make("news", { value: Schema.Int, timeToLive: 500 })
       const { run } = yield* makeStore(where).open
@@ -86,7 +89,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect(seen[1]).toEqual(seen[0])
     }))
 
-  it("a view that reads nothing leaves the version to the next one", () =>
+  it("a View that reads nothing lets the next View determine the transaction's version", () =>
     simulate(function* () {
       const { open } = makeStore(where)
       const [reader, writer] = [yield* open, yield* open]
@@ -117,7 +120,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect([storedHolds(), yield* run(others.get(0))]).toEqual([0, Option.some(0)])
     }))
 
-  it.each([false, true])("no attempt sees half of a commit that ends an entry. It writes: %s", (writes) =>
+  it.each([false, true])("no attempt sees half of a commit that expires an entry. It writes: %s", (writes) =>
     simulate(function* () {
       const { open } = makeStore(where)
       const [reader, writer] = [yield* open, yield* open]
@@ -152,7 +155,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
 })
 
 it.each(Array.range(0, 9))(
-  "a take beside an expired value loses no item if it is interrupted after %i.5 ms",
+  "a transaction that reads an expired value and takes loses no item if it is interrupted after %i.5 ms",
   (millis) =>
     simulate(function* () {
       const queue = DQueue.make("queue", { value: Schema.Int })

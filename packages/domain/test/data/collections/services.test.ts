@@ -1,4 +1,4 @@
-/** Values whose Schema needs services or effects. */
+/** Collections whose value Schema needs a service, or encodes asynchronously. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -19,7 +19,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
 
-/** Counts its calls; refuses "bad". */
+/** Shifts each character of a string, and counts its calls. */
 class Cipher extends Context.Service<Cipher, { readonly shift: number; calls: number }>()("test/Cipher") {}
 
 const shifted = (by: (cipher: { readonly shift: number }) => number) =>
@@ -148,7 +148,7 @@ for (const wrap of [false, true]) {
   })
 }
 
-it("many values are encoded together", () => {
+it("a write of many values encodes them concurrently", () => {
   let running = 0
   let most = 0
   const convert = SchemaGetter.transformEffect((text: string) =>

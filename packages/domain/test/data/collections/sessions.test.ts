@@ -42,7 +42,7 @@ const world = () => {
   const process = () => {
     const state = { down: false, frozen: false, isDeaf: false }
     const gaps = Effect.runSync(PubSub.unbounded<Change>())
-    /** Tells the streams of this process, which were silent while it was deaf, that they have missed changes. */
+    /** Ends `isDeaf`, during which this process received no changes, and sends its streams a Gap. */
     const hearAgain = Effect.suspend(() => {
       state.isDeaf = false
       return PubSub.publish(gaps, { _tag: "Gap", from: 0, to: backend.sync!.version, reason: "trimmed" })
@@ -87,7 +87,7 @@ const virtual = <A, E>(effect: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
     )
   )
 
-/** A process with its own engine; `run` runs effects in it, `stop` closes it in good order. */
+/** A process with its own engine; `run` runs effects in it, `stop` shuts it down cleanly. */
 const start = (layer: Layer.Layer<Store>) =>
   Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
@@ -127,7 +127,7 @@ describe("observation", () => {
     expect(read(1400, { b: 2, a: 1 })).toEqual([])
   })
 
-  it("does not count the time in which the store did not answer", () => {
+  it("does not count the time in which the store did not respond", () => {
     const observation = new HeartbeatObserver(1000)
     const read = (at: number) => observation.observe(at, Version.make(0, 1), [["a", 0]]).length
     expect(read(0)).toBe(0)
@@ -138,7 +138,7 @@ describe("observation", () => {
     expect(read(60_600)).toBe(1)
   })
 
-  it("starts again after a loss of the store, and does not count its own pauses", () => {
+  it("starts again in a new epoch of the store, and does not count its own pauses", () => {
     const read = observe()
     expect(read(0, { a: 0 })).toEqual([])
     expect(read(500, { a: 0 })).toEqual([])
@@ -223,7 +223,7 @@ describe("sessions", () => {
         expect(yield* b.run(Sessions.remove(Store, session.id, 99))).toBe(false)
         expect(w.sessions()).toBe(1)
         expect(yield* b.run(Sessions.remove(Store, session.id, 0))).toBe(true)
-        // It does not know yet, and takes all the same: the transaction sees that the session is gone and opens another.
+        // It does not know yet, and takes anyway: the transaction sees that the session is gone and opens another.
         expect(session.isLost()).toBe(false)
         yield* b.run(queue.offer("x"))
         const delivery = yield* a.run(Effect.scoped(queue.takeLeased))
@@ -314,7 +314,7 @@ describe("acknowledged takes", () => {
     )
   )
 
-  it("reach a waiting taker that has missed their lease in a gap of its stream", () =>
+  it("requeue a dead process's item for a waiting taker whose change stream had a gap", () =>
     virtual(
       Effect.gen(function* () {
         const w = world()
@@ -371,7 +371,7 @@ describe("acknowledged takes", () => {
       })
     ))
 
-  it("are acknowledged later if the store does not answer at first", () =>
+  it("are acknowledged later if the store is unreachable at first", () =>
     virtual(
       Effect.gen(function* () {
         const w = world()
@@ -395,7 +395,7 @@ describe("acknowledged takes", () => {
       })
     ))
 
-  it("are jobs, too: another process runs them, and a late completion counts for nothing", () =>
+  it("of jobs run again in another process if the session ends, and a late complete fails", () =>
     virtual(
       Effect.gen(function* () {
         const w = world()

@@ -1,4 +1,7 @@
-/** Competing consumers share commits whatever their Schema, until its codec really waits. */
+/**
+ * Concurrent consumers of a queue in one process share commits (`GroupTake`), whatever their Schema, until its codec
+ * turns out to be asynchronous.
+ */
 import * as Arr from "effect/Array"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

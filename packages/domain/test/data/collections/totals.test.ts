@@ -1,4 +1,7 @@
-/** What totals cost on a store across a network, and what `DMap.indexed` refuses. Their laws are in `totalLaws.ts`. */
+/**
+ * What totals (maintained aggregates of a map) cost on a store across a network, and what `DMap.indexed` refuses. Their
+ * laws are in `totalLaws.ts`.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"

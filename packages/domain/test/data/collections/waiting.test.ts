@@ -167,7 +167,7 @@ for (const wrap of [false, true]) {
         })
       ))
 
-    it("the first of several takes, by Tx.orElse", () =>
+    it("Tx.orElse of two takes waits for either queue, and prefers the first", () =>
       run(
         Effect.gen(function* () {
           const either = Tx.transact(

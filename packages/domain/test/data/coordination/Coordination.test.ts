@@ -21,7 +21,7 @@ const asynchronous = () =>
 
 for (const [name, backend, settle] of [
   ["the store in memory", MemoryBackend.layer, undefined],
-  ["a store that answers later", () => calls.counted(asynchronous()), calls.settle]
+  ["an asynchronous store", () => calls.counted(asynchronous()), calls.settle]
 ] as const) {
   CoordinationSuite.suite(`coordination in ${name}`, {
     settle,
@@ -35,7 +35,7 @@ for (const [name, backend, settle] of [
 
 for (const isSync of [true, false]) {
   CoordinationSuite.deadSessionSuite(
-    `coordination, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`,
+    `coordination, ${isSync ? "on the synchronous methods" : "on an asynchronous store"}`,
     {
       processes: Effect.suspend(() => {
         const { sync, ...rest } = MemoryBackend.make()

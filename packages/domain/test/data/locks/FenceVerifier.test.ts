@@ -10,7 +10,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 
 const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.Use, number, boolean]>]> = [
   [
-    "a writer passes again and again",
+    "a writer's token is accepted repeatedly",
     [
       ["write", 5, true],
       ["write", 5, true],
@@ -18,7 +18,7 @@ const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.
     ]
   ],
   [
-    "an overtaken writer is refused, the later one goes on",
+    "an overtaken writer is refused, and the later one is accepted",
     [
       ["write", 5, true],
       ["write", 7, true],
@@ -27,7 +27,7 @@ const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.
     ]
   ],
   [
-    "two who share pass in any order",
+    "two readers are accepted in any order",
     [
       ["read", 12, true],
       ["read", 10, true],
@@ -53,7 +53,7 @@ const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.
     ]
   ],
   [
-    "a writer that became a reader by a downgrade passes",
+    "a writer that became a reader by a downgrade is accepted",
     [
       ["write", 5, true],
       ["read", 5, true],
@@ -61,7 +61,7 @@ const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.
     ]
   ],
   [
-    "an upgrade passes at its new token",
+    "an upgrade is accepted with its new token",
     [
       ["read", 5, true],
       ["read", 6, true],
@@ -120,7 +120,7 @@ describe("FenceVerifier", () => {
       <A, E>(use: (tree: Lock.Tree<Lock.Path, Store>) => Effect.Effect<A, E, Store>) => use(Lock.make("desk"))
     ]
   ] as const) {
-    it.live(`tokens of a tree ${name} pass while held: shared, upgraded, downgraded, and not afterwards`, () =>
+    it.live(`tokens of a tree ${name} are valid while shared, upgraded or downgraded, but not later`, () =>
       run((tree) =>
         Effect.gen(function* () {
           const verifier = FenceVerifier.make()

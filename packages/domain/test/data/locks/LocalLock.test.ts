@@ -11,7 +11,7 @@ const wakeUpsOf = (tree: object): number => Reflect.get(tree, "wakeUps")
 
 LockSuite.suite("LocalLock", { tree: (options) => Effect.sync(() => LocalLock.make("test", options)) })
 
-/** Full size: the limit unless said otherwise. */
+/** At full scale, this is the default limit. */
 const waiters = isFullScale ? maxWaiters : 10_000
 
 describe("LocalLock", () => {
@@ -27,7 +27,7 @@ describe("LocalLock", () => {
   )
 
   it.live(
-    `${waiters + 1} waiters are one too many; the ${waiters} in line are unharmed, and handed over without nesting`,
+    `waiter ${waiters + 1} fails with Overloaded, and the other ${waiters} get the lock without a stack overflow`,
     () =>
       Effect.gen(function* () {
         const tree = LocalLock.make("desk", { maxWaiters: waiters === maxWaiters ? undefined : waiters })
@@ -92,7 +92,7 @@ describe("LocalLock", () => {
     )
   )
 
-  it.effect("paths by Schema: own node types encode to strings or tuples", () =>
+  it.effect("a `path` Schema lets values of a custom type be locked", () =>
     Effect.gen(function* () {
       const Place = Schema.Struct({ room: Schema.String, shelf: Schema.Int })
       const path = Schema.Tuple([Schema.String, Schema.Int]).pipe(

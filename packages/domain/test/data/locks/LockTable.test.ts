@@ -1,4 +1,6 @@
-/** The rules of tree locks, by tables and by random programs. */
+/**
+ * `LockRules` and `LockTable`: the modes, queueing, upgrades and deadlock detection of hierarchical locks in memory.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { LockTable, minUnusedNodes } from "../../../src/core/locks/LockTable.ts"
 import type { Request } from "../../../src/core/locks/LockTable.ts"
@@ -56,7 +58,7 @@ describe("LockTable", () => {
     assert.strictEqual(idle.at(-1)!.entry?.map.size, 0)
   })
 
-  it("if a waiting writer is cancelled, the readers behind it get the lock at once", () => {
+  it("if a waiting writer is cancelled, the readers behind it get the lock immediately", () => {
     const table = new LockTable()
     ask(table, ["/a"], [])
     const writer = ask(table, [], ["/a"])
@@ -83,7 +85,7 @@ describe("LockTable", () => {
     assert.strictEqual(writer.state, "granted")
   })
 
-  it("an upgrade waits for the readers beside it and passes writers that wait", () => {
+  it("an upgrade waits for the other readers, and overtakes waiting writers", () => {
     const table = new LockTable()
     const a = ask(table, ["/a"], [])
     const b = ask(table, ["/a"], [])
@@ -99,7 +101,7 @@ describe("LockTable", () => {
     assert.strictEqual(writer.state, "granted")
   })
 
-  it("the second client that upgrades a node gets the cycle", () => {
+  it("the second client that upgrades a node gets a deadlock cycle", () => {
     const table = new LockTable()
     const a = ask(table, ["/a"], [])
     const b = ask(table, ["/a"], [])
@@ -132,7 +134,7 @@ describe("LockTable", () => {
   })
 
   for (const seed of [1, 2, 3, 4, 5, 6, 7, 8]) {
-    it(`random programs: holders are compatible, nobody free waits, all end (seed ${seed})`, () => {
+    it(`random programs: holders are compatible, none waits needlessly, all finish (seed ${seed})`, () => {
       const random = Prng.make(seed)
       const paths = ["/", "/a", "/a/b", "/a/c", "/a/b/d", "/e"]
       const table = new LockTable()

@@ -23,7 +23,7 @@ const asynchronous = Layer.sync(Backend, () => {
 
 for (const [name, backend, settle] of [
   ["the store in memory", MemoryBackend.layer(), undefined],
-  ["a store that answers later", calls.counted(asynchronous), calls.settle]
+  ["an asynchronous store", calls.counted(asynchronous), calls.settle]
 ] as const) {
   LockSuite.suite(`locks in ${name}`, {
     settle,
@@ -79,7 +79,7 @@ it.live("a request under another lock reads the queue before it once, however ma
   )
 })
 
-it.live("a lock that the store did not reduce stays whole, also if a later upgrade is interrupted", () => {
+it.live("a lock keeps its mode after a failed downgrade, even if a later upgrade is interrupted", () => {
   const faults = FaultyBackend.make({ seed: 1, rates: { refuse: 1 } })
   faults.heal()
   return Effect.gen(function* () {

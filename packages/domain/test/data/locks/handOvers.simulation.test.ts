@@ -98,7 +98,7 @@ describe("a hand-over", () => {
   })
 })
 
-it("of many waiters for a semaphore in one process, only the first wait in the store", () =>
+it("of many waiters for a semaphore in one process, only the first few wait in the store", () =>
   simulated(
     Effect.gen(function* () {
       const { engine, run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))
@@ -114,7 +114,10 @@ it("of many waiters for a semaphore in one process, only the first wait in the s
     })
   ))
 
-/** One process makes requests of these weights at once. Returns the tickets that it reads, and the most permits in use. */
+/**
+ * One process makes requests of these weights concurrently. Returns the tickets that it reads, and the most permits in
+ * use.
+ */
 const spend = Effect.fnUntraced(function* (permits: number, weights: ReadonlyArray<number>) {
   const server = MemoryBackend.make()
   const found = { tickets: 0, mostInUse: 0 }
@@ -144,12 +147,12 @@ describe("the weights of a semaphore", () => {
     assert.strictEqual(firstLimit({ weight: 1e6, permits: 4e6 }), firstLimit({ weight: 1, permits: 4 }))
   })
 
-  it("may be much lighter ahead of a request than its own", async () => {
+  it("never exceed the permits, even if many light requests precede a heavy one", async () => {
     const { mostInUse } = await simulated(spend(1000, [500, ...times(20, 1), 600]))
     assert.isAtMost(mostInUse, 1000)
   })
 
-  it("grant a heavy request as soon as it fits beside many light ones", async () => {
+  it("grant a heavy request as soon as it fits together with many light ones", async () => {
     const { mostInUse } = await simulated(spend(1000, [...times(30, 1), 970]))
     assert.strictEqual(mostInUse, 1000)
   })
@@ -166,7 +169,7 @@ describe("the weights of a semaphore", () => {
   })
 })
 
-it("a waiter does not trust the commits behind a gap, which may hide an upgrade", () =>
+it("a waiter does not trust the commits after a gap, which may hide an upgrade", () =>
   simulated(
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -200,7 +203,7 @@ it("a waiter does not trust the commits behind a gap, which may hide an upgrade"
 it.each([
   ["mutex", Coordination.mutex("a")],
   ["permit", Coordination.semaphore("a", { permits: 1 }).take()]
-] as const)("a waiter that was paused beyond its lease does not enter a %s by an old release", (_, lock) =>
+] as const)("a waiter that was paused beyond its lease is not granted a %s by a stale release", (_, lock) =>
   simulated(
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -260,7 +263,7 @@ describe("a second feed of a waiter's process that has the same tickets", () => 
     return { firstFeed, hold, holder, start, waiter }
   })
 
-  it("does not grant a lock although it began after an upgrade", () =>
+  it("does not grant a lock wrongly if it began after an upgrade", () =>
     simulated(
       Effect.gen(function* () {
         const { firstFeed, hold, holder, start } = yield* openProcesses
@@ -314,7 +317,7 @@ describe("a second feed of a waiter's process that has the same tickets", () => 
     ))
 })
 
-it("a free permit is had within a time limit below a round trip, also after others have used the semaphore", () =>
+it("a free permit is acquired with a timeout below a round trip, even after contention", () =>
   simulated(
     Effect.gen(function* () {
       const { run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))

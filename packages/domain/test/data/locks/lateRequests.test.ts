@@ -1,4 +1,7 @@
-/** Requests that reach the store after their caller has given up, because the store did not answer in time. */
+/**
+ * Requests that reach the store after their caller has given up, because the store did not respond in time. They must
+ * not leave a lock, a permit or an item held.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
@@ -39,7 +42,7 @@ for (const [what, request, free] of requests) {
       expect(faults.inFlight).toBeGreaterThan(0)
       faults.heal()
       while (faults.inFlight > 0) yield* Effect.sleep(5)
-      // The request may be taken back in the background.
+      // The request may be cancelled in the background.
       for (let i = 0; i < 1_000 && (yield* free) !== before; i++) yield* Effect.sleep(5)
       expect(yield* free).toBe(before)
     }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGracePeriod: 20 })), (program) =>
@@ -48,7 +51,7 @@ for (const [what, request, free] of requests) {
   })
 }
 
-it("an upgrade that got no response leaves nothing after the next one, although it is taken back late", () =>
+it("the late rollback of an upgrade that got no response does not disturb the next upgrade", () =>
   Effect.gen(function* () {
     const inner = later(MemoryBackend.make())
     let hasFailed = false
@@ -68,7 +71,7 @@ it("an upgrade that got no response leaves nothing after the next one, although 
       const held = yield* tree.read("/a", "/b").scoped
       expect((yield* Effect.flip(held.upgrade({ write: ["/a"] })))._tag).toBe("StoreError")
       isDown = false
-      // The clock stands still, so the first upgrade is not taken back yet.
+      // The clock stands still, so the first upgrade is not rolled back yet.
       yield* held.upgrade({ write: ["/b"] })
       const modes = Effect.map(tree.status, (all) =>
         all.filter(({ path }) => path.length === 1).map(({ mode, path }) => `${path.join()} ${mode}`)

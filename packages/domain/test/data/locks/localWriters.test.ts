@@ -1,4 +1,7 @@
-/** In memory and on a file, a writer sleeps until its session's previous writer of the same path has left. */
+/**
+ * In memory and on a file, requests for a write lock queue within their process: a writer sleeps until its session's
+ * previous writer of the same path has left, instead of waiting in the store.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Latch, Scope } from "effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
@@ -41,7 +44,7 @@ const hold = Effect.fnUntraced(function* (lock: typeof writer) {
 const removeSession = Effect.flatMap(Sessions.current(Store), ({ id }) => endSession(Store, id))
 
 const tests: Record<string, Test> = {
-  "a hold takes three attempts, in the order of the requests, and the store wakes no waiter": Effect.gen(function* () {
+  "writers are granted in order, with three attempts each, and the store wakes no waiter": Effect.gen(function* () {
     const { stats, waiters } = (yield* Store).engine
     const { release } = yield* hold(writer)
     // The first waiter also reserves a part of `maxWaiters`.
@@ -58,7 +61,7 @@ const tests: Record<string, Test> = {
     for (let i = 1; i < 16; i++) assert.isAbove(tokens[i]!, tokens[i - 1]!)
   }),
 
-  "any common path counts, and so does a lock that was taken if free": Effect.gen(function* () {
+  "a writer sleeps for any writer that shares a path, even one from withLockIfFree": Effect.gen(function* () {
     yield* start(tree.write("/x", "/a").withLockIfFree(Effect.never))
     yield* start(tree.write("/y", "/a").withLock(Effect.void))
     assert.strictEqual(yield* waitingInStore, 0)
@@ -163,7 +166,7 @@ it.effect("a writer never sleeps for a later one that has joined first", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a long line wakes without a deep stack, and leaves nothing behind", () =>
+it.effect("10,000 queued writers wake without a deep stack, and leaves nothing behind", () =>
   Effect.gen(function* () {
     const session = yield* Sessions.current(Store)
     const line = Array.from({ length: 10_000 }, (_, i) => addLocalWriter(session, ["queue"], `${10_000 + i}`))

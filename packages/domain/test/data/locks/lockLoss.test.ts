@@ -15,7 +15,7 @@ const value = DRef.make("value", { value: Schema.Int, initial: 0 })
 
 for (const isSync of [true, false]) {
   LockSuite.deadSessionSuite(
-    `a holder that was taken for dead, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`,
+    `a holder that was presumed dead, ${isSync ? "on the synchronous methods" : "on an asynchronous store"}`,
     {
       processes: Effect.suspend(() => {
         const { sync, ...rest } = MemoryBackend.make()
@@ -47,7 +47,7 @@ describe("a transaction under three locks", () => {
 })
 
 describe("a transaction under a lock that was released", () => {
-  it.live("is a named defect", () =>
+  it.live("fails with 'already released', and writes nothing", () =>
     Effect.gen(function* () {
       const late = yield* Deferred.make<void>()
       const fiber = yield* tree

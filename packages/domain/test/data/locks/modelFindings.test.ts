@@ -1,5 +1,6 @@
 /**
- * Flaws of lock designs that model checking found, as far as the models (`LockModels.simulation.test.ts`) don't cover them.
+ * Regression tests for flaws that model checking found in lock designs. The numbers identify the flaws, and the models
+ * of `LockModels.simulation.test.ts` cover the missing ones.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -32,7 +33,7 @@ const tree = Cells.treePrefix("t")
 
 const sessionOf = (sid: string) => ({ id: sid, existsKey: SessionCells.existsKey(sid) })
 
-/** A store with what clients do to it, one after the other. */
+/** A model store on which the test runs the lock operations of clients, one after the other. */
 class Town {
   store = new ModelStore()
   private readonly waiting = new Map<Key, { readonly watch: Pending; readonly ahead: TicketsAhead }>()
@@ -52,7 +53,7 @@ class Town {
     return { value: value as A, version }
   }
 
-  /** A request; its cleanup action's key. */
+  /** Requests a lock, and returns the key of its cleanup action. */
   ask(
     sid: string,
     claims: { readonly read?: ReadonlyArray<string>; readonly write?: ReadonlyArray<string> },
@@ -83,7 +84,7 @@ class Town {
     this.commit((tx) => lockOps.release(tx, actionKey))
   }
 
-  /** Requests of the cycle that a request is told of. */
+  /** The length of the deadlock cycle that is reported to a request, if any. */
   cycle(actionKey: Key): number | undefined {
     const sid = SessionCells.sidOf(actionKey, SessionCells.prefixes.cleanup)
     return runOperation(this.store, (tx) => cycleThrough(tx, actionKey, sid)).value?.length
@@ -95,7 +96,7 @@ class Town {
 }
 
 describe("known flaws of lock designs", () => {
-  it("1: a sign of life is no conflict for the session's own requests; its end is one", () => {
+  it("1: a session's heartbeat does not conflict with its own lock requests, but its removal does", () => {
     const town = new Town()
     town.commit((tx) => sessionOps.open(tx, "a"))
     const nodes = Rules.expand([], [chain("/x")])
@@ -111,7 +112,7 @@ describe("known flaws of lock designs", () => {
     assert.strictEqual(town.store.version, before)
   })
 
-  it("2: a token is above the release of everyone who had to be waited for, upgrades included", () =>
+  it("2: a token is above those of all holders that the request waited for, upgrades included", () =>
     Effect.gen(function* () {
       const tree = Lock.make("flaw 2")
       const waiting = (count: number) =>
@@ -138,13 +139,13 @@ describe("known flaws of lock designs", () => {
       assert.isAbove(yield* Fiber.join(b), ofA)
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("6, 7: of 64 writers in line, each that leaves wakes at most four others on average, and later arrivals wake nobody", () => {
+  it("6, 7: of 64 queued writers, a release wakes at most four on average, and a new request wakes none", () => {
     const town = new Town()
     const asked = Array.from({ length: 64 }, (_, i) => town.ask(`s${i}`, { write: ["/x"] }))
     assert.deepStrictEqual(asked.map((key) => town.isGranted(key)).indexOf(true), 0)
     town.ask("late", { write: ["/x"] })
     assert.strictEqual(town.woken.length, 0)
-    // In an order that is not that of the line: who waits for the first blocker, or for all, would wake many times.
+    // Release out of queue order. A waiter that watched its first blocker, or all of them, would wake many times.
     let wakeUps = 0
     for (let i = 0; i < 64; i++) {
       town.release(asked[(i * 37) % 64]!)
@@ -157,7 +158,7 @@ describe("known flaws of lock designs", () => {
     assert.isAtMost(wakeUps, 4 * 64)
   })
 
-  it("8: first come, first served is per request: one waits behind another that itself waits elsewhere", () => {
+  it("8: a request waits behind an earlier one, even if that one waits for another path", () => {
     const town = new Town()
     const first = town.ask("a", { write: ["/a/b"] })
     const second = town.ask("b", { write: ["/a/b"], read: ["/c"] })
@@ -173,7 +174,7 @@ describe("known flaws of lock designs", () => {
     assert.isFalse(town.isGranted(third))
   })
 
-  it("9: a cycle is told to its youngest request alone, also where a younger one stands in another cycle", () => {
+  it("9: each deadlock cycle is reported to its youngest request, even if another has a younger one", () => {
     const town = new Town()
     const claims = { read: ["/a"] }
     const [a, b, c] = ["a", "b", "c"].map((sid) => town.ask(sid, claims)) as [Key, Key, Key]
@@ -186,14 +187,14 @@ describe("known flaws of lock designs", () => {
     assert.isUndefined(town.cycle(ofA))
   })
 
-  it("11: all who are silent are found together, not one lease after the other", () => {
+  it("11: all sessions without heartbeats are found together, not one lease after the other", () => {
     const observation = new HeartbeatObserver(1000)
     const silent = ["a", "b", "c", "d"].map((sid) => [sid, 0] as const)
     const due = [0, 400, 800, 1200].map((at) => observation.observe(at, 1, silent).length)
     assert.deepStrictEqual(due, [0, 0, 0, 4])
   })
 
-  it("12: a wait begins at the version of the look: a release between the two ends it at once", () => {
+  it("12: a wait begins at the version of the check, so a release right after the check ends it", () => {
     const town = new Town()
     const first = town.ask("a", { write: ["/x"] })
     const second = town.ask("b", { write: ["/x"] })
@@ -203,7 +204,7 @@ describe("known flaws of lock designs", () => {
     assert.isTrue(town.isGranted(second))
   })
 
-  it("13: two stores have no common order: two requests over both wait for ever, and neither store can know", () => {
+  it("13: requests that span two stores can deadlock, and neither store detects it", () => {
     const [p, q] = [new Town(), new Town()]
     const a1 = p.ask("a", { write: ["/x"] })
     const b1 = q.ask("b", { write: ["/x"] })
@@ -214,7 +215,8 @@ describe("known flaws of lock designs", () => {
       [true, true, false, false]
     )
     assert.deepStrictEqual([p.cycle(b2), q.cycle(a2)], [undefined, undefined])
-    // So a request names paths of one tree, and a tree has one store: in one, one of the two waits and the other has both.
+    // So a request names paths of one tree, and a tree has one store. There, one request gets both paths and the other
+    // waits.
     const one = new Town()
     const both = [one.ask("a", { write: ["/p/x", "/q/x"] }), one.ask("b", { write: ["/q/x", "/p/x"] })]
     assert.deepStrictEqual(

@@ -1,6 +1,6 @@
 /**
- * The lock model uses the operations of the program, but has their order written again (`support/lockModel/client.ts`).
- * A client of the model and the program do the same work here, and must make the same commits.
+ * The model checker's lock model uses the operations of the implementation, but reimplements their sequencing
+ * (`support/lockModel/client.ts`). Both run the same scripts here, and must make the same commits.
  */
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
@@ -17,7 +17,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import { model } from "../../support/lockModel/lockModel.ts"
 import { type Action, type State, tree } from "../../support/lockModel/state.ts"
 
-/** A change of one cell as both sides say it: no session's name, no stamp. */
+/** Describes a change of one cell, normalized for comparison: without session ids and stamps. */
 const shape = (key: Key, before: Cell | undefined, after: Cell | undefined): string | undefined => {
   const sign = before === undefined ? "+" : after === undefined ? "-" : "~"
   if (key.startsWith(tree)) {
@@ -63,7 +63,7 @@ const ofProgram = (script: ReadonlyArray<Action>): Promise<ReadonlyArray<string>
           const scope = yield* Scope.make()
           const lock = yield* Scope.provide(locks.request(act.request).scoped, scope)
           held.push({ lock, scope })
-          // What comes next is done by the flow that holds it.
+          // The rest of the script runs under this lock.
           return yield* lock.guard(run(rest))
         }
         if (act.act === "upgrade") yield* newest!.lock.upgrade(act.request)
@@ -87,13 +87,13 @@ type StoreErrors = Effect.Error<ReturnType<Lock.Held<Lock.Path, Store>["downgrad
 
 const take = (request: Lock.Claims): Action => ({ act: "take", request: request as never })
 
-describe("one client of the model commits what the program commits", () => {
+describe("one client of the model makes the same commits as the implementation", () => {
   const scripts: Readonly<Record<string, ReadonlyArray<Action>>> = {
-    "a writer": [take({ write: ["/a/b"] }), { act: "release" }],
-    "both in one": [take({ read: ["/a"], write: ["/a/b", "/c"] }), { act: "release" }],
+    "a write lock": [take({ write: ["/a/b"] }), { act: "release" }],
+    "read and write claims in one request": [take({ read: ["/a"], write: ["/a/b", "/c"] }), { act: "release" }],
     "an upgrade": [take({ read: ["/a"] }), { act: "upgrade", request: { write: ["/a"] } }, { act: "release" }],
     "a downgrade": [take({ write: ["/a"] }), { act: "downgrade", request: { read: ["/a"] } }, { act: "release" }],
-    "a downgrade to a part": [
+    "a downgrade to a subpath": [
       take({ write: ["/a"] }),
       { act: "downgrade", request: { read: ["/a/b"] } },
       { act: "release" }

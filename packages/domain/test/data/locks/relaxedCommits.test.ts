@@ -11,7 +11,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 
-/** Runs on a store that answers later; the requests with writes that it was sent since `begin`. */
+/** Runs a program on an asynchronous store. Returns the requests with writes that were sent since `begin`. */
 const recorded = <E>(program: (begin: () => void) => Effect.Effect<unknown, E, Store>) => {
   const sent: Array<CommitRequest> = []
   const memory = MemoryBackend.make()
@@ -23,7 +23,7 @@ const recorded = <E>(program: (begin: () => void) => Effect.Effect<unknown, E, S
       return memory.commit(requests)
     }
   })
-  // As it stands at the program's end: then the store is closed, and its session.
+  // Copy the list now, because closing the store and its session sends more requests.
   const run = Effect.map(
     Effect.suspend(() => program(() => (sent.length = 0))),
     () => sent.slice()
@@ -40,7 +40,7 @@ describe("relaxed commits", () => {
       const sent = yield* recorded((begin) =>
         Effect.gen(function* () {
           const tree = StoreLock.make("tree")
-          // The session is opened by the first.
+          // The session is opened by the first lock.
           yield* cell.set(1)
           yield* tree.read("/a").withLock(Effect.void)
           begin()

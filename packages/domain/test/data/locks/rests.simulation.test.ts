@@ -1,6 +1,7 @@
 /**
  * Processes take a lock or a permit so rarely that their sessions close in between. Their requests and their deaths fall
- * near the moment of that close. No two hold at once, no living process loses its lock, and nothing is left behind.
+ * near the moment of that close. No two hold the lock at the same time, no living process loses its lock, and nothing
+ * is left behind.
  */
 import { Effect, Fiber, Latch, References } from "effect"
 import { expect, it } from "vitest"
@@ -84,12 +85,12 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
   yield* run(lock.withLock(Effect.void))
 }, Effect.scoped)
 
-it("locks are safe at the edges of a rest", async () => {
+it("locks stay exclusive while idle sessions close and reopen", async () => {
   const first = chooseSeed()
   for (let seed = first; seed < first + scale(10, 500); seed++) {
     const played = Effect.provideService(play(new Prng(seed)), References.MinimumLogLevel, "None")
     await new Sim({ seed, idleIterations: 1 }).run(Effect.timeout(played, "1 hour")).catch((cause: unknown) => {
-      throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/rests`, { cause })
+      throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run locks/idleSessions`, { cause })
     })
   }
   situations.assertAllReached()

@@ -78,7 +78,7 @@ it("a lock is not granted to a session that another process has removed unnotice
     })
   ))
 
-it("a process sees its own release at once, and others see it when its scope has closed", () =>
+it("a process sees its own release immediately, and others see it when its scope has closed", () =>
   simulated(
     Effect.gen(function* () {
       const [one, other] = yield* twoProcesses
@@ -90,7 +90,7 @@ it("a process sees its own release at once, and others see it when its scope has
     })
   ))
 
-it("a lock that was taken before all that a process knows is not granted to it", () =>
+it("a request waits for a holder whose tickets are older than the request's base version", () =>
   simulated(
     Effect.gen(function* () {
       const [one, other] = yield* twoProcesses

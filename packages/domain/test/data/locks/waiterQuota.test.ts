@@ -9,7 +9,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import * as FarStore from "../../support/FarStore.ts"
 
-it.effect("a process that waited for many locks once does not remember them", () =>
+it.effect("a process frees its reservations of maxWaiters for locks that it no longer waits for", () =>
   Effect.gen(function* () {
     const { engine } = yield* Store
     const session = yield* Sessions.current(Store)
@@ -30,7 +30,7 @@ it.effect("a process that waited for many locks once does not remember them", ()
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it("a request that is interrupted while it reserves leaves no reservation, which would keep its session open", () =>
+it("a request that is interrupted while it reserves a part of maxWaiters leaves no reservation", () =>
   new Sim().run(
     Effect.gen(function* () {
       const { run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))

@@ -1,9 +1,12 @@
-/** Which bounds with only the first parts of a key a range admits. The exported suite has the law of what they select. */
+/**
+ * A bound of a range may be a prefix of a tuple key. These tests check which such bounds are valid. The exported suite
+ * tests what they select.
+ */
 import { expect, it } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DMap, DSet, Store } from "../../../src/index.ts"
 
-it.effect("a bound has one or more first parts, each of its own type", () =>
+it.effect("a bound must be a non-empty prefix of the key, with parts of the right types", () =>
   Effect.gen(function* () {
     const events = DMap.make("events", { key: Schema.Tuple([Schema.Date, Schema.String]), value: Schema.Int })
     yield* events.setMany([1, 2].map((n) => [[new Date(n), "a"], n]))

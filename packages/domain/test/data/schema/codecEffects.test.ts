@@ -1,4 +1,7 @@
-/** An operation whose codec has transformations means the same as one with a plain Schema. */
+/**
+ * Operations behave the same with a codec that has transformations or is asynchronous (`waiting`) as with a plain
+ * Schema.
+ */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

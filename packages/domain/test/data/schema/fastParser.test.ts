@@ -173,7 +173,7 @@ it("gives what Effect gives for unusual Schemas and values", () => {
   expect(counts.left).toBeLessThan(0.1 * counts.taken)
 })
 
-it("takes a value that has a field for Effect's parser, and its secrets stay hidden", () => {
+it("encodes a value with a field that falls back to Effect's parser, and keeps secrets hidden", () => {
   const User = Schema.Struct({ tokens: Schema.Array(Schema.Redacted(Schema.String)), score: Schema.Number })
   const user = { tokens: [Redacted.make("hunter2")], score: -Infinity }
   const json = { tokens: ["hunter2"], score: "-Infinity" }

@@ -1,4 +1,4 @@
-/** Two releases make their first writes at once, and both take the same schema number. */
+/** Two releases make their first writes to a collection concurrently, and both take the same schema number. */
 import { Effect, Option, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DMap, Migrations, Tx } from "../../../src/index.ts"

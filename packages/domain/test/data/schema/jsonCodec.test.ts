@@ -1,4 +1,4 @@
-/** Values come back from JSON as they were, and ordinary Schemas have ordinary JSON. */
+/** `JsonCodec`: values round-trip through JSON, and ordinary Schemas have ordinary JSON. */
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
@@ -160,7 +160,7 @@ it("stored JSON keeps its meaning when a union gains a member", () => {
   expect(() => throughJson(JsonCodec.stored(Text), "7", JsonCodec.stored(Big))).toThrow()
 })
 
-it("a string in the place of a number is refused for being no number", () => {
+it("a string instead of a number fails with 'Expected a number'", () => {
   const decode = Schema.decodeUnknownSync(JsonCodec.of(Struct({ id: Schema.Int })))
   expect(() => decode({ id: "17" })).toThrow(/^Expected a number\s+at \["id"\]$/)
 })

@@ -1,4 +1,7 @@
-/** Neither bytes nor `Equal` decide whether a value has changed, or has something that an old release can't see. */
+/**
+ * Weft must detect whether a value has changed, or has a field that an old release would lose. Comparing bytes or using
+ * `Equal` misleads for these Schemas: "sealed" strings may encode differently each time, and entities are equal by id.
+ */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Option, Schema, SchemaGetter, Stream } from "effect"
 import { DDoc, DMap, DRef, Migrations, Store, Tx } from "../../../src/index.ts"
@@ -34,7 +37,7 @@ describe.each([
   ["a new literal", wider, { state: "void" }],
   ["a new field", { note }, { note: "new" }],
   ["a new literal and a new field", { ...wider, note }, { note: "new" }]
-])("after %s, the old release updates only what has nothing new", (_, fields, news) => {
+])("after %s, the old release updates only values that don't use the addition", (_, fields, news) => {
   const deploy = (name: string, schemaOf: (more: typeof fields | {}) => AnySchema, order: object) =>
     inStore(name, function* () {
       const [old, next] = [mapOf(schemaOf({})), mapOf(schemaOf(fields))]
@@ -47,7 +50,7 @@ describe.each([
       expect(yield* next.values()).toEqual([before[0], pay(before[1]), before[2]])
     })
   const beside = (name: string, field: AnySchema, extra: unknown) =>
-    deploy(`beside ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
+    deploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
 
   for (const [name, sealed] of Object.entries(sealedStrings)) {
     beside(name, Schema.Array(sealed), ["a", "b", "a"])
@@ -75,7 +78,7 @@ describe.each(Object.entries(sealedStrings))("with %s", (_, card) => {
     expect(yield* next.values()).toEqual([{ ...order, note: "new" }])
   })
 
-  inStore("a reverse migration updates what survives it", function* () {
+  inStore("a reverse migration allows an update only if the value round-trips through it", function* () {
     const Next = Schema.Struct({ card, state, count: Schema.Int })
     const up = (value: typeof Old.Type) => ({ count: 1, ...value })
     const back = Migrations.migrationBack(Next, ({ card, state }) => ({ card, state }), { up })
@@ -110,7 +113,7 @@ describe("a transformation whose decoded side has changed", () => {
       })
     )
   for (const [name, wrap, more, message] of [
-    ["can't hide a loss", (text: string) => `:${text}`, { note }, "would lose a field"],
+    ["can't hide that an update would lose a field", (text: string) => `:${text}`, { note }, "would lose a field"],
     ["has to be deterministic for an update", seal, { note }, "has to be deterministic"],
     ["has to be deterministic for a read", seal, { ...wider, note }, "has to be deterministic"]
   ] as const)

@@ -1,4 +1,7 @@
-/** An opening must not compare all pairs of a collection's past Schemas. `test/year` bounds whole starts. */
+/**
+ * Opening a collection must not compare all pairs of its past Schemas (`Comparison`). `test/year` bounds the cost of a
+ * whole startup.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
@@ -67,7 +70,7 @@ describe.for(Object.entries(changes))("after many migrations for %s", ([, change
     ["its migration", releases, last, last(releases)],
     ["all migrations", releases, upTo, upTo(releases)],
     ["a new migration", releases + 1, last, last(releases + 1)]
-  ])("a release with %s looks at a few pairs of shapes for each Schema", ([, release, inCode, froms]) => {
+  ])("a release with %s compares a few pairs of shapes for each Schema", ([, release, inCode, froms]) => {
     const comparison = aged(change, inCode).compare(release, froms)
     const before = counts.pairs
     const verdicts = comparison.stored.registered.map((schema) => comparison.verdictOn(schema))
@@ -99,7 +102,7 @@ it("a comparison is not used for another store that has the same history, but ot
   expect(stores.map((each) => comparison.isWith({ history, registered: each }))).toEqual([true, false, false, false])
 })
 
-it("shapes that differ only beyond their outlines are not the same, and the narrower fits the wider", () => {
+it("shapes that differ only beyond their outlines (fingerprints) are compatible, but not the same", () => {
   const deep = (leaf: Schema.Top) => Shape.of(upTo(9).reduce<Schema.Top>((inner) => Schema.Struct({ inner }), leaf))
   const [narrow, wide] = [deep(Schema.Literal("a")), deep(Schema.Literals(["a", "b"]))]
   expect([isCompatible(narrow, wide), isSame(narrow, wide), isSame(wide, narrow)]).toEqual([true, false, false])
@@ -135,7 +138,7 @@ it("a history has each shape once", () => {
 describe("the cache of parsed texts", () => {
   const parse = (text: string) => ({ length: text.length })
 
-  it("forgets the longest unused text when it is full", () => {
+  it("evicts the least recently used text when it is full", () => {
     const [a, b, c] = ["a", "b", "c"].map((letter) => letter.repeat(0.4 * maxCachedChars)) as [string, string, string]
     const [parsedA, parsedB] = [parseOnce(a, parse), parseOnce(b, parse)]
     parseOnce(a, parse)

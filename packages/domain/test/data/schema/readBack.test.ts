@@ -153,7 +153,7 @@ it("refuses a struct that passes its check only with a field that it does not de
   return run(expectRefusal(DQueue.make("queue", { value }).offer(wider)))
 })
 
-it("accepts such a key as a bound and in an index, where it is never read, but not in a total", () =>
+it("accepts a key that would not read back as a bound and in an index, but not in a total", () =>
   run(
     Effect.gen(function* () {
       const set = DSet.make("set", { value: Money })
@@ -168,7 +168,7 @@ it("accepts such a key as a bound and in an index, where it is never read, but n
     })
   ))
 
-it("refuses such a value in a document and a job", () =>
+it("refuses a value that would not read back in a document and a job", () =>
   run(
     Effect.gen(function* () {
       const value = Payment.check(amountHasCents)
@@ -217,7 +217,7 @@ it("starts no workflow whose payload no worker could read", () => {
   )
 })
 
-it("decodes no value on trial if no check can see a changed form", () => {
+it("skips the trial decoding if no check of the Schema can see the changed stored form", () => {
   class Plain extends Schema.Class<Plain>("Plain")({ amount: Schema.BigDecimal, count: Schema.Int, at: Schema.Date }) {}
   const schemas = [
     Schema.BigDecimal,

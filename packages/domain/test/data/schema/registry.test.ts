@@ -125,7 +125,7 @@ describe("schemas of a collection", () => {
     expect(await program(read({ ...V1.fields, plan }))).toEqual(Option.some({ name: "x", plan: "free" }))
   })
 
-  it("are migrated: old values by their old Schema, and new ones not at all", async () => {
+  it("migrate each old value from its own Schema, and leave new values alone", async () => {
     const { program, schemas } = world()
     await program(DMap.make("m", { key, value: V1 }).set("a", { name: "Ada Lovelace" }))
     await program(DMap.make("m", { key, value: V2 }).set("b", { name: "Bob", nick: "B" }))
@@ -162,7 +162,7 @@ describe("schemas of a collection", () => {
     expect(schemas()).toBe(4)
   })
 
-  it("are not returned if a migration makes something that does not fit", async () => {
+  it("fail a read with Undecodable if a migration returns an invalid value", async () => {
     const { program } = world()
     await program(DMap.make("m", { key, value: Schema.Number }).set("a", 1))
     const codes = DMap.make("m", {
@@ -175,7 +175,7 @@ describe("schemas of a collection", () => {
     expect(error.message).toContain("the migration returned a string, which is invalid: Expected")
   })
 
-  it("reject another kind of collection and another key", async () => {
+  it("reject a handle of another collection kind or key Schema", async () => {
     const { program } = world()
     await program(DMap.make("x", { key, value: V1 }).set("a", { name: "x" }))
     const wrong: ReadonlyArray<readonly [Effect.Effect<unknown, StoreError, Store>, string]> = [
@@ -236,7 +236,7 @@ describe("schemas of a collection", () => {
     )
   })
 
-  it("do not call an older schema newer if a check is new", async () => {
+  it("are reported as `another schema`, not a newer one, if an old value fails a new check", async () => {
     const { program } = world()
     await program(DMap.make("m", { key, value: V1 }).set("a", { name: "" }))
     const strict = DMap.make("m", { key, value: Schema.Struct({ name: Schema.NonEmptyString }) })
@@ -280,7 +280,7 @@ describe("schemas of a collection", () => {
     }
   })
 
-  it("can be opened by many programs at once", async () => {
+  it("are each stored once if many programs open them concurrently", async () => {
     const { cells, program, schemas } = world(withoutSyncMethods)
     const programs = Array.from({ length: 8 }, (_, i) =>
       program(DMap.make("m", { key, value: i % 2 === 0 ? V1 : V2 }).getAndSet(`k${i}`, { name: "x" }))
@@ -293,7 +293,7 @@ describe("schemas of a collection", () => {
     expect(cells(priorityPrefix)).toEqual([])
   })
 
-  it("leave memory with the last handle that uses them", async () => {
+  it("are garbage-collected with the last handle that uses them", async () => {
     const opened: Array<WeakRef<object>> = []
     // As a program does that makes a handle for each request.
     const request = Effect.suspend(() => {

@@ -1,4 +1,4 @@
-/** A stored Schema is rebuilt with every type and check of Effect's own. */
+/** `revivers` covers all of Effect's built-in types and checks, so a stored Schema that uses them can be rebuilt. */
 import * as SchemaRepresentation from "effect/SchemaRepresentation"
 import { expect, it } from "vitest"
 import { revivers } from "../../../src/data/schema/revivers.ts"

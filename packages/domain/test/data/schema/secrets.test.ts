@@ -1,4 +1,7 @@
-/** Where the secrets of a value are. */
+/**
+ * `Secrets.redactor` masks the `Redacted` parts of a JSON value. It finds them by the value's shape, or by the label
+ * (`$weft: "secrets"`) that `JsonCodec.stored` adds.
+ */
 import { Exit, Option, Redacted, Result, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as Secrets from "../../../src/core/values/Secrets.ts"
@@ -62,7 +65,7 @@ it.each(Object.keys(kinds))("%s is hidden at any depth, by its shape or by its l
   }
 })
 
-it("stored JSON is read with and without its label, also if it looks like one", () => {
+it("stored JSON decodes with or without the label, and data that looks like a label is preserved", () => {
   const [plain, hidden] = [Text, Schema.Redacted(Text)].map((token) => JsonCodec.stored(Struct({ token }) as Any))
   expect(Schema.decodeSync(plain!)(jsonOf(hidden!, { token: secret }))).toEqual({ token: "SECRET" })
   expect(Redacted.value(Schema.decodeSync(hidden!)(jsonOf(plain!, { token: "SECRET" })).token)).toBe("SECRET")

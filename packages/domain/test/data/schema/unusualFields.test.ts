@@ -1,4 +1,7 @@
-/** A `Codec` leaves only an unusual field to Effect, and keeps its meaning. `fastCodec.test.ts` compares the bytes. */
+/**
+ * If the fast codec does not support a field (an unusual field), `Codec` delegates only that field to Effect's parser,
+ * with the same result. `fastCodec.test.ts` compares the bytes.
+ */
 import { BigDecimal, Context, Effect, Option, Schema, SchemaGetter } from "effect"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { describe, expect, it } from "vitest"
@@ -49,12 +52,12 @@ it("shares a struct with a default among its readers, and keeps its bytes", () =
   }
 })
 
-it("shares no tuple with a mutable element", () => {
+it("does not freeze a tuple with a mutable element", () => {
   const { read, write } = codecOf(Schema.Tuple([Schema.mutableKey(Schema.Int)]))
   expect(Object.isFrozen(read(write([1])))).toBe(false)
 })
 
-it.each([transformedBox, declaredBox])("gives each reader a mutable object with parts of its own (%#)", (box) => {
+it.each([transformedBox, declaredBox])("gives each reader its own deep copy of a mutable object (%#)", (box) => {
   const { read, write } = codecOf(box(Schema.Struct({ tags: Schema.Array(Schema.String) })))
   const value = write(new Box({ tags: ["a"] }))
   read(value).content.tags.push("b")
@@ -96,15 +99,15 @@ it("normalizes a decimal also for the process that wrote it, but checks it as it
   expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not match")
 })
 
-it("does not keep a large byte array twice", () => {
+it("does not cache the decoded value of a large byte array", () => {
   expect(codecOf(Schema.Uint8Array).write(new Uint8Array(maxLateBytes + 1)).decoded).toBeUndefined()
 })
 
-it("does not take a value without its defaulted field for valid", () => {
+it("isValid is false for a value that lacks a field with a decoding default", () => {
   expect(new Codec(Schema.Struct({ plan })).isValid({})).toBe(false)
 })
 
-it("gives a missing field to all of its transformations", () => {
+it("runs all transformations of a field even if the field is missing", () => {
   const { bytes } = new Codec(Schema.Struct({ x: Schema.optionalKey(Schema.String) })).encode({}, 0, key)
   const optional = Schema.optionalKey(Schema.String)
   const defaulted = optional.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
@@ -135,7 +138,7 @@ it("runs no code of a union's other members inside a delegated field", () => {
   expect([read(write(record)), checks]).toEqual([record, 0])
 })
 
-it("refuses what a delegated field would lose", () => {
+it("rejects a value of a delegated field that would not round-trip", () => {
   expect(() => codecOf(Schema.Unknown).write({ at: new Date(0) })).toThrow("would read back")
   expect(() => codecOf(SchemaBinary.int32).write(-0)).toThrow("would read back")
   const record = codecOf(Schema.Record(Schema.String, Schema.Int))

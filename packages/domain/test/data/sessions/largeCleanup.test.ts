@@ -1,4 +1,7 @@
-/** What dead processes held is free within one and a half leases, also if that is much, and the store is far away. */
+/**
+ * The locks and items of a dead process are released within 1.5 leases, even if there are many and the store has a high
+ * latency.
+ */
 import { Clock, Effect, References, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import { unavailable } from "../../../src/backend/errors.ts"
@@ -33,13 +36,13 @@ const millisToRecover = (hold: Work, recover: Work): Promise<number> =>
 const times = (count: number) => Array.from({ length: count }, (_, i) => i)
 const concurrently = { concurrency: "unbounded" } as const
 
-it("a lock is free in time although 200 other sessions have died with its holder", async () => {
+it("a lock is released within 1.5 leases although 200 other sessions died with its holder", async () => {
   // These ids sort before that of the holder.
   const others = Effect.forEach(times(200), (i) => Sessions.make({ id: `!${i}` }), concurrently)
   expect(await millisToRecover(Effect.andThen(others, lock(Effect.never)), lock(Effect.void))).toBeLessThan(15_000)
 })
 
-it("500 items that a dead process held are back in time", async () => {
+it("500 items that a dead process held are requeued within 1.5 leases", async () => {
   const queue = DQueue.make("queue", { value: Schema.Int, redeliverAfter: 0 })
   const holdAll = Effect.forEach(times(500), () => queue.process(() => Effect.never), concurrently)
   const hold = Effect.andThen(queue.offerAll(times(500)), holdAll)

@@ -1,4 +1,7 @@
-/** Cleaning up after a process that has died, in simulated time. */
+/**
+ * A cleanup action of a dead session that is unknown or fails blocks no other action. Failed and lost sessions leak no
+ * finalizers. In simulated time.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
@@ -17,7 +20,7 @@ const pass = (millis: number) =>
     times: millis / 500 - 1
   })
 
-it.effect("what only a newer version of the application can clean up stays, and holds up nothing else", () =>
+it.effect("cleanup actions of an unknown, newer kind are preserved, and don't block other actions", () =>
   Effect.gen(function* () {
     const operation = <A>(run: Parameters<typeof Operation.make<Store, A>>[2]) => Operation.make(Store, "test", run)
     const held = encode([null, "test", "held"])
@@ -25,7 +28,7 @@ it.effect("what only a newer version of the application can clean up stays, and 
     yield* operation((tx) => {
       sessionOps.open(tx, "dead")
       tx.set(held, jsonValue({ held: true }))
-      // More than run in one transaction.
+      // More actions than one transaction runs.
       for (let i = 0; i < 100; i++) tx.set(actionKey(`a${i}`), jsonValue({ kind: "newer" }))
       tx.set(actionKey("b"), Cells.cleanupValue({ kind: "remove", keys: [held] }))
     })

@@ -10,7 +10,7 @@ import { Sim } from "../../../testing/Sim.ts"
 
 const flag = DRef.make("flag", { value: Schema.Int, initial: 0 })
 
-it("a process keeps its lease while another one makes all writers wait for longer", () =>
+it("a process keeps its session while another one blocks all writers for longer than a lease", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const open = Effect.suspend(() => FarStore.openProcess(FarStore.remote(server)))

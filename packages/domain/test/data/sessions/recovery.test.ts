@@ -1,4 +1,4 @@
-/** Processes that never wait recover what a dead process held. */
+/** A process that only polls or reads, and never blocks, still recovers the locks and items of a dead process. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
@@ -65,7 +65,7 @@ for (const [name, isFree] of Object.entries<Effect.Effect<boolean, unknown, Stor
   "the leader": Effect.map(election.leader, Option.isNone),
   "the stream of terms": Effect.as(Stream.runDrain(Stream.takeUntil(election.terms, Option.isNone)), true)
 })) {
-  it.effect(`a process that only reads ${name} sees the dead one go after the lease`, () =>
+  it.effect(`a process that only reads ${name} cleans up the dead process after the lease`, () =>
     Effect.gen(function* () {
       const store = yield* afterDeath
       const reading = Effect.repeat(Effect.delay(isFree, "300 millis"), { until: (isFree) => isFree })
@@ -82,7 +82,7 @@ for (const [name, attempt] of Object.entries({
   poll: Effect.map(queue.poll, Option.isSome),
   withLockIfFree: Effect.map(lock.withLockIfFree(Effect.void), Option.isSome)
 })) {
-  it.live(`processes that each call ${name} once and end recover it together`, () =>
+  it.live(`processes that each call ${name} once and exit eventually recover what was held`, () =>
     Effect.gen(function* () {
       const store = yield* Effect.provideService(afterDeath, Sessions.Lease, "200 millis")
       const once = Effect.provide(Effect.orDie<boolean, unknown, Store>(attempt), store, { local: true })

@@ -1,4 +1,7 @@
-/** A session that holds nothing closes, and a process on call still does what its ticks did. */
+/**
+ * A process closes its shared session when that holds nothing, and stops its periodic checks (ticks) for dead sessions.
+ * A process in `onCall` has no session, but still cleans up after dead ones. In simulated time.
+ */
 import { Effect, Fiber, Latch, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -74,7 +77,7 @@ const inWorld = (test: (world: ReturnType<typeof makeWorld>) => Effect.fn.Return
 
 describe("the shared session", () => {
   it(
-    "closes a lease after its last use, leaves nothing, and opens again",
+    "closes one lease period after its last use, leaves no cells, and reopens on demand",
     inWorld(function* ({ count, open, sessions }) {
       const { run, state } = yield* open()
       yield* run(Effect.andThen(jobs.add(1), jobs.process(Effect.succeed)))
@@ -90,7 +93,7 @@ describe("the shared session", () => {
     })
   )
 
-  it.for(["pin", "whenLost"] as const)("stays open for %s, and for a lease after it", (how) =>
+  it.for(["pin", "whenLost"] as const)("stays open during %s, and for one more lease", (how) =>
     inWorld(function* ({ open }) {
       const session = yield* (yield* open()).run(current)
       const end = how === "pin" ? session.pin() : session.whenLost(() => {})
@@ -104,7 +107,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "stays open for a cleanup action, also behind many that hold nothing",
+    "stays open while it has a cleanup action, even one that sorts after many empty actions",
     inWorld(function* ({ open }) {
       const { run } = yield* open()
       const session = yield* run(current)
@@ -122,7 +125,7 @@ describe("the shared session", () => {
   )
 
   it.for(["answers", "fails"])(
-    "stays open if a job is taken under it while its close is on the way, and the store then %s",
+    "stays open if a job is taken under it while its close is in flight, and the store then %s",
     (how) =>
       inWorld(function* ({ open }) {
         const { hooks, isClosing, mayClose, run } = yield* open()
@@ -187,7 +190,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "is not closed at once when it is lost, because its work may still be ending",
+    "is not closed immediately when it is lost, because its work may still be ending",
     inWorld(function* ({ open, sessions }) {
       const { run } = yield* open()
       yield* run(Effect.flatMap(current, (session) => Sessions.renew(Store, session)))
@@ -197,7 +200,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "is not given to a caller while its close is on the way",
+    "is not returned to a caller while its close is in flight",
     inWorld(function* ({ open }) {
       const { fork, isClosing, mayClose, run } = yield* open()
       const first = yield* run(current)
@@ -223,7 +226,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "leaves no ticks behind if it is lost in an outage, and never used again",
+    "stops calling the store if it is lost in an outage and never used again",
     inWorld(function* ({ open, sessions }) {
       const { run, state } = yield* open()
       const session = yield* run(current)
@@ -238,7 +241,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "leaves the watch running after it has closed, until a dead process is removed",
+    "after it has closed, its process keeps watching other sessions and removes a dead one",
     inWorld(function* ({ open, sessions }) {
       const [brief, dying] = [yield* open(), yield* open()]
       yield* brief.run(current)
@@ -251,7 +254,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "leaves a watch that outlasts a failed read",
+    "after it has closed, the watch for dead sessions survives a failed read",
     inWorld(function* ({ open, sessions }) {
       const [brief, dying] = [yield* open(), yield* open()]
       yield* brief.run(current)
@@ -266,7 +269,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "leaves a watch whose last tick looks for leftovers",
+    "after it has closed, the watch runs orphaned cleanup actions before it stops",
     inWorld(function* ({ count, open }) {
       const { run } = yield* open()
       yield* Effect.andThen(run(current), Effect.sleep(5_000))
@@ -296,9 +299,9 @@ it(
   })
 )
 
-describe("a process on call", () => {
+describe("a process in onCall", () => {
   it(
-    "takes over from a dead process, and two of them then fall silent",
+    "requeues the item of a dead process, and two such processes then make no more calls",
     inWorld(function* ({ open, sessions }) {
       const [a, b, dying] = [yield* open(), yield* open(), yield* open()]
       // The first of two callers leaves.
@@ -332,7 +335,7 @@ describe("a process on call", () => {
   )
 
   it(
-    "stops waiting with its last caller",
+    "stops watching when its last caller is interrupted",
     inWorld(function* ({ open }) {
       const [left, other] = [yield* open(), yield* open()]
       yield* Effect.timeoutOption(left.run(Effect.raceFirst(onCall(Store), onCall(Store))), "1 minute")
@@ -344,7 +347,7 @@ describe("a process on call", () => {
 
   it.for([
     ["onCall", onCall(Store)],
-    ["a resting `process`", queue.process(Effect.succeed)]
+    ["an idle `process`", queue.process(Effect.succeed)]
   ] as const)("removes what has expired, though its writer is gone: %s", ([, wait]) =>
     inWorld(function* ({ count, open }) {
       const cache = DMap.make("cache", { key: Schema.Int, value: Schema.Int, timeToLive: "1 hour" })
@@ -358,7 +361,7 @@ describe("a process on call", () => {
   )
 
   it(
-    "runs an action without a session, and tries one that it can't run only every four leases",
+    "runs an orphaned cleanup action, and retries an unknown one only every four leases",
     inWorld(function* ({ count, open }) {
       const [{ fork, state }, other] = [yield* open(), yield* open()]
       yield* Effect.andThen(fork(onCall(Store)), Effect.sleep("1 minute"))
@@ -378,7 +381,7 @@ describe("a process on call", () => {
 })
 
 it(
-  "a process forgets its commits after a minute",
+  "a process evicts its record of recent commits after a minute",
   inWorld(function* ({ open }) {
     const { run } = yield* open()
     const ref = DRef.make("ref", { value: Schema.Int, initial: 0 })

@@ -1,4 +1,7 @@
-/** A process that makes progress keeps its lease. Time is simulated: a handler computes by moving the clock. */
+/**
+ * `inTimeSlices`: CPU-heavy handlers yield to the heartbeats, so their process keeps its lease. Time is simulated: a
+ * handler computes by moving the clock.
+ */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -39,7 +42,7 @@ class World {
     return FarStore.openProcess(FarStore.remote({ ...this.server, commit }, { there: oneWay, back: oneWay }))
   })
 
-  /** The longest time in which the store has got no heartbeat. */
+  /** The longest time in which the store has received no heartbeat. */
   longestSilence(): number {
     const times = [...this.heartbeats, this.sim.elapsedMillis]
     return Math.max(...times.slice(1).map((time, i) => time - times[i]!))
@@ -157,7 +160,7 @@ it("a job's time limit does not count the time for which it has waited to start"
   expect(world.warnings).toEqual([])
 })
 
-it("a handler that waits for its start or for a time slice is interrupted at once", async () => {
+it("a handler that waits for its start or for a time slice is interrupted immediately", async () => {
   const world = new World()
   const events: Array<string> = []
   const note = (event: string) => Effect.sync(() => events.push(event))
@@ -178,7 +181,7 @@ it("a handler that waits for its start or for a time slice is interrupted at onc
   expect(events).toEqual(["ended", "ended", "interrupted"])
 })
 
-describe("beside handlers that compute, a take that loses a race has taken nothing", () => {
+describe("while other handlers compute, a take that loses a race drops no item", () => {
   const stored = [0, 1].map((i) => DQueue.make(`items ${i}`, { value: Schema.Int }))
   const inMemory = Effect.map(Queue.unbounded<number>(), (queue) => ({
     offer: (item: number) => Queue.offer(queue, item),
@@ -215,7 +218,7 @@ describe("beside handlers that compute, a take that loses a race has taken nothi
 })
 
 it.each([1, 2])(
-  "a take that is interrupted while it waits for a time slice passes on its item or its place (%i items)",
+  "a take that is interrupted while it waits for a time slice leaves the next item to others (%i items)",
   async (count) => {
     const world = new World()
     const items = DQueue.make("items", { value: Schema.Int })
@@ -234,7 +237,7 @@ it.each([1, 2])(
   }
 )
 
-it("handlers go on while the store does not answer, and those that never end let others start", async () => {
+it("handlers continue while the store does not respond, and endless ones don't starve others", async () => {
   const world = new World()
   await world.run(
     Effect.gen(function* () {

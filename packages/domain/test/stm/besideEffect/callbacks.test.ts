@@ -1,4 +1,8 @@
-/** `test/engine/callbacks.laws.test.ts` runs the same cases on real stores. Promises don't run in simulated time, so this is live. */
+/**
+ * A library's async callback runs as one transaction (the cases of `callbackCases.ts`).
+ * `test/engine/callbacks.laws.test.ts` runs the same cases on real stores. Promises don't run in simulated time, so
+ * this is live.
+ */
 import { describe, it } from "@effect/vitest"
 import { Context, Effect } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"

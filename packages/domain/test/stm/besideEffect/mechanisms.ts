@@ -53,7 +53,7 @@ const persisted = (resolver: RequestResolver.RequestResolver<Ask>) =>
   Effect.provide(RequestResolver.persisted(resolver, stored), persistence)
 const first = <E, R>(stream: Stream.Stream<number, E, R>) => Effect.map(Stream.runHead(stream), Option.getOrThrow)
 
-/** Each of these keeps its result. */
+/** The mechanisms that cache their result for later callers. */
 export const keepers: Record<string, Share> = {
   cached: Effect.cached,
   cachedWithTTL: (work) => Effect.cachedWithTTL(work, idleTimeToLive),
@@ -89,7 +89,7 @@ export const keepers: Record<string, Share> = {
     )
 }
 
-/** Each of these runs the work for one caller only. */
+/** The mechanisms that run the work for one caller only. */
 export const forks: Record<string, (work: Work) => Work> = {
   directly: (work) => work,
   later: (work) => Effect.delay(work, 2),

@@ -1,8 +1,8 @@
 /**
- * The law, for generated programs whose callers share a cache and a resolver:
+ * Property test of random programs whose transactions share an Effect cache and a `RequestResolver`:
  * - Each transaction takes effect once and whole, or fails and leaves nothing.
  * - No caller sees a value that was not committed, or a bailout.
- * - A transaction is refused only if the program lacks the cure.
+ * - A transaction is refused only if the program lacks `Tx.outside` or `Tx.resolver`.
  */
 import { Effect, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -46,7 +46,7 @@ function* play(random: Prng.Prng, elsewhere: Elsewhere) {
   expect({ count: yield* count.get, seen: [...seen] }).toEqual({ count: commits, seen: [0] })
 }
 
-it.each(storeKinds)("generated programs are right or refused, %s", async (storeKind) => {
+it.each(storeKinds)("random programs run atomically or fail with SharedWorkInTransaction, %s", async (storeKind) => {
   const first = Prng.chooseSeed()
   for (let seed = first; seed < first + (isFullScale ? 2_000 : 100); seed++)
     await runOn(storeKind, (elsewhere) => play(Prng.make(seed), elsewhere), seed).catch((cause) => {

@@ -1,4 +1,7 @@
-/** Transactions beside the modules of Effect that share work or state between callers. */
+/**
+ * Transactions that use Effect's caches, resolvers, `Deferred` or `Effect.tx`. Work that several callers share must not
+ * run in the attempt of one of them, so Weft refuses it and names the fix.
+ */
 import {
   Deferred,
   Effect,
@@ -37,9 +40,9 @@ const sell = Tx.fn("sell")(function* (elsewhere: Elsewhere, work: Work) {
 
 const withdraw = (read: Work) => Tx.transact(Effect.flatMap(read, (left) => stock.set(left - 10)))
 
-describe.each(storeKinds)("a kept result %s", (storeKind) => {
+describe.each(storeKinds)("a cached lookup %s", (storeKind) => {
   describe.each(Object.entries(keepers))("%s", (_, share) => {
-    it.each(["directly", "all"])("is refused with its cure, and keeps nothing (%s)", (fork) =>
+    it.each(["directly", "all"])("is refused with advice to use Tx.outside, and caches nothing (%s)", (fork) =>
       runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(forks[fork]!(tax.get))
         const ignoring = Effect.catchCause(rate, () => Effect.succeed(0))
@@ -49,7 +52,7 @@ describe.each(storeKinds)("a kept result %s", (storeKind) => {
       })
     )
 
-    it.each(["directly", "all"])("does not keep the refusal of a TxRef (%s)", (fork) =>
+    it.each(["directly", "all"])("does not cache a TxRefInTransaction error (%s)", (fork) =>
       runOn(storeKind, function* () {
         const rate = yield* share(forks[fork]!(TxRef.get(yield* TxRef.make(3))))
         expect(yield* endOf(Tx.transact(rate))).toMatch(/TxRefInTransaction.*Tx.outside/)
@@ -63,13 +66,13 @@ describe.each(storeKinds)("a kept result %s", (storeKind) => {
         expect([yield* sell(elsewhere, rate), yield* stock.get]).toEqual([{ result: 19, attempts: 2 }, 49])
       }))
 
-    it("needs no cure if it does not use the store", () =>
+    it("needs no Tx.outside if it does not use the store", () =>
       runOn(storeKind, function* (elsewhere) {
         expect(yield* sell(elsewhere, yield* share(Effect.succeed(3)))).toEqual({ result: 3, attempts: 2 })
       }))
   })
 
-  it("a store that a transaction has opened works after that one", () =>
+  it("a store that a transaction has opened still works after that transaction", () =>
     runOn(storeKind, function* () {
       const stores = yield* LayerMap.make((_: string) => Layer.fresh(Store.layerMemory), { idleTimeToLive: "1 hour" })
       yield* Tx.transact(Effect.provide(Effect.void, stores.get("tenant")))
@@ -98,13 +101,13 @@ describe.each(storeKinds)("a bailout in a Deferred %s", (storeKind) => {
       )
     )
 
-  it("restarts no later attempt", () =>
+  it("fails a later attempt with ForeignBailout, instead of restarting it", () =>
     runOn(storeKind, function* (elsewhere) {
       const lost = Operation.make(Store, "lose", (tx) => tx.restart("the test asks for it"))
       expect(yield* endOf(sell(elsewhere, yield* once(lost)))).toMatch(/ForeignBailout.*Tx.outside/)
     }))
 
-  it("makes no other transaction wait", () =>
+  it("fails another transaction with ForeignBailout, instead of making it wait", () =>
     runOn(storeKind, function* () {
       const result = yield* Deferred.make<number, unknown>()
       yield* Effect.forkChild(Tx.transact(Deferred.into(orders.take, result)))

@@ -1,4 +1,7 @@
-/** A transaction that waits beside a timer, in a race, or for a time. It ends or is refused, and never hangs. */
+/**
+ * A transaction that blocks under `Effect.timeout`, in a race, or on a condition that reads the clock. It either
+ * completes or is refused with `WaitInRace`, and never hangs.
+ */
 import { Clock, DateTime, Deferred, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, type Store, Tx } from "@weft/domain"
@@ -17,7 +20,7 @@ const refused: Record<string, Body> = {
   "a take with a time limit": Effect.timeoutOption(orders.take, 100),
   "a wrapped take with a time limit": Effect.timeoutOption(Tx.transact(orders.take), 100),
   "a time limit in a nested transaction": Tx.transact(Effect.timeout(orders.take, 100)),
-  "a time limit inside the option": Tx.transactWith(Effect.timeout(orders.take, 100), { timeout: "1 day" }),
+  "a time limit inside a transaction's own timeout": Tx.transactWith(Effect.timeout(orders.take, 100), { timeout: "1 day" }),
   "a take whose bailout is caught": Effect.timeout(Effect.exit(orders.take), 100),
   "a time limit whose defect is caught": Effect.exit(Effect.timeout(orders.take, 100)),
   "a time limit on a join": Effect.flatMap(Effect.forkChild(orders.take), (fiber) =>
@@ -50,7 +53,7 @@ const accepted: Record<string, Body> = {
     Effect.timeout(Effect.sleep(5), 100)
   ),
   "a take after a read with a time limit": Effect.andThen(Effect.timeout(count.get, 100), returns.take),
-  "a take beside a call with a time limit": Effect.zipWith(
+  "a take concurrent with a call that has a time limit": Effect.zipWith(
     Effect.timeout(Effect.sleep(50), 100),
     returns.take,
     (_, item) => item,
@@ -59,7 +62,7 @@ const accepted: Record<string, Body> = {
   "an alternative to a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () =>
     Effect.succeed("tea")
   ),
-  "the option": Effect.orElseSucceed(Tx.transactWith(orders.take, { timeout: 100 }), () => "tea"),
+  "a take under the timeout of Tx.transactWith": Effect.orElseSucceed(Tx.transactWith(orders.take, { timeout: 100 }), () => "tea"),
   "a time limit outside": Tx.outside(Effect.timeout(returns.take, "1 minute"))
 }
 
@@ -90,7 +93,7 @@ describe.each([
     )
 
   for (const [name, body] of Object.entries(refused))
-    test(`refuses ${name} at once, and writes nothing`, function* () {
+    test(`refuses ${name} immediately, and writes nothing`, function* () {
       const end = yield* Effect.exit(Effect.timeout(Tx.transact(Effect.andThen(count.set(1), body)), 90))
       expect(String(end)).toMatch(/WaitInRace.*the option `timeout`/)
       expect(yield* count.get).toBe(0)
@@ -103,7 +106,7 @@ describe.each([
     })
 
   for (const [name, now] of Object.entries(clocks))
-    test(`a check on ${name} runs again after each lifetime`, function* () {
+    test(`a check on ${name} runs again every defaultLifetimeMillis`, function* () {
       const opensAt = (yield* now) + 1.5 * defaultLifetimeMillis
       const untilOpen = Effect.flatMap(now, (millis) => Tx.check(millis >= opensAt))
       expect(yield* Tx.transact(Effect.andThen(untilOpen, Tx.attempt))).toEqual({ number: 3, reason: "retry" })

@@ -1,8 +1,11 @@
-/** A batch that overtakes an earlier one is not mistaken for another process. */
+/**
+ * `VersionGaps` decides whether a gap between the versions of this process's commits may be its own batch in flight
+ * (local), or must be a commit of another process (foreign).
+ */
 import { expect, it } from "vitest"
 import { VersionGaps } from "../../../src/stm/client/VersionGaps.ts"
 
-/** The first commit after version 10 has got `version`. The second is in flight. */
+/** The first commit after version 10 has received `version`. The second is in flight. */
 const afterFirst = (version: number): VersionGaps => {
   const gaps = new VersionGaps()
   gaps.committed(version, 10, 1, 2)
@@ -25,6 +28,6 @@ it("a gap that remains is foreign, although newer batches are in flight", () => 
   expect([gaps.mayBeOwn(10, 1), gaps.mayBeOwn(11, 1)]).toEqual([false, true])
 })
 
-it("a gap that is too wide for the commits in flight is foreign at once", () => {
+it("a gap that is too wide for the commits in flight is foreign immediately", () => {
   expect(afterFirst(13).mayBeOwn(10, 5)).toBe(false)
 })

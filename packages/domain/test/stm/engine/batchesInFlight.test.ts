@@ -1,4 +1,7 @@
-/** When an engine sends a batch beside others, and what happens if one passes another. In simulated time. */
+/**
+ * When `GroupCommit` sends a batch while others are in flight, and what happens if one batch overtakes another. In
+ * simulated time.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -26,7 +29,7 @@ interface Setup {
   readonly limits?: Partial<Limits>
   readonly capabilities?: Partial<Service["capabilities"]>
   readonly hasWriterLease?: () => boolean
-  /** So many calls of `outcome` fail at first. */
+  /** This many calls of `outcome` fail at first. */
   readonly failingOutcomes?: number
 }
 
@@ -37,7 +40,7 @@ const lost = commitUnknown("The reply was lost.", { client: "", sequence: 0 })
 const away = unavailable("The store is away.")
 const corrupted = storeError(new StoreError.Corrupt({ message: "A cell is corrupted." }))
 
-/** Opens a process whose reads are answered at once. `calls` has the time and the size of each batch. */
+/** Opens a process whose reads have no latency. `calls` has the time and the size of each batch. */
 const open = Effect.fnUntraced(function* (setup: Setup = {}) {
   const { capabilities, failingOutcomes = 0, hasWriterLease, limits, routes = {} } = setup
   let outcomes = 0
@@ -98,7 +101,7 @@ const count =
     tx.set(to, number(tx.range({ start: "a", end: "b" }).length))
 const manyRanges: Body = (tx) => Array.from({ length: 70 }, (_, i) => tx.deleteRange(`r${100 + i}`, `r${100 + i}!`))
 
-describe("a commit beside a batch in flight", () => {
+describe("a commit while a batch is in flight", () => {
   const timesOf = (bodies: ReadonlyArray<Body>, setup?: Setup) =>
     simulate(function* () {
       const { inSteps, times } = yield* open(setup)
@@ -116,7 +119,7 @@ describe("a commit beside a batch in flight", () => {
     ["an append and a take", append, take],
     ["an append and a set of an earlier key", append, set("a")],
     ["a take and a set of a key with another suffix", take, set("b1?")]
-  ])("is sent at once: %s", async (_, a, b) => {
+  ])("is sent immediately: %s", async (_, a, b) => {
     expect(await timesOf([a, b])).toEqual([0, 10])
     expect(await timesOf([b, a])).toEqual([0, 10])
   })
@@ -126,8 +129,8 @@ describe("a commit beside a batch in flight", () => {
     ["a set and a deletion", set("a1"), (tx) => tx.delete("a1")],
     ["a set and a deleted range", set("a1"), (tx) => tx.deleteRange("a", "b")],
     ["a deletion and an addition", (tx) => tx.delete("a1"), add],
-    ["a set and a take from there", set("a1"), take],
-    ["a set and a take to there", set("b1!"), take],
+    ["a set and a take from its range", set("a1"), take],
+    ["a set and a take into its range", set("b1!"), take],
     ["a read and a take", copy("a1", "x"), take],
     ["an addition and a take", add, (tx) => tx.take("a", 1)],
     ["a read and a set", copy("a1", "x"), set("a1")],
@@ -182,8 +185,8 @@ it.each([64, 2048])("%i callers that begin one after the other share few batches
   })
 )
 
-describe("a batch that is passed by the next one", () => {
-  it("takes effect, and has its outcome first", () =>
+describe("a batch that is overtaken by the next one", () => {
+  it("takes effect, and the next one is resolved only after it", () =>
     simulate(function* () {
       const { at, now, stats } = yield* open({ routes: { 1: takes(300, 100) } })
       yield* at(0, set("a"))
@@ -200,7 +203,7 @@ describe("a batch that is passed by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(3)
     }))
 
-  it("is still within the store's window of ids", () =>
+  it("stays within the store's limit outcomesPerClient, so it needs no retry", () =>
     simulate(function* () {
       const { inSteps, stats } = yield* open({ limits: { outcomesPerClient: 4 }, routes: { 1: takes(300, 100) } })
       yield* inSteps(sets(6))
@@ -235,7 +238,7 @@ describe("a batch that is passed by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(2)
     }))
 
-  it("does not let a store that has forgotten its process apply the next one twice", () =>
+  it("does not let a store that has evicted its client apply the next one twice", () =>
     simulate(function* () {
       const losesReply = (call: Call) => Effect.andThen(takes(1, 1000)(call), Effect.fail(lost))
       const routes = { 1: failsWith(corrupted), 2: losesReply }
@@ -248,7 +251,7 @@ describe("a batch that is passed by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(1)
     }))
 
-  it("is unknown when the store closes, and the next one has its outcome", () =>
+  it("fails with CommitUnknown when the store closes, while the next one succeeds", () =>
     simulate(function* () {
       const { at, engine } = yield* open({ routes: { 1: () => Effect.never } })
       const fibers = [yield* at(0, set("a")), yield* at(10, set("b"))]

@@ -1,4 +1,4 @@
-/** Races within the engine that random programs hardly meet. Each test brings one about, in simulated time. */
+/** Races within the engine that random programs rarely hit. Each test forces one, in simulated time. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Scheduler, type Scope } from "effect"
 import { unavailable } from "../../../src/backend/errors.ts"
@@ -51,7 +51,7 @@ test("a reply does not move the snapshot of a body that has ended", function* ({
   assert.deepStrictEqual([link.reads, attempt.snapshot.state], [1, "empty"])
 })
 
-test("a check also covers what is read while it is in flight", function* ({ engine, link, other, run }) {
+test("a validation of the read set also covers what is read while it is in flight", function* ({ engine, link, other, run }) {
   const { reader } = engine
   assert(AsyncReader.is(reader))
   let attempts = 0
@@ -86,7 +86,7 @@ test("a commit is not queued if one that it has read from has just failed", func
 const allKeys = new Footprint()
 allKeys.coverAll()
 
-test("an interruption behind an earlier priority removes the own cell", function* ({ engine, other, priorityCells }) {
+test("an interrupted wait for priority removes its priority cell", function* ({ engine, other, priorityCells }) {
   yield* other.engine.sharedPriority.acquire({}, allKeys)
   const waiting = yield* Effect.forkChild(engine.sharedPriority.acquire({}, allKeys))
   assert.strictEqual(yield* priorityCells, 2)
@@ -94,14 +94,14 @@ test("an interruption behind an earlier priority removes the own cell", function
   assert.strictEqual(yield* priorityCells, 1)
 })
 
-test("so does a failed look for earlier priorities", function* ({ engine, link, priorityCells, run }) {
+test("a failed read of earlier priorities removes the priority cell", function* ({ engine, link, priorityCells, run }) {
   yield* Effect.andThen(run(Cells.set("a", 1)), Effect.sleep(10))
   link.beforeReads.push(Effect.fail(unavailable("away")))
   yield* Effect.flip(engine.sharedPriority.acquire({}, allKeys))
   assert.strictEqual(yield* priorityCells, 0)
 })
 
-test("so does an interruption of a fiber that has its cell, and waits to be resumed", function* ({
+test("interrupting a fiber that waits to be rescheduled removes its priority cell", function* ({
   engine,
   priorityCells
 }) {

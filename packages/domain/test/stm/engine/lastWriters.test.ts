@@ -1,7 +1,7 @@
 /**
- * What a transaction has read is compared with the commits of its process since then. If these are many, an index finds
- * the same in a few steps. Replay with
- * `WEFT_SEED=<seed> npx vitest run packages/domain/test/stm/engine/lastWriters.test.ts`.
+ * `SpeculativeReads` checks a read set against the later commits of its process. If there are many, it uses an index,
+ * which must give the same result as a linear search in few steps. Replay with `WEFT_SEED=<seed> npx vitest run
+ * packages/domain/test/stm/engine/lastWriters.test.ts`.
  */
 import { assert, it } from "vitest"
 import type { Write } from "../../../src/core/commits/Commit.ts"
@@ -102,7 +102,7 @@ it("finds whether a commit since then has overwritten a range, in every history"
   assert.isAbove(found, 50)
 })
 
-it("many transactions on different keys commit at once without being compared with each other", () => {
+it("many transactions on different keys commit concurrently without being compared with each other", () => {
   const reads = new SpeculativeReads()
   reads.restart(1)
   let looks = 0
@@ -132,7 +132,7 @@ it("many transactions on different keys commit at once without being compared wi
   assert.isBelow(looks, 10 * transactions)
 })
 
-it("rows that were fetched many commits ago are cached unless one of these has written them, without a look at each", () => {
+it("rows fetched many commits ago are cached unless overwritten since, without a scan of these commits", () => {
   const reads = new SpeculativeReads()
   reads.restart(1)
   let looks = 0
@@ -157,7 +157,7 @@ it("rows that were fetched many commits ago are cached unless one of these has w
   assert.isBelow(looks, 10 * count)
 })
 
-it("the same holds for rows that were fetched before one commit with many writes", () => {
+it("rows fetched before one large commit are cached unless it wrote them, without a scan of its writes", () => {
   const reads = new SpeculativeReads()
   reads.restart(1)
   let looks = 0

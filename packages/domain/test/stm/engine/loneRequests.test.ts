@@ -1,4 +1,7 @@
-/** What a request without company costs, and when batching begins. The store is 1 ms away, in simulated time. */
+/**
+ * What a request costs if no other runs concurrently (a lone request), and when batching begins. The store is 1 ms
+ * away, in simulated time.
+ */
 import { Array, Effect, Exit, Fiber, Layer, Metric, Option, Schema, Scope } from "effect"
 import { RateLimiter } from "effect/persistence"
 import { describe, expect, it } from "vitest"
@@ -20,7 +23,7 @@ const views = DCounter.make("views")
 const mails = DJobs.make("mails", { value: Schema.Int })
 const queue = DQueue.make("queue", { value: Schema.Int })
 
-/** After so many lone requests, a process expects no company. */
+/** After this many lone requests, a process stops waiting for others to batch with. */
 const warmUp = Array.range(1, 10)
 const concurrently = { concurrency: "unbounded" } as const
 
@@ -162,7 +165,7 @@ describe("a lone request", () => {
     }))
 
   it.each([
-    ["at once in a quiet process", Effect.delay(views.increment, "2 seconds")],
+    ["immediately in an idle process", Effect.delay(views.increment, "2 seconds")],
     ["although no further request follows", Effect.sleep("2 seconds")]
   ])("reaches the metrics %s", (_, rest) =>
     simulate(function* () {
@@ -189,7 +192,7 @@ describe("16 callers", () => {
   it.each<
     readonly [string, Backend["Service"]["capabilities"]["durability"], Effect.Effect<unknown, unknown, Store>, number]
   >([
-    ["add jobs in two halves", "memory", mails.add(1), 8],
+    ["add jobs in two batches of 8", "memory", mails.add(1), 8],
     ["share one sync", "disk", mails.add(1), 16],
     ["share one batch if a second one has waited for the first", "memory", numbers.set(1, 1), 16]
   ])("%s", (_, durability, request, expected) =>

@@ -29,7 +29,7 @@ it("an engine does not keep large values that were written", () =>
   run(({ groupCommit }) =>
     Effect.gen(function* () {
       const { speculativeReads } = groupCommit!
-      // Nobody writes there, so only an engine that has forgotten its commits can't tell.
+      // Nobody writes there, so only an engine that has evicted its commits can't tell.
       const hasForgotten = () => speculativeReads.mayHaveChanged({ start: "y", end: "z" }, -1, -1)
       const value = text("x".repeat(1024 * 1024))
       yield* raw.run((tx) => tx.set("a", value))
@@ -47,7 +47,7 @@ it("an engine does not keep a queue for each key that ever had a conflict", () =
     })
   ))
 
-it("an engine does not keep the keys of many large commits for those that wait", () =>
+it("an engine does not keep the keys of many large commits for its waiters", () =>
   run(({ changeFeeds }) =>
     Effect.gen(function* () {
       yield* Effect.forkChild(Tx.transact(Effect.flatMap(raw.get("never"), (n) => Tx.check(n > 0))))
@@ -117,7 +117,7 @@ it("an engine remembers the name of a queue only while it has a handle", () =>
     })
   ))
 
-it("stores that are opened again and again add no metrics without end", () => {
+it("stores that are opened again and again register a bounded number of metrics", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
   for (let opened = 0; opened < 5; opened++) {
     const metrics = new EngineMetrics(makeStats(), context, Effect.runFork)

@@ -1,6 +1,6 @@
 /**
- * An attempt moves its snapshot by the changed keys of its channels. If a later read were missing from them, the attempt
- * could see two versions.
+ * To advance its snapshot, an attempt checks the changes in the channels that it has read. If that set missed a later
+ * read, the attempt could see two versions.
  */
 import { expect, it } from "vitest"
 import { Journal } from "../../../src/core/commits/Journal.ts"
@@ -12,7 +12,7 @@ const [a, b, c, written] = [encodePart("a"), encodePart("b"), encodePart("c"), e
 const keyIn = (collection: string) => collection + encodePart(true) + encodePart(1)
 const allOf = (collection: string) => ({ start: collection, end: prefixEnd(collection) })
 
-it("the channels of a journal follow its later reads", () => {
+it("Journal.readChannels includes reads that were added after its first call", () => {
   const journal = new Journal()
   journal.addRead(keyIn(a), undefined)
   expect([...journal.readChannels()]).toEqual([a])
@@ -22,7 +22,7 @@ it("the channels of a journal follow its later reads", () => {
   expect([...journal.readChannels()]).toEqual([a, b, c])
 })
 
-it("the channels of fetched data follow later replies", () => {
+it("Fetched.channels includes replies that were added after its first use", () => {
   const fetched = new Fetched()
   const reply = { version: 1, cells: [undefined], ranges: [[]] }
   const origin = { version: 1, position: 0, wasAwaited: false }

@@ -1,4 +1,8 @@
-/** When a transaction holds its version, what that costs, and how it ends. The exported suite has the law of its results. */
+/**
+ * Snapshot reads: when a long reader holds its version, what that costs, and when it loses it. A report is a slow
+ * transaction that sums all accounts. The process `office` reads, and `bank` writes. The exported suite tests that the
+ * results are consistent.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Array, Clock, Effect, Exit, Fiber, Number, Option, Schedule, Schema, type Scope, Stream } from "effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
@@ -80,7 +84,7 @@ const report = (options: Tx.Options = {}, pauseMillis = 5) =>
 for (const [where, connect] of Object.entries(stores))
   describe(where, () => {
     for (const writer of ["another process", "its own process"])
-      test(`a report beside ${writer} is exact, and delays no write to any map`, function* () {
+      test(`a report is exact while ${writer} writes, and delays no write to any map`, function* () {
         const { bank, keepWriting, office } = yield* setUp(connect)
         const process = writer === "another process" ? bank : office
         yield* keepWriting(process)
@@ -112,7 +116,7 @@ for (const [where, connect] of Object.entries(stores))
         }
       })
 
-    test("a report ends although the store forgets its version before the stream has begun", function* () {
+    test("a report ends although the store discards its version before the stream has begun", function* () {
       const { bank, office } = yield* setUp(connect)
       const add = (id: number) => Effect.delay(accounts.update(id, Number.increment), 1)
       for (const id of ids.slice(0, 24)) yield* Effect.forkScoped(bank.run(Effect.forever(add(id))))
@@ -122,13 +126,13 @@ for (const [where, connect] of Object.entries(stores))
       assert.deepStrictEqual(yield* office.run(Tx.transact(body)), Option.none())
     })
 
-    test("a report of a minute ends, beside far more commits than the store remembers", function* () {
+    test("a one-minute report ends despite far more commits than the store's log retains", function* () {
       const { bank, office, transfer } = yield* setUp(connect)
       yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(transfer, 50))))
       assert.deepStrictEqual(yield* office.run(report({ readOnly: true }, 600)), { attempts: 1, sum: total })
     })
 
-    test("a reader never asks its Schedule, but a writer that has read as much does", function* () {
+    test("a reader never consults its Schedule, but a writer that has read as much does", function* () {
       const { keepWriting, office } = yield* setUp(connect)
       yield* keepWriting()
       const retry = Schedule.recurs(0)
@@ -143,7 +147,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.deepStrictEqual([error._tag, attempts], ["RetriesExhausted", 1])
     })
 
-    test("a reader that writes after all commits only what is still right", function* () {
+    test("a long reader that finally writes commits only if its reads are still valid", function* () {
       const { bank, office } = yield* setUp(connect)
       yield* Effect.forkChild(Effect.delay(bank.run(accounts.update(0, (cents) => cents + 1)), 300))
       yield* office.run(Tx.transact(Effect.flatMap(report(), ({ sum }) => logins.set(0, sum))))
@@ -163,7 +167,7 @@ for (const [where, connect] of Object.entries(stores))
     })
 
     for (const writer of ["bank", "office"] as const)
-      test(`a reader that holds a version after it has moved over commits of the ${writer} has its time`, function* () {
+      test(`a reader whose snapshot moved past commits of the ${writer} also sees their time`, function* () {
         const { office, transfer, ...others } = yield* setUp(connect)
         const { run } = writer === "bank" ? others.bank : office
         const mails = DQueue.make("mails", { value: Schema.Int })
@@ -181,7 +185,7 @@ for (const [where, connect] of Object.entries(stores))
         assert.deepStrictEqual(yield* office.run(Tx.transact(body)), [true, true])
       })
 
-    test("a time to live counts from the write, not from the snapshot that the transaction has held", function* () {
+    test("a time to live counts from the write, not from the held snapshot", function* () {
       const { bank, office } = yield* setUp(connect)
       // Two losses make the third attempt hold its version from the start.
       let attempts = 0
@@ -241,7 +245,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.strictEqual(office.engine.past.log.bytes, 0)
     })
 
-    test("writes to a collection that a report never reads don't end the report at that limit", function* () {
+    test("writes to a collection that a report never reads don't end it at maxSnapshotBytes", function* () {
       const { bank, office, transfer } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
       yield* bank.run(Effect.all([files.setMany(ids.map((id) => [id, "x".repeat(1000)])), logins.set(0, 0)]))
       const replaceAll = Effect.forEach(ids, (id) => Effect.delay(files.set(id, ""), 5))
@@ -252,7 +256,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.deepInclude(reason, { _tag: "LimitExceeded", limit: "maxSnapshotBytes" })
     })
 
-    test("a long writer that fails at that limit is told the cure, and then commits", function* () {
+    test("a long writer that fails at maxSnapshotBytes is advised to write first, and then commits", function* () {
       const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
       const replaceAll = files.setMany(ids.map((id) => [id, "x".repeat(1000)]))
       yield* Effect.andThen(bank.run(replaceAll), office.run(logins.set(0, 0)))
@@ -266,7 +270,7 @@ for (const [where, connect] of Object.entries(stores))
     })
 
     for (const isExpired of [false, true])
-      test(`a reader moves to a newer version only if what it has read is alive there: ${!isExpired}`, function* () {
+      test(`a reader moves to a newer version only if its reads are unexpired there: ${!isExpired}`, function* () {
         const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
         const fill = (text: string) => bank.run(files.setMany(ids.map((id) => [id, text.repeat(1000)])))
         yield* fill("a")
@@ -299,7 +303,7 @@ for (const [where, connect] of Object.entries(stores))
         assert.isDefined(dropping.pollUnsafe())
       })
 
-    test("an older snapshot for which nothing is kept outlives that limit", function* () {
+    test("an older snapshot that needs no old values survives maxSnapshotBytes", function* () {
       const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 5000 })
       yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, id])))
       const counting = yield* Effect.forkChild(
@@ -311,7 +315,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.strictEqual(yield* Fiber.join(counting), 3000)
     })
 
-    test("a report starts over in a new epoch, and with readOnly it ends by type", function* () {
+    test("a report starts over in a new epoch, and with readOnly it fails with SnapshotLost", function* () {
       const { keepWriting, office, server } = yield* setUp(connect)
       yield* keepWriting()
       const raise = Effect.forkChild(
@@ -341,7 +345,7 @@ for (const [where, connect] of Object.entries(stores))
     })
   })
 
-describe("a commit of the reader's process is on its way", () => {
+describe("a commit of the reader's process is in flight", () => {
   /** The commits of the office, or the replies to them, take 300 ms. */
   const withSlow = Effect.fnUntraced(function* (what: "commits" | "replies") {
     let connections = 0
@@ -406,7 +410,7 @@ describe("the stream of changes", () => {
       assert.strictEqual(streams.begun, 2)
     })
 
-  test("drops a collection after its last reader, although other snapshots overlap for ever", function* () {
+  test("drops a collection after its last reader, although other snapshots overlap forever", function* () {
     const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* keepWriting()
     yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(files.set(0, "text"), 20))))
@@ -443,7 +447,7 @@ describe("the stream of changes", () => {
       assert.deepStrictEqual([yield* office.run(Tx.transact(body)), attempts], [20_000 + total, 1])
     })
 
-  test("50 reports that begin at different times share one", function* () {
+  test("is shared by 50 reports that begin at different times", function* () {
     const { keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* keepWriting()
     const one = (i: number) => Effect.delay(office.run(report({ readOnly: true })), 7 * i)
@@ -470,7 +474,7 @@ describe("the stream of changes", () => {
     assert.strictEqual(streams.begun, 1)
   })
 
-  test("a report and a scan of another map have one at a time", function* () {
+  test("is open only once for a report and a scan of another map", function* () {
     const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, 1])))
     yield* keepWriting()
@@ -481,7 +485,7 @@ describe("the stream of changes", () => {
     assert.strictEqual(yield* Fiber.join(scan), 3000)
   })
 
-  test("short readers and writers start none", function* () {
+  test("is not opened for short readers and writers", function* () {
     const { keepWriting, office, streams, transfer } = yield* setUp(far)
     yield* keepWriting()
     const feed = Tx.transact(Effect.all([accounts.values({ limit: 20 }), accounts.size], { concurrency: 2 }))
@@ -489,7 +493,7 @@ describe("the stream of changes", () => {
     assert.strictEqual(streams.begun, 0)
   })
 
-  test("a gap ends a snapshot by type", function* () {
+  test("a gap in it fails a readOnly report with SnapshotLost", function* () {
     const { keepWriting, office, streams } = yield* setUp(far)
     yield* keepWriting()
     streams.areBroken = true
@@ -497,7 +501,7 @@ describe("the stream of changes", () => {
     assert.deepInclude(Option.getOrThrow(Exit.findErrorOption(exit)).reason, { code: "SnapshotLost" })
   })
 
-  test("a reader whose version the store has forgotten during a pause runs once more", function* () {
+  test("a reader whose version the store has discarded during a pause runs once more", function* () {
     const { keepWriting, office } = yield* setUp(far)
     yield* keepWriting()
     let attempts = 0

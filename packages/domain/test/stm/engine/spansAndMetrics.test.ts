@@ -64,7 +64,7 @@ for (const setup of setups) {
       expect(attempts).toBeDefined()
     })
 
-    it("every transaction is counted when the store has closed, and many reads before", async () => {
+    it("the counters are exact after the store has closed, and are also updated before that", async () => {
       const reads = 300
       const countOf = (id: string) =>
         Effect.map(

@@ -60,7 +60,7 @@ const onTopOf = (first: Work, ...others: ReadonlyArray<Work>) =>
 /** Writes to `result` how many keys there are from k to l. */
 const count = raw.run((tx) => tx.set("result", number(tx.range({ start: "k", end: "l" }).length)))
 
-it("a commit without effect does not hide the one of another process before it", () =>
+it("a no-op commit does not hide a foreign commit just before it", () =>
   run((foreign) =>
     Effect.gen(function* () {
       yield* raw.set("k1", 1)
@@ -73,7 +73,7 @@ it("a commit without effect does not hide the one of another process before it",
     })
   ))
 
-it("a range that was read with the write of a request that failed is read again", () =>
+it("a range is read again if it included a write of a commit that failed", () =>
   run((foreign) =>
     Effect.gen(function* () {
       yield* raw.set("x", 1)
@@ -90,7 +90,7 @@ it("a sum with an addition that failed is read again", () =>
   run((foreign) =>
     Effect.gen(function* () {
       yield* raw.set("x", 1)
-      // From here on what is added to it is known at once.
+      // From here on what is added to it is known without a fetch.
       yield* onTopOf(
         raw.add("n", 1),
         raw.run((tx) => tx.counter("n"))
@@ -112,7 +112,7 @@ it("a range that was fetched ahead is fetched again after very many writes", () 
       const store = yield* Store
       const read = { start: "k", end: "l" }
       yield* raw.set("a", 1)
-      // After the fourth time, the engine has forgotten the first writes.
+      // After the fourth time, the engine has evicted the first writes.
       const others = (...times: ReadonlyArray<number>) => {
         const write = Effect.forEach(times, (n) =>
           raw.run((tx) => {

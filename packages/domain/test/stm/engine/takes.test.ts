@@ -1,4 +1,7 @@
-/** Takes that the store decides, as transactions use them. */
+/**
+ * `tx.take` inside transactions. It is a write without a read: the store moves or deletes the first cells under a
+ * prefix.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { describe, expect, it } from "vitest"

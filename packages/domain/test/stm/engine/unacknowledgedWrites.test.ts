@@ -15,7 +15,7 @@ import { text } from "../support.ts"
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/stm/engine/unacknowledgedWrites.test.ts`
 
-it("finds the newest pending write of every key, and forgets keys without one", () => {
+it("finds the newest pending write of every key, and drops keys without one", () => {
   const random = Prng.make(seed)
   const unacknowledged = new UnacknowledgedWrites()
   const open: Array<PendingCommit> = []
@@ -43,7 +43,7 @@ it("finds the newest pending write of every key, and forgets keys without one", 
         random.chance(0.5) ? { _tag: "Committed", version: position } : { _tag: "Stale", stale: tooOld }
       )
       unacknowledged.remove(resolved!)
-      // Else the newest of a key that is never calm would hold all that were before it.
+      // Otherwise the newest commit of a constantly written key would retain all earlier ones.
       expect(resolved!.reads, replay).toEqual([])
     }
     heldMost = Math.max(heldMost, unacknowledged.size)
@@ -87,7 +87,7 @@ it("computes sums from the store and the pending writes alone", () => {
     unacknowledged.add(pending)
     open.push(pending)
     while (open.length > 0 && random.chance(open.length > 12 ? 0.9 : 0.45)) {
-      // Requests commit in their order. Any may be refused; what comes later does not stand on it.
+      // Requests commit in their order. Any may be refused; later ones don't depend on it.
       const isCommitted = random.chance(0.5)
       const [resolved] = open.splice(isCommitted ? 0 : random.below(open.length), 1)
       if (isCommitted) for (const at of keys) stored.set(at, applied(stored.get(at)!, resolved!, at))

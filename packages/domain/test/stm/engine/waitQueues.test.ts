@@ -1,4 +1,7 @@
-/** Fibers that wait for items of one queue form a wait queue. Whatever happens to some, the others get theirs. */
+/**
+ * Fibers that wait for items of one queue form a wait queue. If some are interrupted or fail, the others still get
+ * their items.
+ */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -11,7 +14,7 @@ import * as Prng from "../../../testing/Prng.ts"
 import { setups } from "../support.ts"
 
 describe.each(setups)("a wait queue of takers, $name", ({ layer }) => {
-  it("goes on if any of them are interrupted", async () => {
+  it("loses no item and serves the other takers if some are interrupted", async () => {
     const seed = Prng.chooseSeed()
     const random = Prng.make(seed)
     const program = Effect.gen(function* () {
@@ -36,7 +39,7 @@ describe.each(setups)("a wait queue of takers, $name", ({ layer }) => {
           }
           yield* Effect.repeat(Effect.yieldNow, { times: random.below(4) })
         }
-        // Who was interrupted has taken nothing, and there is an item for each of the others.
+        // An interrupted taker has taken nothing, and there is an item for each of the others.
         const exits = yield* Effect.forEach(interrupted, (taker) => Fiber.await(taker))
         const taken = exits.flatMap((exit) => (Exit.isSuccess(exit) ? [exit.value] : []))
         const left = yield* queue.pollUpTo(offered)
@@ -49,7 +52,7 @@ describe.each(setups)("a wait queue of takers, $name", ({ layer }) => {
     await Effect.runPromise(Effect.provide(program, layer()))
   })
 
-  it("does not hide the end of a lock from one of them", async () => {
+  it("fails a queued taker when the lock that it runs under is released", async () => {
     const program = Effect.gen(function* () {
       const queue = DQueue.make("queue", { value: Schema.Int })
       const wait = Effect.repeat(Effect.yieldNow, { times: 200 })

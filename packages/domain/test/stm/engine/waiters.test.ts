@@ -12,7 +12,7 @@ const waiterFor = (start: string, end: string): Waiter => ({
   wake: () => {}
 })
 
-it("a changed key wakes exactly those whose ranges contain it", () => {
+it("a changed key wakes exactly the waiters whose ranges contain it", () => {
   const seed = Number(process.env["WEFT_SEED"] ?? 4711)
   const prng = new Prng(seed)
   const text = () => Array.from({ length: prng.below(5) }, () => prng.pick(["\0", "a", "b", "c", "\xfe"])).join("")

@@ -52,7 +52,7 @@ it.for<[string, string, boolean]>([
   expect(streamFor(open).isWiderThan(needed.split(" ").map((range) => tracked(1, range)))).toBe(isWider)
 })
 
-it("a stream of more than 64 different ranges follows all keys", () => {
+it("a stream of more than 64 different ranges subscribes to all keys", () => {
   const rangesFor = (length: number, step: number) =>
     new FollowedChanges(Array.from({ length }, (_, i) => tracked(1, String.fromCharCode(i * step, i * step + 1))))
       .ranges

@@ -1,7 +1,7 @@
 /**
- * A transaction reads some keys and ranges. One key changes, and the store forgets the transaction's version. The attempt
- * must go on if its reads are unchanged, and must not otherwise. `overlappingReaders` has so many changes that one would
- * hide another.
+ * A transaction reads some keys and ranges. One key changes, and the store truncates its log past the transaction's
+ * version. The attempt must continue if its reads are unchanged, and restart otherwise. `overlappingReaders` has so
+ * many changes that one would hide another.
  */
 import { Effect } from "effect"
 import { deepStrictEqual } from "node:assert"
@@ -91,7 +91,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
     while (model.machine.remembers(before.version)) model.write(busyKey, "Set")
     if (prng.chance(0.5)) maxCells = Math.max(1, ...before.ranges.map(({ length }) => length))
   })
-  /** What each attempt has read that has come to its end. */
+  /** The reads of each attempt that has reached the end of the body. */
   const results: Array<unknown> = []
   let attempts = 0
   const body = Effect.gen(function* () {
@@ -115,7 +115,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
   deepStrictEqual([results, attempts], [[after], isDeepStrictEqual(after, valuesOf(before)) ? 1 : 2])
 }, Effect.scoped)
 
-it("an attempt that has lost its snapshot goes on exactly if its reads are unchanged", async () => {
+it("an attempt that has lost its snapshot continues if and only if its reads are unchanged", async () => {
   const first = chooseSeed()
   for (let seed = first; seed < first + scale(150, 20_000); seed++)
     await new Sim({ seed, idleIterations: 1 }).run(play(new Prng(seed))).catch((cause: unknown) => {
@@ -127,7 +127,7 @@ it("an attempt that has lost its snapshot goes on exactly if its reads are uncha
 it.each([
   { maxRepeatedKeys: Infinity, inOneOperation: true },
   { maxRepeatedKeys: 1, inOneOperation: false }
-])("an attempt makes progress although each snapshot is lost at once: %o", ({ inOneOperation, maxRepeatedKeys }) =>
+])("an attempt makes progress although each snapshot is lost immediately: %o", ({ inOneOperation, maxRepeatedKeys }) =>
   new Sim({ seed: 1, idleIterations: 1 }).run(
     Effect.gen(function* () {
       const model = new ModelStore(6)

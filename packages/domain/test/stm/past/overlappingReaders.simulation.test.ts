@@ -169,12 +169,12 @@ const noteCachedRange = ({ engine }: World, state: State, range: Range): void =>
 
 const quietKeys = Array.from({ length: 20 }, (_, i) => `quiet\0${i}`)
 
-/** Checks each read at once, so an attempt that is discarded later must see one state, too. */
+/** Checks each read immediately, so an attempt that is discarded later must see one state, too. */
 const transaction = Effect.fnUntraced(function* (world: World) {
   const { connection, model, prng, run } = world
   const [readOnly, steps, concurrency] = [prng.chance(0.5), prng.between(2, 12), prng.between(1, 2)]
   const versionAtStart = model.machine.version
-  // Epochs are shorter than a long reader, which would start over for ever.
+  // Epochs are shorter than a long reader, which would restart forever.
   const isLong = prng.chance(0.4) && !world.faults.has("new epochs")
   let hasMixedStates = false
   const body = Effect.gen(function* () {
@@ -247,7 +247,7 @@ const play = Effect.fnUntraced(function* (seed: number) {
   yield* Effect.sleep(200)
   deepStrictEqual([engine.past.log.snapshots.size, engine.past.log.bytes, streams.size], [0, 0, 0])
 
-  // Service returns: without faults, readers succeed beside as many commits as the smallest limits allow.
+  // Service returns: without faults, readers succeed concurrently with as many commits as the smallest limits allow.
   faults.clear()
   const change = Effect.sync(() => model.change(prng, 1))
   yield* Effect.replicateEffect(change, 12)
@@ -269,7 +269,7 @@ it("readers that overlap each see one state of the store", async () => {
   situations.assertAllReached()
 })
 
-it("a first reply that is newer than that of another fiber is undone, and not read again", () =>
+it("if two concurrent first reads get different versions, the newer one is undone without a second read", () =>
   new Sim({ seed: 1 }).run(
     Effect.gen(function* () {
       const server = MemoryBackend.make()

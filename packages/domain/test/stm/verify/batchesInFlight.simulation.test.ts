@@ -25,7 +25,7 @@ const total = DCounter.make("total")
 const shares = DMap.make("shares", { key: Schema.Int, value: Schema.Int })
 const adders = [0, 1, 2]
 
-/** Additions to `total` may pass each other. No attempt may see a total that is not the sum of the shares. */
+/** Additions to `total` may overtake each other. No attempt may see a total that is not the sum of the shares. */
 const additions: Workloads.Workload = {
   name: "additions",
   setup: () => Effect.andThen(total.get, shares.setMany(adders.map((adder) => [adder, 0]))),
@@ -53,7 +53,7 @@ interface Counts {
   passedCopies: number
   /** Invalid requests, such as one that depends on a commit of another batch. The workloads accept their failures. */
   refused: number
-  /** Batches that their caller has sent at once. */
+  /** Batches that their caller has sent immediately. */
   sentImmediately: number
 }
 
@@ -122,7 +122,7 @@ const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts, isSp
   return { history: recorder.history(), problems }
 })
 
-it("batches that pass each other keep strict serializability, opacity and exactly-once", async () => {
+it("batches that overtake each other keep strict serializability, opacity and exactly-once", async () => {
   const counts = { passed: 0, passedCopies: 0, refused: 0, sentImmediately: 0 }
   const runs = scale(6, 300)
   for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {
@@ -134,7 +134,7 @@ it("batches that pass each other keep strict serializability, opacity and exactl
   expect(counts.passedCopies).toBeGreaterThan(runs)
 })
 
-it("so do the commits that lone callers send at once", async () => {
+it("commits that lone callers send immediately keep strict serializability, opacity and exactly-once", async () => {
   const counts = { passed: 0, passedCopies: 0, refused: 0, sentImmediately: 0 }
   const runs = scale(4, 200)
   for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {

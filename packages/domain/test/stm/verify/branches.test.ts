@@ -1,4 +1,7 @@
-/** Branches of one transaction on a store whose answers come late, out of order and after repeated requests. */
+/**
+ * Random nested transactions (`runBranches`), on a store whose responses come late, out of order and after repeated
+ * requests.
+ */
 import * as Effect from "effect/Effect"
 import { describe, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -7,7 +10,7 @@ import * as Sim from "../../../testing/Sim.ts"
 import * as Setups from "./support/storeSetups.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
-describe("branches of one transaction undo their own writes alone", () => {
+describe("a failed branch of a transaction rolls back only its own writes", () => {
   for (const setup of [Setups.byBatches, Setups.delayed]) {
     it(setup.name, { timeout: scale(120_000, 3_600_000) }, async () => {
       const seed = seedOf(1)

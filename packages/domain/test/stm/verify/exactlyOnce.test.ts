@@ -17,7 +17,7 @@ import { replay, scale, seedOf } from "./support/scale.ts"
 
 const file = "exactlyOnce.test.ts"
 
-/** What the caller of one commit heard. */
+/** What the caller of one commit learned: success, failure, or the id of an unknown commit. */
 type Heard = "ok" | "failed" | CommitId
 
 /** One commit that shows whether it was applied, and how often: an item of a log, and one more in a counter. */
@@ -42,7 +42,7 @@ interface Run {
   readonly calmAfterMillis?: number | undefined
 }
 
-/** Runs clients that commit one after another; then, when all is calm, what they heard and what is there. */
+/** Runs clients that each commit in a loop. After the faults end, returns their results and the store's contents. */
 const run = (options: Run) => {
   const faults = FaultyBackend.make({ ...options.plan, seed: options.seed })
   const memory = Layer.succeed(Backend, MemoryBackend.make())
@@ -120,7 +120,7 @@ describe("exactly once", () => {
           const plan = { script: [{ call: "commit", nth, fault }] } as const
           const result = await run({ seed: nth, clients, commits: points, plan })
           const { unknown } = validate(result, `${fault} at commit ${nth}`)
-          // The store answers the next sending: nothing is unknown.
+          // The store responds to the retry, so no outcome is unknown.
           expect(unknown, `${fault} at commit ${nth}`).toBe(0)
           expect(result.faults.total).toBe(1)
         }

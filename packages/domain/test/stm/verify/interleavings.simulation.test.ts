@@ -67,10 +67,10 @@ const setups: ReadonlyArray<StoreSetup> = [
   }
 ]
 
-/** Longer than any bound of the engine: who waits then waits for ever. */
+/** Longer than any timeout of the engine. A body that still waits then is blocked forever. */
 const forEver = "1 minute"
 
-/** Runs the bodies at once, each stopping before every step, and says what they came to. */
+/** Runs the bodies concurrently, each stopping before every step, and returns their outcome as text. */
 const program =
   (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>) =>
   (gate: Interleavings.Gate): Effect.Effect<string> =>
@@ -142,7 +142,7 @@ const explore = async (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>, 
   )
 }
 
-/** Some of all, chosen by the seed; all in full size. */
+/** A random sample, chosen by the seed. It is larger at full scale. */
 const some = <A>(all: ReadonlyArray<A>, short: number, whole: number): ReadonlyArray<A> =>
   new Prng(seedOf(7)).shuffle(all).slice(0, scale(short, whole))
 
@@ -179,10 +179,10 @@ describe("every interleaving has the result of a serial order", () => {
   })
 })
 
-describe("every interleaving, of chosen pairs in every run", () => {
+describe("every interleaving of these fixed pairs is serializable", () => {
   const chosen: ReadonlyArray<readonly [name: string, bodies: ReadonlyArray<Programs.Body>]> = [
     [
-      "a branch that gave up still counts by what it read",
+      "the reads of an abandoned orElse branch are still validated",
       [
         [
           { op: "orElse", left: [{ op: "await", key: "x3" }], right: [{ op: "write", key: "x2", plus: 1 }] },

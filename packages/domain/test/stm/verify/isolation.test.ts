@@ -53,7 +53,7 @@ describe("nested provide", () => {
     expect(await run(Effect.provide(program, Store.layer(memory)))).toBe("shared")
   })
 
-  it("an operation of another store inside a transaction is a named defect, and nothing is written", async () => {
+  it("an operation of another store inside a transaction dies with StoreMismatch, and nothing is written", async () => {
     const outer = Store.layer(MemoryBackend.layer())
     const inner = Store.layer(MemoryBackend.layer())
     const program = Effect.gen(function* () {

@@ -1,6 +1,6 @@
 /**
- * A `get` outside a transaction fetches its key before it runs (`FirstReads`). It must answer as one inside a transaction
- * does. In simulated time. `WEFT_SEED=n` replays a run.
+ * A `get` outside a transaction fetches its key before it runs (`FirstReads`). It must behave like a `get` inside a
+ * transaction. In simulated time. `WEFT_SEED=n` replays a run.
  */
 import { Array, Effect, Option, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
@@ -44,7 +44,7 @@ it.each(seeds)("no get is older than a call that has ended before it (replay: WE
     const orZero = (n: Option.Option<number>) => Option.getOrElse(n, () => 0)
     const call = Effect.gen(function* () {
       const [key, roll] = [random.below(ended.length), random.below(40)]
-      // So many keys make other processes stop hearing the channel.
+      // This many keys make other processes unsubscribe from the channel.
       if (roll === 0) return yield* numbers.setMany(Array.makeBy(200, (i) => [100 + i, i]))
       const increment = Effect.suspend(() => {
         begun[key]!++
@@ -130,7 +130,7 @@ describe.each<readonly [string, Around]>([
       expect(older.counts.calls - calls).toBe(1)
     }))
 
-  it("reports an outage, or outlasts it if its caller is patient", () =>
+  it("fails in an outage, or retries under withOutageRetries", () =>
     simulate(function* () {
       let failures = 0
       const there = Effect.suspend(() => (failures-- > 0 ? Effect.fail(unavailable("down")) : Effect.sleep(1)))

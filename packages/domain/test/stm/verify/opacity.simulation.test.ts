@@ -22,7 +22,7 @@ interface Course {
   readonly moving: boolean
   /** Whether the store can read the past. Default true. */
   readonly history?: false
-  /** The answers that the course is meant for. */
+  /** The kinds of responses that this case must reach. */
   readonly responses?: ReadonlyArray<ReadResponse>
   /** Discarded attempts are validated by the history, too, where nothing they ran on can fail later. */
   readonly attempts: Workloads.Attempts
@@ -32,10 +32,10 @@ const delays: Partial<Record<FaultyBackend.Fault, number>> = { delayRequest: 0.3
 
 const courses: ReadonlyArray<Course> = [
   { name: "in process", rates: undefined, moving: false, attempts: "ended" },
-  { name: "in process, while others move the store", rates: undefined, moving: true, attempts: "ended" },
+  { name: "in process, with foreign commits", rates: undefined, moving: true, attempts: "ended" },
   { name: "by batches with delays", rates: delays, moving: false, attempts: "ignored" },
   {
-    name: "by batches with delays, while others move the store",
+    name: "by batches with delays and foreign commits",
     rates: delays,
     responses: ["the old cells"],
     moving: true,
@@ -50,7 +50,7 @@ const courses: ReadonlyArray<Course> = [
     attempts: "ignored"
   },
   {
-    name: "by batches on a store without history, while others move it",
+    name: "by batches on a store without history, with foreign commits",
     rates: delays,
     history: false,
     responses: ["new cells, and which keys have changed", "new cells, and unknown changes"],
@@ -58,7 +58,7 @@ const courses: ReadonlyArray<Course> = [
     attempts: "ignored"
   },
   {
-    name: "through a bad network, while others move the store",
+    name: "through a bad network, with foreign commits",
     rates: FaultyBackend.badNetwork,
     moving: true,
     attempts: "ignored"

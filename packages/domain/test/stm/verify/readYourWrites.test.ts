@@ -1,4 +1,4 @@
-/** A transaction sees its own writes. Compares random ones with a sorted map in plain JavaScript. */
+/** A transaction sees its own writes. Compares random transactions with a sorted map in plain JavaScript. */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
 import { storeError } from "../../../src/backend/errors.ts"
@@ -126,7 +126,7 @@ const failed = (steps: ReadonlyArray<Step>, trace: Array<string>): Effect.Effect
   return Effect.asVoid(Effect.flip(changed))
 }
 
-/** Random steps in one transaction, each compared with the model; branches of `orElse` are taken back. */
+/** Random steps in one transaction, each compared with the model; branches of `orElse` are rolled back. */
 const body = (prng: Prng, model: Model, trace: Array<string>) => {
   const appended: Array<Key> = []
   let stamp = 1000

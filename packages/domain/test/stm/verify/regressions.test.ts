@@ -67,7 +67,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
       }
     })
 
-    it("after many conflicts, a transaction sees the winner's version at once, without polling", async () => {
+    it("after many conflicts, a transaction sees the winner's version immediately, without polling", async () => {
       const { elapsedMillis, value } = await over(setup, 4, (on) =>
         Effect.andThen(
           Effect.all(
@@ -78,7 +78,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
         )
       )
       expect(value).toBe(80)
-      // Eighty commits one after another, each lost to another engine now and then: no interval of a poll fits in here.
+      // Eighty serial commits with some foreign conflicts would take longer than this if retries polled.
       expect(elapsedMillis).toBeLessThan(4_000)
     })
 
@@ -210,7 +210,7 @@ describe("mistakes of earlier systems with failing stores", () => {
     expect(faults.total).toBeGreaterThan(0)
   })
 
-  it("a counter's bytes are what they should be: the bad addition above was refused for its cell, not its form", () => {
+  it("a counter is encoded differently from the text cell that the invalid addition targets", () => {
     expect(fromCounter(1).bytes).not.toEqual(Cells.encode("no counter").bytes)
   })
 })

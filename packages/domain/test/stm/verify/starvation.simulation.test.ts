@@ -23,7 +23,7 @@ const maxAttempts = 10
 
 const name = (i: number) => `cell/${String(i).padStart(4, "0")}`
 
-/** Short transactions over single cells, for ever. */
+/** Short transactions over single cells, forever. */
 const writer = (prng: Prng): Effect.Effect<never, StoreError, Store> =>
   Effect.forever(
     Effect.andThen(
@@ -40,14 +40,15 @@ const writer = (prng: Prng): Effect.Effect<never, StoreError, Store> =>
   )
 
 /**
- * One long transaction that reads all of them and writes what it saw. Its attempts. If the stream of changes is slower than
- * the writers, no snapshot lasts until that write. The body must then write first, as the error of a lost snapshot says.
+ * One long transaction that reads all cells and writes their sum. Returns its number of attempts. If the stream of
+ * changes is slower than the writers, no snapshot lasts until that write. The body must then write first, as the error
+ * of a lost snapshot says.
  */
 const reader = (writesFirst: boolean): Effect.Effect<number, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
       const { number } = yield* Tx.attempt
-      // It starves: say so rather than go on for ever.
+      // It starves: report that instead of retrying forever.
       if (number > 4 * maxAttempts) return number
       if (writesFirst) yield* Cells.set("sum", 0)
       let sum = 0
@@ -112,7 +113,7 @@ describe(`a body that reads ${cells} cells against ${writers} writers of them co
   }
 })
 
-/** Reads and sets one cell, with a rest in between. */
+/** Reads and sets one cell, with a pause in between. */
 const increment = (rest: Effect.Effect<void>): Effect.Effect<void, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
@@ -158,7 +159,7 @@ describe("a body that sleeps for an hour while it holds a key that others need",
           )
           const all = Effect.gen(function* () {
             yield* fight
-            // Comes into the queue for the key among others, so that it holds the key when it rests.
+            // The sleeper joins the key's wait queue among others, so that it holds the key while it sleeps.
             const before = yield* Effect.forkChild(fight)
             yield* Effect.forkChild(increment(Effect.sleep("1 hour")))
             yield* Effect.yieldNow

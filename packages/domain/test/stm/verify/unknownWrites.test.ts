@@ -1,4 +1,7 @@
-/** Readers beside writes of which only the store knows the effect: counts, appends and takes. */
+/**
+ * Only the store knows the effect of counts, appends and takes, so a process can't read them speculatively. Readers
+ * must still finish, and see one state, while such writes are in flight.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -31,19 +34,19 @@ const afterPendingWrite = (read: Work): Work => Effect.andThen(map.get(3), read)
 const slowSet = Effect.delay(map.set(2, 2), 20)
 
 const besideWriters: ReadonlyArray<readonly [string, Work, Work]> = [
-  ["size beside sets", map.size, map.set(1, 1)],
+  ["size during sets", map.size, map.set(1, 1)],
   ["size after a get of what is set", Tx.transact(Effect.andThen(map.get(1), map.size)), map.set(1, 1)],
-  ["size and a write beside sets", Tx.transact(Effect.flatMap(map.size, (size) => map.set(2, size))), map.set(1, 1)],
-  ["a slow update beside sets", Tx.transact(Effect.andThen(Effect.delay(map.keys(), 5), slowSet)), map.set(1, 1)],
-  ["keys beside sets", map.keys(), map.set(1, 1)],
-  ["get beside clears", map.get(1), Tx.transact(Effect.andThen(map.clear, map.set(1, 1)))],
+  ["size and a write during sets", Tx.transact(Effect.flatMap(map.size, (size) => map.set(2, size))), map.set(1, 1)],
+  ["a slow update during sets", Tx.transact(Effect.andThen(Effect.delay(map.keys(), 5), slowSet)), map.set(1, 1)],
+  ["keys during sets", map.keys(), map.set(1, 1)],
+  ["get during clears", map.get(1), Tx.transact(Effect.andThen(map.clear, map.set(1, 1)))],
   ["size in a speculative attempt", Tx.transact(afterPendingWrite(map.size)), map.set(1, 1)],
-  ["all items beside offers", queue.values(), queue.offer(1)]
+  ["all items during offers", queue.values(), queue.offer(1)]
 ]
 
 describe.each([false, true])("with a read cache: %s", (hasCache) => {
   describe.each(["this", "another"])("writers that never pause, in %s process", (where) => {
-    it.each(besideWriters)("%s ends", (_, read, write) =>
+    it.each(besideWriters)("%s does not starve", (_, read, write) =>
       simulate(
         Effect.fnUntraced(function* (open) {
           const reader = yield* open({ hasCache })
@@ -90,7 +93,7 @@ it("a nested transaction counts its sets after a clear", () =>
     })
   ))
 
-it("an attempt sees one state if the commit that had doomed it fails", () =>
+it("an attempt sees one state if a pending commit that overwrote its read then fails", () =>
   simulate(
     Effect.fnUntraced(function* (open) {
       const [a, b] = [yield* open(), yield* open()]

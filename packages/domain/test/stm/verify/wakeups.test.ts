@@ -22,7 +22,7 @@ const logCount = 8
 type Interest =
   | { readonly kind: "cells"; readonly names: ReadonlyArray<string> }
   | { readonly kind: "range"; readonly prefix: string }
-  /** The oldest entry of a log: what comes behind it is none of its business. */
+  /** The oldest entry of a log. Later entries must not wake the waiter. */
   | { readonly kind: "first"; readonly log: string }
   | { readonly kind: "counter"; readonly name: string }
 
@@ -35,7 +35,7 @@ interface Waiter {
   saw: string
 }
 
-/** The names a change touches, as the interests speak of them. */
+/** The names that a change touches, in the form that an `Interest` uses. */
 interface Touched {
   readonly cells: ReadonlySet<string>
   readonly firsts: ReadonlySet<string>
@@ -91,8 +91,8 @@ const state = (cells: ReadonlyArray<string>, logs: ReadonlyArray<string>, counte
   })
 
 /**
- * A random change, as a transaction of one to three writes; says what it touched: what is removed again, or was absent
- * before and after, is not. Values are new each time.
+ * A random change, as a transaction of one to three writes; returns the names whose value it has changed. Values are
+ * new each time.
  */
 const change = (prng: Prng, stamp: number): Effect.Effect<Touched, StoreError, Store> =>
   Tx.transact(
@@ -233,7 +233,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed, Setups.
         expect(counted.slept).toBeGreaterThan(waiters)
       })
     }
-    it("also if the change happens between the read and the wait", async () => {
+    it("no wake-up is lost if the change happens between the read and the wait", async () => {
       const groups = scale(10, 60)
       for (let seed = seedOf(1), n = 0; n < groups; n++, seed++) {
         const attempts = await Sim.make({ seed }).run(racing(setup, seed, 40, 20))

@@ -12,7 +12,7 @@ import * as Workloads from "../../../testing/Workloads.ts"
 import { validate, runOn } from "./support/runs.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
-/** Every workload, small enough to fight. */
+/** Every workload, with so few keys that its transactions conflict. */
 const all: ReadonlyArray<() => Workloads.Workload> = [
   () => Workloads.bank("bank", { accounts: 5 }),
   () => Workloads.cycle("cycle", { nodes: 6 }),

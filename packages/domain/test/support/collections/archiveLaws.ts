@@ -155,7 +155,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "import: a unique index still refuses what is taken, but no entry of the export",
+    name: "import: a unique index accepts the exported entries, and still refuses keys that are taken",
     run: Effect.gen(function* () {
       const options = { key: Schema.Int, value: Schema.Int }
       const withoutIndex = DMap.make("archived-unique", options)

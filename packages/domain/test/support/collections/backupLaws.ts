@@ -94,7 +94,7 @@ const restoreFromBusyStore = Effect.gen(function* () {
   assert.deepEqual([next!.value, subscribed.value], ["new", "new"])
 })
 
-/** In the backup, schema 1 of the queue is another one than in the store. */
+/** In the backup, schema number 1 of the queue means a different Schema than in the store. */
 const restoreUnderRunningWriters = Effect.gen(function* () {
   const value = Schema.Struct({ name: Schema.String })
   const older = DQueue.make("people", { value: Schema.String })
@@ -127,11 +127,11 @@ const restoreUnderRunningWriters = Effect.gen(function* () {
 export const backupLaws: ReadonlyArray<Law> = [
   { name: "backup: has the store at one version, while others write", run: backupDuringWrites },
   {
-    name: "restore: what processes held is released, and stamps and tokens go on above those of the backup",
+    name: "restore: what processes held is released, and stamps and tokens continue above those of the backup",
     run: ifRestorable(restoreFromBusyStore)
   },
   {
-    name: "restore: running processes can't use a part of the data, and go on with the schemas of the backup",
+    name: "restore: running processes can't use half-restored data, and then use the schemas of the backup",
     run: ifRestorable(restoreUnderRunningWriters)
   }
 ]

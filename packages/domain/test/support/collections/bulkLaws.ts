@@ -75,7 +75,7 @@ const countChangedCells = (self: Effect.Effect<void, StoreError, Store>) =>
 
 export const bulkLaws: ReadonlyArray<Law> = [
   {
-    name: "bytes that are too many for one read, or beyond the largest offset, are refused",
+    name: "DBytes refuses a read that is too long, and an offset beyond the maximum",
     run: Effect.gen(function* () {
       const bytes = DBytes.make("law-bytes-long")
       yield* bytes.resize(2 ** 50)
@@ -89,7 +89,7 @@ export const bulkLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "removeRange removes a prefix in short steps, with its index cells and totals, and nothing beside it",
+    name: "removeRange removes a prefix in short steps, with its index cells and totals, and nothing else",
     run: Effect.gen(function* () {
       const byValue = { key: Schema.Int, of: (n: number) => [n] }
       const options = { key: Schema.String, value: ofKind(Schema.Int) }

@@ -1,6 +1,6 @@
 /**
  * Tests that a closed store leaves nobody waiting. Fibers may outlive the Layer of their store. Whatever they do, they
- * get a typed error at once.
+ * get a typed error immediately.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

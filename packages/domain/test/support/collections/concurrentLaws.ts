@@ -30,7 +30,7 @@ export const ensure = (holds: boolean, message: string): void => {
 
 const numbersBelow = (count: number): ReadonlyArray<number> => Array.from({ length: count }, (_, i) => i)
 
-/** Runs `count` fibers at once. */
+/** Runs `count` fibers concurrently. */
 const runConcurrently = <A, E>(count: number, f: (i: number) => Effect.Effect<A, E, Store>) =>
   Effect.forEach(numbersBelow(count), f, { concurrency: "unbounded" })
 
@@ -70,7 +70,7 @@ const ensureEachOnceInOrder = (taken: ReadonlyArray<ReadonlyArray<number>>): voi
 
 export const concurrentLaws: ReadonlyArray<Law> = [
   {
-    name: "programs with different capacities share a queue: no room is lost, and nobody waits for ever",
+    name: "programs with different capacities share a queue: no capacity is lost, and nobody waits forever",
     run: Effect.gen(function* () {
       const queueOf = (capacity: number) => DQueue.make("law-capacities", { value: ofKind(Schema.Number), capacity })
       const [small, large] = [queueOf(4), queueOf(40)]
@@ -91,7 +91,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an item or a free position in a queue wakes few, however many wait for one",
+    name: "a new item or a free position in a queue wakes only a few fibers, however many wait",
     run: Effect.gen(function* () {
       const { waiters } = (yield* Store).engine
       const queue = DQueue.make("law-crowd", { value: ofKind(Schema.Number), capacity: 1 })

@@ -25,7 +25,7 @@ const hasNoCells = Effect.gen(function* () {
   return ranges[0]!.length === 0
 })
 
-/** Opens the store again, with responses like those to commits that were sent twice. */
+/** Opens the store again, with responses that lack the new sums, like those to commits that were sent twice. */
 const openWithoutSums = Effect.gen(function* () {
   const { capabilities, changes, commit, outcome, raiseEpoch, read } = (yield* Store).engine.backend
   const withoutSums: typeof commit = (requests) =>

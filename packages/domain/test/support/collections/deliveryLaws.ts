@@ -1,6 +1,6 @@
 /**
- * Tests for queue items that a program fails to handle or cannot read: they are delivered again after a pause, delay no
- * other items, and become dead letters in the end. The tests use a simulated clock.
+ * Tests for queue items that a program fails to handle or cannot read: they are delivered again after a backoff, delay
+ * no other items, and become dead letters in the end. The tests use a simulated clock.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -85,7 +85,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an item waits an hour at most for its next delivery, however many it has",
+    name: "an item waits an hour at most for its next delivery, however often it has failed",
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-longest-pause", { value: ofKind(Schema.Int), maxDeliveries: 30 })
       yield* queue.offer(1)

@@ -87,7 +87,7 @@ export const emptyLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "migrate takes no collection with a value for empty",
+    name: "migrate never treats a collection that has a value as empty",
     run: Effect.gen(function* () {
       const Both = Schema.Struct({ price: Schema.Int, to: Schema.String })
       const options = { value: Both, initial: { price: 0, to: "" } }

@@ -1,7 +1,8 @@
 /**
- * Generated histories in which a hold expires while transactions of two processes use it. Each transaction looks for the
- * hold, may renew it, and appends what it has seen to a log. Appends never conflict, and they have the order of the commits.
- * The law: once a writer has relied on the end of the hold, no later commit has seen it alive.
+ * Tests that expiry is serializable. In generated histories, a hold (any value with a time to live) expires while
+ * transactions of two processes use it. Each transaction checks whether the hold is alive, may renew it, and appends
+ * what it has seen to a log. Appends never conflict, and they have the order of the commits. The law: once a writer has
+ * relied on the end of the hold, no later commit has seen it alive.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -138,7 +139,7 @@ const holdMillis = 3_600_000
 /** Who commits first: the transaction that has begun before the expiry time, those that begin after it, or any. */
 const orders = ["late", "early", "race"] as const
 
-/** Plays histories with each look and each order on an empty store. */
+/** Plays histories on an empty store, for each way to check the hold (`looks`) and each commit order. */
 export const checkExpiry = Effect.fnUntraced(function* ({ looks, put }: Hold) {
   const seed = chooseSeed()
   const prng = new Prng(seed)

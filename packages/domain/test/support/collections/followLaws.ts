@@ -23,7 +23,7 @@ const numbersBelow = (count: number): Array<number> => Array.from({ length: coun
 
 const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: ofKind(Schema.Int) })
 
-/** Applies a change to a copy of a map. Throws if the change does not fit the contents of the copy. */
+/** Applies a change to a copy of a map. Throws if the change is inconsistent with the contents of the copy. */
 export const applyChange = (copy: Map<number, number>, change: Changes.Followed<number, number>): void => {
   if ("oldValue" in change) assert.equal(copy.get(change.key), change.oldValue, `old value of ${change.key}`)
   if (change._tag === "Added") assert.ok(!copy.has(change.key), `${change.key} is added twice`)
@@ -154,7 +154,7 @@ export const followLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "stream: goes on after others have written elsewhere",
+    name: "stream: continues after others have written elsewhere",
     run: Effect.gen(function* () {
       const map = mapOf("stream-quiet")
       const elsewhere = mapOf("stream-elsewhere")
@@ -166,7 +166,7 @@ export const followLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a result with its version, and the changes after it, give the present",
+    name: "a versioned result plus the changes after that version equals the current state",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const map = mapOf("versioned")

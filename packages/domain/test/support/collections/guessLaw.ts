@@ -1,6 +1,7 @@
 /**
- * An insert may guess that its keys are free (`assumeNew.ts`), but never inside the caller's transaction. So a random program
- * runs twice: once with each call alone, and once with each call in a transaction. Both must see the same results and errors.
+ * Tests that optimistic inserts change no result. An insert may guess that its keys are free (`assumeNew.ts`), but
+ * never inside the caller's transaction. So a random program runs twice: once with each call alone, and once with each
+ * call in a transaction. Both must see the same results and errors.
  */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
@@ -74,7 +75,9 @@ const contents: Call = ({ map, set }) =>
     outcomeOf
   )
 
-/** Returns the backend, and a function that makes its cache forget the entries, shares and unique keys that were used. */
+/**
+ * Returns the backend, and a function that evicts the entries, shares and unique keys that were used from its cache.
+ */
 const forgetful = (inner: Backend["Service"]) => {
   const used = new Set<string>()
   const backend = Backend.of({
@@ -116,6 +119,6 @@ export const checkGuesses = Effect.fnUntraced(function* (
 })
 
 export const guessLaw = {
-  name: "no result and no error follows from a guess, and a wrong guess asks no Schedule",
+  name: "guessing that a key is new changes no result or error, and never consults the Schedule",
   run: Effect.suspend(() => checkGuesses(chooseSeed(), 40))
 }

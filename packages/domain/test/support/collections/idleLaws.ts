@@ -1,4 +1,7 @@
-/** Everything in this package that can wait. While nothing happens, each makes a bounded number of attempts and calls. */
+/**
+ * Tests that nothing in this package busy-waits. While nothing happens, each operation that waits makes a bounded
+ * number of attempts and calls.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"

@@ -1,4 +1,7 @@
-/** Tests for indexes whose definition changes, while earlier and later programs use the same map. */
+/**
+ * Tests for indexes whose definition changes, while earlier and later programs use the same map. `of` is the function
+ * that gives the index keys of an entry.
+ */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -79,7 +82,7 @@ const Cents = Schema.Struct({ price: Schema.Number, currency: Schema.String })
 
 export const indexChangeLaws: ReadonlyArray<Law> = [
   {
-    name: "index change: programs with other definitions write and read side by side, and each index is built once",
+    name: "index change: programs with other definitions write and read one map, and each index is built once",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const name = "changed-side-by-side"
@@ -139,7 +142,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: migrate builds the new index and drops the old one, and the migration can go without a build",
+    name: "index change: migrate builds the new index and drops the old one, and deleting the migration needs no rebuild",
     run: Effect.gen(function* () {
       // The old values also fit this Schema, so only the migration tells the indexes apart.
       const Next = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
@@ -239,7 +242,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: check finds one entry that a changed `of` misses, also when resumed, and migrate mends it",
+    name: "index change: check finds one entry that a changed `of` misses, also when resumed, and migrate repairs it",
     run: Effect.gen(function* () {
       const name = "changed-one-entry"
       const [before, after] = [
@@ -280,7 +283,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: migrate mends an index after a corrected migration, and refuses an `of` that is not repeatable",
+    name: "index change: migrate repairs an index after a corrected migration, and refuses a nondeterministic `of`",
     run: Effect.gen(function* () {
       const name = "changed-corrected"
       const pricesBy = (round: (cents: number) => number, of = (cents: number) => [cents]) =>
@@ -302,7 +305,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: duplicates in an index that became unique are returned, logged and listed until they are mended",
+    name: "index change: duplicates in an index that became unique are returned, logged and listed until they are fixed",
     run: Effect.gen(function* () {
       const name = "changed-unique"
       // In different steps of the build.
@@ -330,7 +333,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: an entry for which `of` throws is listed, can be migrated, and fails reads until it is mended",
+    name: "index change: an entry for which `of` throws is listed, can be migrated, and fails reads until it is fixed",
     run: Effect.gen(function* () {
       const name = "changed-throws"
       const plain = DMap.make(name, { key: Schema.Int, value: Schema.String })

@@ -229,7 +229,7 @@ const laws: ReadonlyArray<Law> = [
       yield* withoutIndexes.set(1, ada)
       assert.equal((yield* Effect.flip(users.set(2, ada))).reason._tag, "NotUnique")
       yield* withoutIndexes.set(3, ada)
-      // A program that starts now finds both, and can mend them.
+      // A program that starts now finds both, and can fix them.
       const later = makeUserMaps("indexed-mixed").users
       assert.deepEqual(
         (yield* later.by.email.entries({ equals: "ada" })).map(([key]) => key),
@@ -273,7 +273,7 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an index that no program declares any more keeps only stale flags of new entries that are removed",
+    name: "for new entries that are removed, an index that no program declares any more keeps only stale flags",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-abandoned")
       yield* users.set(0, { email: "", tags: [] })
@@ -336,7 +336,7 @@ const laws: ReadonlyArray<Law> = [
           [1, "Failure"]
         ]
       )
-      // The older version comes first to what one without the index has written.
+      // The older version is the first to read what a program without the index has written.
       yield* withoutIndexes.set(3, bob)
       assert.equal((yield* Effect.flip(users.by.email.entries({ equals: "bob" }))).reason._tag, "Undecodable")
       assert.deepEqual(yield* newer.by.email.entries({ from: "a" }), [

@@ -62,7 +62,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index pass: keys and counts are exact during and after builds beside writers of all releases",
+    name: "index pass: keys and counts are exact during and after builds, while all releases write",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const replay = `Replay: WEFT_SEED=${random.seed}`
@@ -174,7 +174,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index pass: an `of` that only gives fewer keys is a difference, too, and `migrate` mends the counts",
+    name: "index pass: an `of` that only gives fewer keys is detected, too, and `migrate` repairs the counts",
     run: Effect.gen(function* () {
       const name = "pass-fewer"
       const fewer = () => textsOf(name, (value) => (value === "1100" ? [] : [value]))
@@ -187,7 +187,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index pass: a forgotten `version` stops the index, also for the code before, and its duplicates are reported",
+    name: "index pass: a change without a new `version` stops the index, also for old code, and reports duplicates",
     run: Effect.gen(function* () {
       const name = "pass-forgotten"
       const lowerCase = (value: string) => [value.toLowerCase()]

@@ -202,7 +202,7 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index release: a bad entry that comes after a build ahead stops the first start",
+    name: "index release: an entry that can't be indexed, written after `migrate` with `ahead`, fails the first start",
     run: Effect.gen(function* () {
       const indexes = { site: { key: text, of: (url: string) => [new URL(url).href] } }
       const old = DMap.make("release-ahead", { key, value: text })
@@ -213,7 +213,7 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index release: an entry for which the migration throws names its cure",
+    name: "index release: if the migration throws for an entry, the error says how to fix it",
     run: Effect.gen(function* () {
       const { next, old } = releasesOf("release-throws", (user) => ({ ...user, email: `${BigInt(user.email)}` }))
       yield* Effect.all([old.setMany(users(2)), start(next), old.set(2, { email: "a", team: 0 })])

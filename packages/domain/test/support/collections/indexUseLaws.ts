@@ -133,7 +133,7 @@ export const indexUseLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "keys, counts and offsets of an index agree with its map, also beside expired entries and other releases",
+    name: "keys, counts and offsets of an index agree with its map, also with expired entries and other releases",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const posts = postsOf("counted")
@@ -166,7 +166,7 @@ export const indexUseLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "keys and counts decode no entry, and an offset none that it skips",
+    name: "keys and counts decode no entry, and an offset does not decode the entries that it skips",
     run: Effect.gen(function* () {
       const decoded = new Set<number>()
       const decode = (n: number) => {

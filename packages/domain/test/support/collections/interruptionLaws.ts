@@ -114,7 +114,7 @@ const indexed = DMap.indexed("interrupted-indexed", {
   indexes: { value: { key: Schema.Int, of: (value) => [value] } }
 })
 
-/** Takes from a map with an index, in which what is left must be, too. */
+/** Takes from a map with an index. The remaining entries must also be in the index. */
 const indexedTakeMethods: ReadonlyArray<TakeMethod<Store>> = [
   { program: "a program that declares it", map: indexed },
   { program: "another program", map: DMap.make("interrupted-indexed", numbers) }
@@ -291,7 +291,7 @@ const processing: Law = {
   })
 }
 
-/** An interrupted run of a job counts as no attempt. The job keeps its place and belongs to nobody. */
+/** An interrupted run of a job counts as no attempt. The job keeps its position and belongs to nobody. */
 const runningJobs: Law = {
   name: "interrupted at any moment: process of a job queue",
   run: Effect.gen(function* () {

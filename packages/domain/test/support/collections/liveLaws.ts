@@ -29,7 +29,7 @@ const scores = DMap.indexed("live-scores", {
 export const nextOf = <A, E, R>(stream: Stream.Stream<A, E, R>) =>
   Effect.map(Stream.toPull(Stream.rechunk(stream, 1)), (pull) => Effect.map(pull, ([first]) => first))
 
-/** Waits until so many transactions wait in the engine. Needs no clock. */
+/** Waits until this many transactions wait in the engine. Needs no clock. */
 const untilWaiting = (count: number): Effect.Effect<void, never, Store> =>
   Effect.flatMap(Store, ({ engine }) =>
     engine.waiters.size >= count

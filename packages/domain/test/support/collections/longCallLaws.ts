@@ -55,7 +55,7 @@ export const longCallLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a long write that fails at its end writes nothing, also if its transaction goes on",
+    name: "a long write that fails at its end writes nothing, also if its transaction continues",
     run: Effect.gen(function* () {
       const map = mapOf("long-write")
       const fails = Effect.flip(map.setMany([...pairs, [-1, 0.5]]))
@@ -64,7 +64,7 @@ export const longCallLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a long read sees one state beside another transaction, and beside another fiber of its own",
+    name: "a long read sees one state while another transaction, or another fiber of its own, writes",
     run: Effect.gen(function* () {
       const map = mapOf("long-state")
       yield* map.setMany(pairs)

@@ -32,7 +32,7 @@ const SlowName = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: slo
 
 const backLaws: ReadonlyArray<Law> = [
   {
-    name: "an update through a reverse migration fails, unless the value survives the way back and forth or may be lost",
+    name: "an update through a reverse migration fails, unless the value survives the round trip or its loss is allowed",
     run: Effect.gen(function* () {
       const next = DMap.make("law-loss", { key, ...newer })
       const [silent, testing, allowing] = [undefined, { up }, { allowLoss: true }].map((options) =>

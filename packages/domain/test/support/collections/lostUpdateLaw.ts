@@ -103,7 +103,7 @@ export const makeUpdates = Effect.fnUntraced(function* (kind: string) {
   }
 })
 
-/** Checks the numbers after so many processes have made their updates. */
+/** Checks the numbers after this many processes have made their updates. */
 export const checkUpdates = Effect.fnUntraced(function* (kind: string, processes: number) {
   for (const { name, read, updates } of countersOf(kind))
     assert.deepEqual({ name, n: (yield* read).n }, { name, n: processes * callers * updates.length * 3 })

@@ -19,7 +19,10 @@ import type { Law } from "./concurrentLaws.ts"
 
 const key = Schema.String
 const Euros = Schema.Struct({ price: Schema.Int.check(Schema.isLessThan(1e9)) })
-/** Every old value fits, but means something else. The price loses its check, so a migration may change it. */
+/**
+ * Every old value is valid under this Schema, but means something else. The price loses its check, so a migration may
+ * change it.
+ */
 const Cents = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
 const toCents = Migrations.migration(Euros, ({ price }) => ({ price: price * 100, currency: "EUR" }))
 const cents = (euros: number) => ({ price: euros * 100, currency: "EUR" })
@@ -73,7 +76,7 @@ const choiceLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a value that is two migrations old is refused, although it fits the newest Schema",
+    name: "a value that is two migrations old is refused, although it matches the newest Schema",
     run: Effect.gen(function* () {
       const name = "law-two-migrations"
       const Taxed = Schema.Struct({ price: Schema.Int, tax: Schema.Int })
@@ -122,7 +125,7 @@ const choiceLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a migration runs although old values fit, and no value crosses it unconverted",
+    name: "a migration runs although old values match the new Schema, and no value escapes conversion",
     run: Effect.gen(function* () {
       const { first, second, third } = maps("law-cents")
       yield* first.set("tea", { price: 3 })
@@ -230,7 +233,7 @@ const choiceLaws: ReadonlyArray<Law> = [
 
 const deletionLaws: ReadonlyArray<Law> = [
   {
-    name: "a deleted migration is missed, although its release has only read",
+    name: "deleting a migration too early gives SchemaMismatch, although its release has only read",
     run: Effect.gen(function* () {
       const { first, second, third } = maps("law-only-read")
       yield* first.set("tea", { price: 2 })
@@ -241,7 +244,7 @@ const deletionLaws: ReadonlyArray<Law> = [
       yield* Migrations.drop(first)
       yield* Stream.runDrain(Archive.import([first], Stream.fromIterable(lines)))
       yield* fails(third.values(), "SchemaMismatch", /another process has a migration/)
-      // After a rollback, the release that has only read stands in nobody's way.
+      // After a rollback, the release that has only read blocks no other release.
       const migrations = [Migrations.migration(Euros, ({ price }) => `${price}`)]
       yield* gives(ownMismatches([first, DMap.make(first.name, { key, value: Schema.String, migrations })]), [])
       yield* Migrations.migrate(second)
@@ -249,7 +252,7 @@ const deletionLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a deleted migration is missed, although a later one leads back to the first shape",
+    name: "deleting a migration too early is detected, although a later one leads back to the first shape",
     run: Effect.gen(function* () {
       const { first, second } = maps("law-full-circle")
       const migrations = [Migrations.migration(Cents, ({ price }) => ({ price }))]
@@ -270,7 +273,7 @@ const deletionLaws: ReadonlyArray<Law> = [
 
 const migrateLaws: ReadonlyArray<Law> = [
   {
-    name: "migrate goes on after an interruption, loses no write, and then the migration can go",
+    name: "migrate resumes after an interruption and loses no write, and then the migration can be deleted",
     run: Effect.gen(function* () {
       const { first, second, third } = maps("law-migrate")
       yield* first.setMany(numbered(40))
@@ -312,7 +315,7 @@ const migrateLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "change streams tell a rewrite by migrate from a change by a user",
+    name: "change streams distinguish a rewrite by migrate from a change by a user",
     run: Effect.gen(function* () {
       const { first, second } = maps("law-marked")
       yield* first.setMany(numbered(2))
@@ -440,7 +443,7 @@ const splitName = ({ age, name }: typeof OldName.initial) => {
 
 const partLaws: ReadonlyArray<Law> = [
   {
-    name: "an old program does not take a moved field of a document for an unset one",
+    name: "an old program does not mistake a moved field of a document for an unset one",
     run: Effect.gen(function* () {
       for (const how of ["write", "migrate"]) {
         const name = `law-moved-${how}`

@@ -58,7 +58,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "new fields are skipped at any depth, also beside a field that has become wider",
+    name: "new fields are skipped at any depth, also next to a field that has become wider",
     run: Effect.gen(function* () {
       const nested = <S extends Schema.Codec<unknown, unknown>, K extends Schema.Codec<string>>(user: S, kind: K) =>
         Schema.Struct({

@@ -22,7 +22,10 @@ const value = Schema.Int
 const numbersBetween = (from: number, until: number): Array<number> =>
   Array.from({ length: until - from }, (_, i) => from + i)
 
-/** Handles with different capacities use one queue in a random order. Each must accept exactly what fits for it. */
+/**
+ * Handles with different capacities use one queue in a random order. Each must accept exactly what its own capacity
+ * allows.
+ */
 const capacityLaw = (kind: string, make: typeof DQueue.make): Law => ({
   name: `options: each process applies its own capacity to all items of a ${kind}`,
   run: Effect.gen(function* () {
@@ -54,7 +57,7 @@ const capacityLaw = (kind: string, make: typeof DQueue.make): Law => ({
   })
 })
 
-/** Lets time pass until a collection has at most `count` cells of items. The store answers in real time. */
+/** Lets time pass until a collection has at most `count` cells of items. The store responds in real time. */
 const untilStored = Effect.fnUntraced(function* (name: string, count: number) {
   const start = encode([name, true])
   const stored = Operation.make(Store, "count", (tx) => tx.range({ start, end: prefixEnd(start) }).length)

@@ -1,4 +1,4 @@
-/** Tests that only a real conflict asks the caller's Schedule. */
+/** Tests that the caller's retry Schedule is consulted only after a real conflict. */
 import assert from "node:assert/strict"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -14,7 +14,7 @@ import { subjects } from "./subjects/subjects.ts"
 
 const stepsPerSubject = isFullScale ? 400 : 24
 
-/** The clock stands still, so no cleanup runs beside the steps. */
+/** The clock stands still, so no cleanup runs concurrently with the steps. */
 const alternate = Effect.fnUntraced(function* (processes: ReadonlyArray<Context.Context<Store>>, seed: number) {
   const prng = Prng.make(seed)
   const anywhere = <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.provideContext(effect, prng.pick(processes))
@@ -43,7 +43,7 @@ const besideHolder = Effect.fnUntraced(function* (processes: ReadonlyArray<Conte
 })
 
 export const overlapLaw = {
-  name: "transactions that don't overlap never ask their Schedule, in whichever processes they run",
+  name: "transactions that don't overlap never consult their Schedule, in whichever processes they run",
   /** Each of three processes builds `backend`, and must get the same store. */
   run: Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>) {
     const processes = yield* Effect.replicateEffect(Layer.build(Layer.fresh(Store.layer(backend))), 3)

@@ -56,7 +56,7 @@ export const ownWriteLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "own writes: a subscription counts the messages of its transaction, and can't pass them",
+    name: "own writes: a subscription counts the messages of its transaction, and can't advance past them",
     run: Effect.gen(function* () {
       const topic = DTopic.make("own-topic", { value })
       yield* isRefused(together(topic.publish(0), topic.subscribe("early")))

@@ -277,7 +277,7 @@ const seeded = <E, R>(run: (prng: Prng.Prng) => Effect.Effect<void, E, R>) => {
 }
 
 export const readModelLaw = {
-  name: "generated reads of a map, its indexes and its totals equal a model, beside another writer",
+  name: "generated reads of a map, its indexes and its totals equal a model, while another process writes",
   /** Each of two processes builds `backend`, and must get the same store. */
   run: (backend: Layer.Layer<Backend, unknown>): Effect.Effect<void, unknown> =>
     seeded((prng) => Effect.andThen(play(backend, prng, counted), play(backend, prng, expiring))),

@@ -1,4 +1,7 @@
-/** Tests that a release which passes the check works, that it stands in no other's way, and that it has a way back. */
+/**
+ * Tests that a release which passes the check works, that it blocks no other release, and that it can be rolled back.
+ * The check is `Migrations.check`.
+ */
 import assert from "node:assert/strict"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -91,7 +94,7 @@ const typoLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a process whose Schema is retired registers it anew, or is refused once a later release does not fit it",
+    name: "a process whose Schema is retired registers it anew, or is refused once a later release is incompatible",
     run: Effect.gen(function* () {
       const name = "law-retired"
       const [running, typo, next] = [tasks(name), tasks(name, { nte: text }), () => tasks(name, { note: text })]
@@ -242,7 +245,7 @@ const checkLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "the check names a value or key of a newer release until it is gone, and the rollback still starts",
+    name: "the check reports a value or key of a newer release until it is gone, and the old release still starts",
     run: Effect.gen(function* () {
       const [few, more] = [Schema.Literals(["a", "b"]), Schema.Literals(["a", "b", "c"])]
       const [map, set] = [DMap.make("law-newer-map", { key, value: few }), DSet.make("law-newer-set", { value: few })]
@@ -258,7 +261,7 @@ const checkLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a duplicate stops each start of the release that brings the index, but no restart of one that has served",
+    name: "a duplicate fails each start of the release that adds the index, but no restart of one that has served",
     run: Effect.gen(function* () {
       const old = DMap.make("law-restart", { key, value: Euros })
       const next = () => DMap.indexed(old.name, { key, value: Euros, indexes })

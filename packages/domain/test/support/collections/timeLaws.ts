@@ -1,6 +1,6 @@
 /**
  * Tests for time to live, delays and time limits of collections. They use a simulated clock (`TestClock`), and the
- * store uses the real one. So nothing depends on how fast the store answers.
+ * store uses the real one. So nothing depends on how fast the store responds.
  */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
@@ -34,7 +34,7 @@ const jobs = DQueue.make("law-jobs", { value: Schema.String })
 const boundedQueue = DQueue.make("law-full", { value: Schema.Number, capacity: 600 })
 
 /**
- * Lets time pass in steps of 100 ms. A store over a network answers in real time, and the next removal is due after
+ * Lets time pass in steps of 100 ms. A store over a network responds in real time, and the next removal is due after
  * that.
  */
 const passTime = Effect.andThen(TestClock.adjust(100), TestClock.withLive(Effect.sleep("5 millis")))

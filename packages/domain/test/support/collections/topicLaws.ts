@@ -79,7 +79,7 @@ export const topicLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "topic: a subscription keeps its place, and a failed handler gets the message again",
+    name: "topic: a subscription keeps its position, and a failed handler gets the message again",
     run: Effect.gen(function* () {
       const topic = topicOf("topic-place")
       yield* topic.publish(0)
@@ -92,7 +92,7 @@ export const topicLaws: ReadonlyArray<Law> = [
       assert.equal(yield* again.process(({ value }) => Effect.succeed(value)), 2)
       yield* again.seek("start")
       assert.equal((yield* Tx.transact(again.take)).value, 0)
-      // A handler that moves the subscription decides where it goes on.
+      // A handler that moves the subscription decides where it continues.
       yield* again.process(() => again.seek("start"))
       assert.equal((yield* Tx.transact(again.take)).value, 0)
       yield* again.remove
@@ -173,7 +173,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "topic: a message that is kept for ever stays until trim, whatever time other programs give to theirs",
+    name: "topic: a message that is kept forever stays until trim, whatever time other programs give to theirs",
     run: Effect.gen(function* () {
       const all = DTopic.make("topic-kept", { value: ofKind(Schema.Int), timeToLive: Duration.infinity })
       yield* all.publishAll(numbersBetween(0, 600))

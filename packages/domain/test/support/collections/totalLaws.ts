@@ -48,7 +48,7 @@ const { MAX_SAFE_INTEGER } = Number
 
 export const totalLaws: ReadonlyArray<Law> = [
   {
-    name: "totals are exact beside processes that don't declare them, or declare others",
+    name: "totals stay exact while processes write that don't declare them, or declare others",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const replay = `Replay: WEFT_SEED=${random.seed}`
@@ -58,7 +58,7 @@ export const totalLaws: ReadonlyArray<Law> = [
         const changes = [0, 1, 2, 3].map(() => randomChange(random, random.pick(maps), 6))
         yield* Effect.all(changes, { concurrency: "unbounded" })
         if (round === 6) yield* random.pick(maps).clear
-        // Only a read outside a transaction stores what it has caught up with at once.
+        // Only a read outside a transaction immediately stores what it has caught up with.
         if (random.chance(0.4)) yield* random.pick([orders, doubled]).totals.sales.get(0)
         yield* isExact(orders, replay)
         yield* isExact(doubled, replay, 2)
@@ -70,7 +70,7 @@ export const totalLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
       const [plain, orders] = [DMap.make("totals-added", options), ordersOf("totals-added")]
-      // The build needs two steps for so many entries.
+      // The build needs two steps for this many entries.
       yield* plain.setMany(Array.from({ length: 560 }, (_, key) => [key, randomOrder(random)] as const))
       yield* orders.size
       assert.deepEqual(yield* problemsOf(orders), ["unbuilt"])
@@ -148,7 +148,7 @@ export const totalLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a total whose code has changed fails until `migrate` mends it, and leaves no cells behind",
+    name: "a total whose code has changed fails until `migrate` repairs it, and leaves no cells behind",
     run: Effect.gen(function* () {
       const name = "totals-changed"
       const [orders, doubled] = [ordersOf(name), ordersOf(name, { sum: ({ cents }) => 2 * cents })]

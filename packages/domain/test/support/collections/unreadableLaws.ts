@@ -1,4 +1,4 @@
-/** Tests that no operation takes a value that it can't read for an absent one, and that each kind can remove it. */
+/** Tests that no operation treats an undecodable value as absent, and that each kind of collection can remove it. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

@@ -91,7 +91,7 @@ export const versionLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "change streams report entries whose keys a program cannot read, and go on",
+    name: "change streams report entries whose keys a program cannot read, and continue",
     run: Effect.gen(function* () {
       const value = Schema.Int
       const older = DMap.make("law-keys", { key: Schema.Literals(["a", "z"]), value })

@@ -239,7 +239,7 @@ const customModeTests = ({ awaitLock, requestLock, settle, test }: Helpers<Coord
       yield* holder.end
     }))
 
-  test("if the first waiting request is cancelled, the next ones get their permits at once", ({ semaphore }) =>
+  test("if the first waiting request is cancelled, the next ones get their permits immediately", ({ semaphore }) =>
     Effect.gen(function* () {
       const twoPermits = semaphore("a", { permits: 2 })
       const holder = yield* requestLock(twoPermits.take())

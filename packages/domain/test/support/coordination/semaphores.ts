@@ -38,7 +38,7 @@ export const semaphoreTests = ({ awaitLock, requestLock, settle, test }: Helpers
       for (const request of [...fitting, ...behind]) yield* Effect.andThen(awaitLock(request), request.end)
     }))
 
-  test("a long queue passes a holder that stays", ({ semaphore }) =>
+  test("a long wait queue is served by the other permit while one holder keeps its own", ({ semaphore }) =>
     Effect.gen(function* () {
       const two = semaphore("a", { permits: 2 })
       const [staying, leaving] = [yield* requestLock(two.take()), yield* requestLock(two.take())]

@@ -129,7 +129,7 @@ const barrierTests = ({ settle, test }: Helpers<Coordination>): void => {
       assert.strictEqual((yield* barrier("a", { parties: 1 }).await).index, 0)
     }))
 
-  test("one party passes at once, and invalid numbers are rejected", ({ barrier }) =>
+  test("one party passes immediately, and invalid numbers are rejected", ({ barrier }) =>
     Effect.gen(function* () {
       assert.deepStrictEqual(yield* barrier("a", { parties: 1 }).await, { generation: 0, index: 0 })
       for (const parties of [0, 1.5, 1001]) {
@@ -187,7 +187,7 @@ const electionTests = ({ settle, test }: Helpers<Coordination>): void => {
       assert.isTrue(isReleased)
     }))
 
-  test("terms has the current leader, then each change", (coordination) =>
+  test("`terms` emits the current leader, then each change", (coordination) =>
     Effect.gen(function* () {
       const terms: Array<string> = []
       const waitForTerms = (length: number) =>

@@ -23,7 +23,7 @@ export const suite = (name: string, options: Options<KeyValueStore.KeyValueStore
   describe(`${name} > KeyValueStore`, () => {
     const law = lawsFor(KeyValueStore.KeyValueStore, options)
 
-    law("a text and bytes are returned as they were set, in every process", (a, b) =>
+    law("strings and bytes are returned as they were set, in every process", (a, b) =>
       Effect.gen(function* () {
         yield* a.set("text", "grün \u{1f600}\0")
         yield* a.set("bytes", bytes)
@@ -32,7 +32,7 @@ export const suite = (name: string, options: Options<KeyValueStore.KeyValueStore
       })
     )
 
-    law("a text gives its UTF-8 bytes, and bytes give base64, also if they look like the other", (a, b) =>
+    law("a string reads as its UTF-8 bytes, and bytes as base64, even if one looks like the other", (a, b) =>
       Effect.gen(function* () {
         yield* a.set("text", "AP+A")
         yield* a.set("bytes", new TextEncoder().encode("plain"))
@@ -80,7 +80,7 @@ export const suite = (name: string, options: Options<KeyValueStore.KeyValueStore
       })
     )
 
-    law("no modification is lost, however many processes modify a key at once", (a, b) =>
+    law("no modification is lost, however many processes modify a key concurrently", (a, b) =>
       Effect.gen(function* () {
         yield* a.set("count", "0")
         yield* a.set("bits", Uint8Array.of(0))

@@ -45,7 +45,7 @@ export const suite = (name: string, options: Options<MessageStorage>): void => {
 }
 
 const requestLaws = (law: Law): void => {
-  law("a request is handed out once, until its owner gives it back or answers it", (a, b) =>
+  law("a request is handed out once, until its owner requeues it or replies", (a, b) =>
     Effect.gen(function* () {
       const request = Make.plain(3)
       assert.strictEqual((yield* a.saveRequest(request))._tag, "Success")
@@ -184,7 +184,7 @@ const orderLaws = (law: Law): void => {
       })
   )
 
-  law("a transaction can answer, restart and interrupt the requests that it has saved", (a, b) =>
+  law("a transaction can reply to, restart and interrupt the requests that it has saved", (a, b) =>
     Effect.gen(function* () {
       const [one, two, three] = [Make.plain(1), Make.plain(2), Make.plain(3)]
       yield* a.withTransaction(
@@ -203,7 +203,7 @@ const orderLaws = (law: Law): void => {
 }
 
 const streamLaws = (law: Law): void => {
-  law("a stream goes on after each acknowledgement, also with another owner", (a, b) =>
+  law("a stream continues after each acknowledgement, also with another owner", (a, b) =>
     Effect.gen(function* () {
       const request = Make.count(3)
       yield* a.saveRequest(request)
@@ -211,7 +211,7 @@ const streamLaws = (law: Law): void => {
       const chunks = [Make.chunk(request, 0), Make.chunk(request, 1)] as const
       yield* a.saveReply(chunks[0])
       assert.deepStrictEqual(yield* b.repliesFor([request]), [chunks[0].reply])
-      // Nobody can go on before the client has the chunk.
+      // Nobody can continue before the client has the chunk.
       yield* a.resetShards([Make.shard])
       assert.deepStrictEqual(yield* read(a), [])
       yield* b.saveEnvelope(Make.acknowledgement(request, chunks[0].reply.id))
@@ -273,7 +273,7 @@ const restartLaws = (law: Law): void => {
     })
   )
 
-  law("an answered request runs again at once, whichever process restarts it", (a, b) =>
+  law("a completed request runs again immediately, whichever process restarts it", (a, b) =>
     Effect.gen(function* () {
       const request = Make.plain(1)
       yield* a.saveRequest(request)
@@ -321,7 +321,7 @@ const removalLaws = (law: Law): void => {
     })
   )
 
-  law("old answers are deleted with their requests, and open requests stay", (a, b) =>
+  law("old replies are deleted with their requests, and open requests stay", (a, b) =>
     Effect.gen(function* () {
       const at = 1_800_000_000_000
       const all = Array.from({ length: 5 }, (_, n) => Make.plain(n))

@@ -30,7 +30,7 @@ const open = <S extends Schema.Constraint>(store: Store, schema: S, name = "mail
 const seen = (value: unknown, { attempts, id }: { readonly attempts: number; readonly id: string }) =>
   Effect.succeed({ value, attempts, id })
 
-/** Whether a fiber still waits, after the store had the time to answer. */
+/** Whether a fiber still waits, after the store has had time to respond. */
 const isWaiting = (fiber: Fiber.Fiber<unknown, unknown>) =>
   Effect.map(TestClock.withLive(Effect.sleep("50 millis")), () => fiber.pollUnsafe() === undefined)
 
@@ -95,7 +95,7 @@ const deliveryLaws = (law: Law): void => {
 }
 
 const retryLaws = (law: Law): void => {
-  law("a failed element is taken again after its pause, until its attempts are used up", (a, b) =>
+  law("a failed element is taken again after its backoff, until its attempts are used up", (a, b) =>
     Effect.gen(function* () {
       const [mine, yours] = [yield* open(a, Schema.String), yield* open(b, Schema.String)]
       const id = yield* mine.offer("bad")
@@ -114,7 +114,7 @@ const retryLaws = (law: Law): void => {
     })
   )
 
-  law("an interrupted handler requeues its element, and that is no attempt", (a, b) =>
+  law("an interrupted handler requeues its element, and this uses no attempt", (a, b) =>
     Effect.gen(function* () {
       const [mine, yours] = [yield* open(a, Schema.String), yield* open(b, Schema.String)]
       yield* mine.offer("first")
@@ -130,7 +130,7 @@ const retryLaws = (law: Law): void => {
     })
   )
 
-  law("an element that does not fit the Schema is set aside, and the next one is taken", (a, b) =>
+  law("an element that does not match the Schema is set aside, and the next one is taken", (a, b) =>
     Effect.gen(function* () {
       const [older, newer] = [yield* open(a, Schema.Unknown), yield* open(b, Schema.Int)]
       yield* older.offer("no number", { id: "one" })

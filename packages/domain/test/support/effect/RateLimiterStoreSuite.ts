@@ -149,7 +149,7 @@ const learningLaws = (law: Law): void => {
     })
   )
 
-  law("a learned limit is forgotten when it is old", (a) =>
+  law("a learned limit expires", (a) =>
     Effect.gen(function* () {
       yield* refused(a, 0, 20)
       yield* TestClock.adjust("80 seconds")

@@ -51,7 +51,7 @@ export const suite = (name: string, options: Options<RunnerStorage>): void => {
       })
     )
 
-    law("each shard has one owner, however many ask at once", (a, b) =>
+    law("each shard has one owner, however many ask concurrently", (a, b) =>
       Effect.gen(function* () {
         yield* Effect.all([a.register(runner(one), true), b.register(runner(two), true)])
         const [mine, yours] = yield* Effect.all([a.acquire(one, shards), b.acquire(two, shards.toReversed())], {

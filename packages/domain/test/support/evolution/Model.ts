@@ -189,7 +189,7 @@ export class Model {
     return this.admits(release) && [...entries].every((entry) => isReadable(release, entry))
   }
 
-  /** Whether `migrate` of a release must fence off another one: that has written, and has no migration that leads back. */
+  /** Whether `migrate` of a release must fence off another release, which has written and has no reverse migration. */
   isConvertedBy(migrator: Release, old: Release): boolean {
     const isOlder = old.version.era < migrator.version.era && old.back === undefined && old.migrations.length === 0
     return isOlder && this.hasWritten(old) && migrationFor(migrator, old.version) !== undefined

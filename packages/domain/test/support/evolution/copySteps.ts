@@ -99,7 +99,7 @@ export const noteRisks = ({ model, processes }: World): void => {
   }
 }
 
-/** A copy that is still wrong after so many looks, which take about half a minute, will stay so. */
+/** A copy that is still wrong after this many polls, which take about half a minute, will stay so. */
 const maxLooks = 3_000
 
 /** Waits until a copy has caught up. `look` returns what is wrong with it. */
@@ -151,7 +151,7 @@ const problemOfView = (world: World, process: Process, current: Result.Result<Re
   return isRight ? undefined : `The View is wrong, and does not say so: it has ${texts.join(", ")}`
 }
 
-/** Each copy of a process must become right, or fail by type. */
+/** Each copy of a process must become right, or fail with a typed error. */
 export const compareCopies = Effect.fnUntraced(function* (world: World, process: Process) {
   const copies: Partial<Copies> = copiesByProcess.get(process) ?? {}
   const { followed, view } = copies

@@ -1,4 +1,4 @@
-/** The steps of a history that people take: deploy, roll back, migrate, export and import, drop. */
+/** The steps of a history that operators take: deploy, roll back, migrate, export and import, drop. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -54,7 +54,7 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
   }
   const process = yield* world.deploy({ ...last, version, migrations, back: undefined })
   if (version.edge === "unpromised") yield* check(world, process)
-  // The most happens in a deploy when the previous release meets the first values of the new one.
+  // The most interesting moment of a deploy is when the previous release reads the first values of the new one.
   const previous = world.processes.findLast(({ release }) => release.version === last.version)
   if (previous === undefined || random.chance(0.4)) return
   yield* valueSteps.write(world, process)
@@ -167,7 +167,7 @@ const exportByCatalog = Effect.fnUntraced(function* (name: string) {
   return yield* linesOf(entry.kind === "unreadable" ? Catalog.forArchive(name, entry.storedKind) : entry.handle)
 })
 
-/** Exports the collection, imports it into the other store, and goes on there. The model stays as it is. */
+/** Exports the collection, imports it into the other store, and continues there. The model stays as it is. */
 const move = Effect.fnUntraced(function* (world: World, process: Process) {
   const { backends, model, name, random } = world
   if (world.kind.mustMigrateFirst === true) return yield* migrate(world)
@@ -201,7 +201,7 @@ const move = Effect.fnUntraced(function* (world: World, process: Process) {
 /** Drops the collection, and reuses its name: for one of its Schemas, or for anything else. */
 const drop = Effect.fnUntraced(function* (world: World, process: Process) {
   const { name, random } = world
-  // Another process goes on running. It has opened the collection if it can read it.
+  // Another process keeps running. It has opened the collection if it can read it.
   const other = random.pick(world.processes)
   const hasOpened =
     other !== process && Result.isSuccess(yield* world.attempt(other, "values", other.handle.values, false))

@@ -14,7 +14,7 @@ import type { Process, Step, World } from "./World.ts"
 export const drawEntry = ({ random }: World, { release: { version } }: Process, given?: Ranks) => {
   const ranks = given ?? { id: random.below(12), group: random.below(3) }
   const { edge, hasRanks, previous } = version
-  // Other values hardly ever survive the way back and forth.
+  // Other values hardly ever survive a migration and its reverse.
   const survives = edge === "migrated" && random.chance(0.3)
   const value = survives
     ? convert(

@@ -11,7 +11,7 @@ import * as Scheduler from "effect/Scheduler"
 
 /** Operations that run before the effect, so that budgets are about as large as Effect's own. */
 const fillOperations = 1024
-/** If so many runs in a row end before their interruption, there is no later moment. */
+/** If this many runs in a row end before their interruption, there is no later moment. */
 const maxCompletedRuns = 3
 
 /** Distance between two moments that are tested, in operations and in iterations. More than 1 saves time on slow stores. */
@@ -78,7 +78,7 @@ const forkInterruptedAfterIterations = <A, E, R>(
     return fiber
   })
 
-/** Waits for so many iterations of the event loop. */
+/** Waits for this many iterations of the event loop. */
 export const waitIterations = (count: number): Effect.Effect<void> =>
   count <= 0 ? Effect.void : Effect.flatMap(Effect.yieldNow, () => waitIterations(count - 1))
 
@@ -93,7 +93,7 @@ const forkInterruptedAfterOperations = <A, E, R>(
   })
   const runWithBudget = Effect.withFiber((fiber) => {
     scheduler.target = fiber
-    // The budget ends after so many more operations.
+    // The budget ends after this many more operations.
     const budget = fiber.currentOpCount + operations
     return Effect.provideService(self, Scheduler.MaxOpsBeforeYield, budget)
   })

@@ -48,7 +48,7 @@ export interface CheckResult {
 }
 
 export interface Options {
-  /** The search gives up after so many states. */
+  /** The search gives up after this many states. */
   readonly maxStates?: number | undefined
   /** Called after every `progressStates` states. */
   readonly progress?: ((states: number) => void) | undefined

@@ -1,10 +1,10 @@
-/** A store whose answers have a greatest length, for tests of programs with large values. */
+/** A store whose responses have a maximum size, for tests of programs with large values. */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import { storeError } from "../../../src/backend/errors.ts"
 import { LimitExceeded } from "../../../src/backend/StoreError.ts"
 
-/** A backend whose answers have at most twice as many bytes as a request, like those of a server. */
+/** A backend whose responses have at most twice as many bytes as a request, like those of a server. */
 export const withShortResponses = (backend: Backend["Service"]): Backend["Service"] => {
   const max = 2 * backend.capabilities.limits.requestBytes
   return {

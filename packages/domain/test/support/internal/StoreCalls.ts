@@ -4,12 +4,12 @@ import * as Layer from "effect/Layer"
 import { Backend } from "../../../src/backend/Backend.ts"
 
 /**
- * After so many polls in a row without a call, nothing follows any more. This is a count and not a time, because a busy
- * machine may stop between two polls.
+ * After this many polls in a row without a call, the stores count as quiet. This is a count and not a time, because a
+ * busy machine may stop between two polls.
  */
 const quietPolls = 5
 
-/** `settle` also ends when so many polls have seen new calls, because a test may use the store all the time. */
+/** `settle` also ends when this many polls have seen new calls, because a test may use the store all the time. */
 const maxBusyPolls = 50
 
 export class StoreCalls {

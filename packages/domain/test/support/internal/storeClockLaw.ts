@@ -1,4 +1,4 @@
-/** The law of a store that has a clock. */
+/** Tests that processes follow the clock of a store that has one. */
 import { strict as assert } from "node:assert"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

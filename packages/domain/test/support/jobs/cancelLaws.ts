@@ -1,4 +1,4 @@
-/** Tests for jobs that are cancelled, removed, put off or too slow. They use a simulated clock. */
+/** Tests for jobs that are cancelled, removed, postponed or too slow. They use a simulated clock. */
 import { strict as assert } from "node:assert"
 import * as Cron from "effect/Cron"
 import * as Deferred from "effect/Deferred"
@@ -50,7 +50,7 @@ const letRun = Effect.andThen(TestClock.withLive(Effect.sleep(5)), TestClock.adj
 
 export const cancelLaws: ReadonlyArray<Law> = [
   {
-    name: "a job that does not run is cancelled at once, its group goes on, and `retry` starts it again",
+    name: "a job that does not run is cancelled immediately, its group continues, and `retry` starts it again",
     run: Effect.gen(function* () {
       const jobs = make("law-cancel", { keepCancelled: "1 minute" })
       yield* jobs.add(0, { id: "dead" })
@@ -109,7 +109,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
     }))
   ),
   {
-    name: "a cancel makes `process` fail, drops the job added before it, and spares the one added after it",
+    name: "a cancel makes `process` fail, drops the job added before it, and keeps the one added after it",
     run: Effect.gen(function* () {
       const jobs = make("law-cancel-process")
       const { handler, letEnd, waitFor } = slowToEnd()
@@ -170,7 +170,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a job that is put off uses no attempt, and holds up its group",
+    name: "a postponed job uses no attempt, and blocks its group",
     run: Effect.gen(function* () {
       const jobs = make("law-postpone")
       for (const id of ["a", "b"]) yield* jobs.add(0, { id, group: "g" })

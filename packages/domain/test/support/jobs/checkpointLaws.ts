@@ -42,7 +42,7 @@ const fails = () => Effect.fail("no")
 
 export const checkpointLaws: ReadonlyArray<Law> = [
   {
-    name: "a checkpoint outlasts a failure, `postpone`, a cancel, `retry` and an export, but not its value or a completion",
+    name: "a checkpoint survives a failure, `postpone`, a cancel, `retry` and an export, but no new value or completion",
     run: Effect.gen(function* () {
       const jobs = make("law-checkpoint")
       const id = yield* jobs.add(0, { id: "a" })

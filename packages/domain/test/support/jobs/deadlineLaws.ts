@@ -39,7 +39,7 @@ export const deadlineLaws: ReadonlyArray<Law> = [
     }).pipe(Effect.scoped)
   })),
   {
-    name: "a job is dead at once if its next attempt would miss its `startWithin`, also after an export",
+    name: "a job is dead immediately if its next attempt would miss its `startWithin`, also after an export",
     run: Effect.gen(function* () {
       const jobs = make("law-deadline-retry")
       yield* jobs.addMany([99, 100].map((value) => ({ value, id: `j${value}`, startWithin: value })))
@@ -55,7 +55,7 @@ export const deadlineLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a debounced job is due after `maxWait` although values go on arriving, and the next burst waits anew",
+    name: "a debounced job is due after `maxWait` although values keep arriving, and the next burst waits anew",
     run: Effect.gen(function* () {
       const jobs = make("law-max-wait")
       const options = { id: "a", onDuplicate: "debounce", delay: 100, maxWait: 250, group: "g" } as const
@@ -68,7 +68,7 @@ export const deadlineLaws: ReadonlyArray<Law> = [
         Effect.map(Effect.forEach([300, 390, 480], debounceAt), (times) => [value, times] as const)
       )
       assert.deepEqual([value, times], [260, [400, 490, 550]])
-      // A job that has waited long enough keeps its place in its group.
+      // A job that has waited long enough keeps its position in its group.
       yield* Effect.all([TestClock.setTime(550), jobs.add(0, { priority: -1 }), jobs.process(Effect.succeed)])
       yield* Effect.andThen(jobs.add(1, { id: "b", group: "g" }), debounceAt(600))
       assert.deepEqual(yield* drain(jobs), ["a", "b"])

@@ -1,4 +1,4 @@
-/** Tests for `onDead`. They use a simulated clock. */
+/** Tests for `onDead`, the callback for jobs that have failed permanently. They use a simulated clock. */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -123,7 +123,7 @@ export const deathLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a queue that has given up its `onDead` keeps deaths for a week, and then records no more",
+    name: "a queue whose `onDead` was removed keeps deaths for a week, and then records no more",
     run: Effect.gen(function* () {
       yield* loseChild("orphan")
       yield* TestClock.adjust(7 * 24 * 3_600_000 - 1)

@@ -42,7 +42,7 @@ const tagsOf = (events: ReadonlyArray<DJobs.JobEvent>, job: string) =>
 
 export const eventLaws: ReadonlyArray<Law> = [
   {
-    name: "events tell each step of a job, and resume after any of them",
+    name: "events report each step of a job, and resume after any of them",
     run: Effect.gen(function* () {
       const jobs = make("law-events")
       const steps = Effect.gen(function* () {
@@ -94,7 +94,7 @@ export const eventLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "events tell the death of an expired job whose id is added again, and of its next job, once each",
+    name: "events report the death of an expired job whose id is added again, and of its next job, once each",
     run: Effect.gen(function* () {
       const jobs = make("law-expired-events")
       // A job that SQL has added has no event before it leaves the inbox, which `get` causes.

@@ -128,7 +128,7 @@ export const expiredJobLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an expired job and its expired next job absorb no duplicate",
+    name: "a new job is not dropped as a duplicate of an expired job or of its expired next job",
     run: Effect.gen(function* () {
       const jobs = make("both")
       yield* jobs.add(1, first)
@@ -153,7 +153,7 @@ export const expiredJobLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a job that is postponed beyond its deadline is dead at once, and its group and its next job go on",
+    name: "a job that is postponed beyond its deadline is dead immediately, and unblocks its group and its next job",
     run: Effect.gen(function* () {
       const jobs = make("postponed")
       yield* Effect.all([jobs.add(1, { ...first, group: "g" }), jobs.add(2, { id: "b", group: "g", startWithin: 100 })])
@@ -169,7 +169,7 @@ export const expiredJobLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a job whose group is held beyond its deadline absorbs no duplicate",
+    name: "a new job is not dropped as a duplicate of one whose group is held beyond its deadline",
     run: Effect.gen(function* () {
       const jobs = make("held")
       yield* Effect.andThen(jobs.group("g").hold(120), jobs.add(1, { ...first, group: "g" }))
@@ -189,7 +189,7 @@ export const expiredJobLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an expired job of a schedule skips no time, also after the schedule has lost its `startWithin`",
+    name: "an expired job makes its schedule skip no occurrence, also after the schedule has lost its `startWithin`",
     run: Effect.gen(function* () {
       const jobs = make("schedule")
       const times = (state: DJobs.State) =>
@@ -203,7 +203,7 @@ export const expiredJobLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an expired job of a schedule skips no time if it becomes due in the same commit, or `retry` has come between",
+    name: "an expired job makes its schedule skip no occurrence if it becomes due in the same commit, or after `retry`",
     run: Effect.gen(function* () {
       const jobs = make("schedule-due")
       yield* jobs.repeat("tick", 1_000, 1, { startWithin: 100 })

@@ -116,7 +116,7 @@ export const failureLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a job keeps a crash as a failure, but no run that was put off or cancelled",
+    name: "a job keeps a crash as a failure, but not a postponed or cancelled run",
     run: Effect.gen(function* () {
       const jobs = make("law-crash-failures")
       const id = yield* jobs.add(0)

@@ -77,7 +77,7 @@ export const filterLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "`cancelAll` and `removeAll` change only what matches, and no job that they have let start",
+    name: "`cancelAll` and `removeAll` change only what matches, and no job that they have unblocked",
     run: Effect.gen(function* () {
       const jobs = make("law-cancel-all")
       yield* jobs.addMany(numbered(6).map((job) => ({ ...job, group: job.value < 3 ? "a" : "b" })))

@@ -49,7 +49,7 @@ export const finishedLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "`keepResult` keeps the result of a job that is gone for its time, also over an export, and leaves its id free",
+    name: "a result outlives its job for the time of `keepResult`, also across an export, and the id is free",
     run: Effect.gen(function* () {
       const jobs = make("law-keep-result", { keepCompleted: 0 })
       const keepResult = "1 minute"

@@ -140,7 +140,7 @@ export const flowLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a child does not start another job that has got the id of its removed parent",
+    name: "a child does not start another job that reuses the id of its removed parent",
     run: Effect.gen(function* () {
       const { addFlow, parts, sums } = make("law-flow-ids")
       yield* addFlow(1)
@@ -182,7 +182,7 @@ export const flowLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a flow goes on in another store after an export",
+    name: "a flow continues in another store after an export",
     run: Effect.gen(function* () {
       const { addFlow, outcomes, parts, runParts, sums } = make("law-flow-export")
       yield* addFlow(2)

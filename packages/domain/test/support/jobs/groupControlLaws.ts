@@ -31,7 +31,7 @@ const make = (name: string) => {
 
 export const groupControlLaws: ReadonlyArray<Law> = [
   {
-    name: "a paused group starts no job, however that job comes to wait, and other groups go on",
+    name: "a paused group starts no job, however that job comes to wait, and other groups continue",
     run: Effect.gen(function* () {
       const { add, expectStarts, jobs } = make("law-group-pause")
       const a = jobs.group("a")

@@ -77,7 +77,7 @@ export const groupLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a group runs as many jobs at once as the lowest concurrency among them allows",
+    name: "a group runs as many concurrent jobs as the lowest concurrency among them allows",
     run: Effect.gen(function* () {
       const jobs = make("law-group-limit")
       yield* addMany(jobs, "a1 a2 a3", 2)
@@ -114,7 +114,7 @@ export const groupLaws: ReadonlyArray<Law> = [
     )
   },
   {
-    name: "groups go on in another store after an export",
+    name: "groups continue in another store after an export",
     run: Effect.gen(function* () {
       const jobs = make("law-group-export")
       yield* addMany(jobs, "a9 a5 a7 b1")

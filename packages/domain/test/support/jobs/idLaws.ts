@@ -66,7 +66,7 @@ export const idLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "the newest value of an id runs last, also if it is added in the pause before a retry",
+    name: "the newest value of an id runs last, also if it is added in the backoff before a retry",
     run: Effect.gen(function* () {
       const jobs = make("law-newest")
       const failWhileAdding = (...values: ReadonlyArray<number>) => {
@@ -88,7 +88,7 @@ export const idLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a replaced job keeps its place in its group, and one that is debounced or changes its group gives it up",
+    name: "a replaced job keeps its position in its group, and one that is debounced or changes its group gives it up",
     run: Effect.gen(function* () {
       const jobs = make("law-duplicate-groups")
       const addFour = jobs.addMany([1, 2, 3, 4].map((value) => ({ value, id: `j${value}`, group: "g" })))

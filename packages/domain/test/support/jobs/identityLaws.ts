@@ -156,7 +156,7 @@ export const identityLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a parent that has not gone on waits for a child that is retried, and gets its new result",
+    name: "a parent that is still blocked waits for a child that is retried, and gets its new result",
     run: Effect.gen(function* () {
       const { addParent, jobs, parents, runAll, seenBy } = make("retried-child")
       for (const id of ["a", "b"]) yield* jobs.add(id, { id })
@@ -186,7 +186,7 @@ export const identityLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a wake-up reaches a job that is put off or backs off, before its handler has ended",
+    name: "`retry` or a debounced add during a run overrides the `postpone` or the backoff of that run",
     run: Effect.gen(function* () {
       const { during, jobs, runAll } = make("wake-up", { retry: Schedule.spaced("1 day") })
       const paid = jobs.add("paid", { id: "a", ...debounce })
@@ -205,7 +205,7 @@ export const identityLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a job that is added while its id runs has its place in its group from its commit on",
+    name: "a job that is added while its id runs has its position in its group from its commit on",
     run: Effect.forEach(["g", "other"], (group) =>
       Effect.gen(function* () {
         const { during, jobs, runAll } = make(`next-in-${group}`)

@@ -78,7 +78,7 @@ const startOrder: Law = {
 }
 
 const schedules: Law = {
-  name: "each time of a schedule gives one job, however many workers there are",
+  name: "each occurrence of a schedule adds one job, however many workers there are",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-cron", { value: ofKind(Schema.String) })
     const ran: Array<string> = []
@@ -103,7 +103,7 @@ const schedules: Law = {
 }
 
 const missedTimes: Law = {
-  name: "a time of a schedule that was missed gives its job, also if the program replaces the schedule when it starts",
+  name: "a missed occurrence of a schedule adds its job, also if the program replaces the schedule when it starts",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-missed", { value: ofKind(Schema.String) })
     const start = jobs.repeat("report", Cron.parseUnsafe("0 7 * * *", "UTC"), "report")
@@ -121,7 +121,7 @@ const missedTimes: Law = {
 }
 
 const replacedSchedules: Law = {
-  name: "replacing a schedule by the same one neither repeats a time nor leaves one out",
+  name: "replacing a schedule by the same one neither repeats nor skips an occurrence",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-replaced", { value: ofKind(Schema.Int) })
     const nextAfterStart = (expression: string) =>
@@ -212,7 +212,7 @@ const stoppingWorker: Law = {
         Effect.sync(() => ended.length === 1)
       )
     )
-    // However slow the store is, it learns of that before the grace is over.
+    // However slow the store is, it learns of that before the grace period is over.
     yield* waitUntil(
       "the end of a job",
       Effect.map(jobs.counts, ({ active }) => active === 1)

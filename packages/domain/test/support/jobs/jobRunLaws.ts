@@ -121,7 +121,7 @@ const idsOfSchedules: Law = {
 }
 
 const retriedSchedule: Law = {
-  name: "`retry` of a schedule at one of its times leaves the job of that time alone, and runs another one after it",
+  name: "`retry` of a schedule at one of its occurrences keeps that occurrence's job, and runs another after it",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-retried-schedule", { value: ofKind(Schema.Int) })
     yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * *", "UTC"), 1)
@@ -293,7 +293,7 @@ const interruptingItself: Law = {
 }
 
 const busyHandlers: Law = {
-  name: "each time of a schedule gives its job while all handlers are busy, also if the schedule was set meanwhile",
+  name: "each occurrence of a schedule adds its job while all handlers are busy, also if it was set meanwhile",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-busy", { value: ofKind(Schema.Int) })
     const isRunning = yield* Deferred.make<void>()

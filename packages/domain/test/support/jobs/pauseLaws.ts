@@ -31,7 +31,7 @@ const start = Effect.fnUntraced(function* (jobs: Jobs, by: "worker" | "process")
   return {
     add: (count: number) => Tx.transact(Effect.replicateEffect(jobs.add(0), count)),
     end: (count: number) => Effect.forEach(running.splice(0, count), (each) => Deferred.succeed(each, undefined)),
-    /** Checks that so many jobs start in all, and no more. */
+    /** Checks that this many jobs start in all, and no more. */
     expectStarts: Effect.fnUntraced(function* (count: number) {
       const isSettled = Effect.map(jobs.counts, ({ active }) => started >= count && active === running.length)
       yield* waitUntil(`${count} jobs have started`, isSettled)

@@ -47,7 +47,7 @@ export const reportLaws: ReadonlyArray<Law> = [
       for (const jobs of [older, fees]) yield* jobs.process((cents) => Effect.succeed({ cents }))
       assert.match(yield* findings(newer), /^error The `result` of "law-charges".*currency.*resultMigrations/s)
       yield* expectRefusal(migrate(newer), "Undecodable", /1 of its values.*law-receipts/s)
-      // The queue goes on, and only the old result is unreadable.
+      // The queue continues, and only the old result is unreadable.
       yield* newer.process((cents) => Effect.succeed(inEuros(cents)))
       yield* expectRefusal(newer.childrenOf(parent), "Undecodable", /resultMigrations/)
       assert.equal(yield* findings(migrating), "")

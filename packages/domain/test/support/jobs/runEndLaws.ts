@@ -24,7 +24,7 @@ const interruptNext = (jobs: DJobs.DJobs<number>) =>
 
 export const runEndLaws: ReadonlyArray<Law> = [
   {
-    name: "a job that is interrupted again and again lets the others pass, also less urgent ones, and uses no attempt",
+    name: "a job that is interrupted again and again lets others run first, also less urgent ones, and uses no attempt",
     run: Effect.gen(function* () {
       const jobs = DJobs.make("law-interrupted", { value: ofKind(Schema.Int) })
       const slow = yield* jobs.add(0, { maxAttempts: 1 })

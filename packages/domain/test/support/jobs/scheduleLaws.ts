@@ -1,4 +1,7 @@
-/** Tests for the times of schedules. They use a simulated clock. */
+/**
+ * Tests for when schedules add their jobs. An occurrence is one time at which a schedule is due. They use a simulated
+ * clock.
+ */
 import { strict as assert } from "node:assert"
 import * as Cron from "effect/Cron"
 import * as Effect from "effect/Effect"
@@ -30,7 +33,7 @@ const only = (jobs: Jobs) => Effect.map(jobs.schedules(), (all) => all[0]!)
 
 export const scheduleLaws: ReadonlyArray<Law> = [
   {
-    name: "a schedule skips its times while its last job waits, runs or is put off, also if it is set again",
+    name: "a schedule skips occurrences while its last job waits, runs or is postponed, also if it is set again",
     run: Effect.gen(function* () {
       const jobs = make("law-skip")
       yield* jobs.repeat("tick", "1 second", 1)
@@ -49,7 +52,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a failing job gets a last attempt at the next time of its schedule, and that time follows it",
+    name: "a failing job gets a last attempt at the next occurrence of its schedule, whose own job follows it",
     run: Effect.gen(function* () {
       const jobs = make("law-bad-day")
       const idAt = (millis: number) => `tick@${new Date(millis).toISOString()}`
@@ -69,7 +72,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "after an outage, a schedule with `startWithin` runs only a time that is still within it",
+    name: "after an outage, a schedule with `startWithin` runs only an occurrence that is still within it",
     run: Effect.gen(function* () {
       const jobs = make("law-schedule-deadline")
       yield* jobs.repeat("tick", "1 second", 1, { startWithin: 100 })
@@ -103,7 +106,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a dead job does not stop its schedule, and one that allows overlaps skips no time",
+    name: "a dead job does not stop its schedule, and one that allows overlaps skips no occurrence",
     run: Effect.gen(function* () {
       const jobs = make("law-overlap")
       yield* jobs.repeat("tick", "1 second", 1, { maxAttempts: 1 })
@@ -134,7 +137,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     )
   },
   {
-    name: "a time in the missing hour of spring runs after it, also if `retry` has added a job just before",
+    name: "an occurrence in the hour that daylight saving skips runs after it, also if `retry` has added a job just before",
     run: Effect.gen(function* () {
       const jobs = make("law-spring")
       yield* TestClock.setTime(Date.UTC(2026, 2, 28, 12))
@@ -148,7 +151,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "schedules are listed page by page, and go on in another store after an export",
+    name: "schedules are listed page by page, and continue in another store after an export",
     run: Effect.gen(function* () {
       const jobs = make("law-schedules")
       const cron = Cron.parseUnsafe("0 7 * * *", "Europe/Berlin")

@@ -19,15 +19,15 @@ export const countRemaining = (sid: string): Effect.Effect<number, StoreError, S
     return cleanups + Number(tx.get(Cells.existsKey(sid)) !== undefined)
   })
 
-/** The data of a dead session must be gone after so many polls, which take two leases. */
+/** The data of a dead session must be gone after this many polls, which take two leases. */
 export const maxPolls = 8
 
 /**
  * A process that observes others. It has a session, so it also removes dead ones. Every quarter of a lease by its own
- * clock, it looks at the sessions that it was told of. On a busy machine, its clock and its polls slow down together.
+ * clock, it polls the sessions that it was given. On a busy machine, its clock and its polls slow down together.
  */
 export class CleanupObserver {
-  /** The most polls in which a dead session was still there. Two leases are `maxPolls`. */
+  /** The maximum number of polls in which a dead session was still there. Two leases are `maxPolls`. */
   mostPolls = 0
   /** Dead sessions whose data is gone. */
   removedSessions = 0

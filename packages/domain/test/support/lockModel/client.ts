@@ -1,6 +1,6 @@
 /**
  * A client in the model checker's simulation of locks. It requests locks, uses them and releases them, as its script
- * says. It calls the same functions as a real client. Only the order of the calls is written here again, and a test
+ * says. It calls the same functions as a real client. Only the order of the calls is reimplemented here, and a test
  * (`modelOrder.test.ts`) compares it with the order of the real client.
  */
 import type { KeyChange } from "../../../src/core/commits/Commit.ts"
@@ -89,7 +89,7 @@ const operationOf = (client: Client, kind: CommitKind): ((tx: TxView) => unknown
   }
 }
 
-/** Runs an operation and sends its commit. If it writes nothing, it is complete at once. */
+/** Runs an operation and sends its commit. If it writes nothing, it is complete immediately. */
 export const send = (store: ModelStore, client: Client, kind: CommitKind): Client => {
   const { request, value } = runOperation(store, operationOf(client, kind))
   if (request.writes.length === 0) {
@@ -198,8 +198,8 @@ export const checkGrant = (store: ModelStore, client: Client): Client => {
 }
 
 /**
- * Tells a waiting request of the commit that has led to `store`. A real feed is late. But the waiter then comes to the same
- * result, and whatever it does next in the model may take any time.
+ * Notifies a waiting request of the commit that has led to `store`. A real change feed would lag. But the waiter then
+ * comes to the same result, and whatever it does next in the model may take any time.
  */
 export const hear = (store: ModelStore, client: Client, changes: ReadonlyArray<KeyChange>): Client => {
   const { watch } = client

@@ -37,7 +37,7 @@ const withJanitor = (state: State, i: number, janitor: Janitor): State => ({
   janitors: state.janitors.with(i, janitor)
 })
 
-/** Returns the state after a commit. Requests that have read a changed cell are now stale, and waiters hear of it. */
+/** Returns the state after a commit. Requests that have read a changed cell are now stale, and waiters are notified. */
 const withCommit = (state: State, store: ModelStore, changes: ReadonlyArray<KeyChange>): State => {
   if (changes.length === 0) return state
   const updatePending = <P extends Pending | undefined>(pending: P): P =>

@@ -53,7 +53,7 @@ export const badInputTests = (
         yield* holder.end
       }))
 
-    test("a limit that is no whole number throws when the tree is created", () =>
+    test("a limit that is not an integer throws when the tree is created", () =>
       Effect.gen(function* () {
         for (const maxWaiters of [Number.NaN, -1, 0.5, Number.POSITIVE_INFINITY]) {
           const exit = yield* Effect.exit(Effect.suspend(() => options.tree({ maxWaiters })))

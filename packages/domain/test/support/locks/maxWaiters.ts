@@ -68,7 +68,7 @@ const makeHelpers = (limited: LimitedLock, observer: Process) => {
       }
       return waiting()
     })
-  /** Waits until the processes have reserved so many in all. */
+  /** Waits until the processes have reserved this many in total. */
   const awaitReserved = (count: number) =>
     Effect.gen(function* () {
       const look = Effect.provideContext(countReserved, observer)

@@ -49,7 +49,7 @@ const minIterations = 100
 /** Makes the helpers for one suite. */
 export const makeHelpers = <Subject>(options: HelperOptions<Subject>) => {
   const pause = (millis: number) => Effect.promise(() => new Promise<void>((resolve) => setTimeout(resolve, millis)))
-  // After a pause of the process, the time is over, and all that should have happened in it is still to do.
+  // If the process was paused, the time limit has passed although the work had no chance to run.
   const settle = Effect.andThen(options.settle ?? Effect.void, waitIterations(minIterations))
 
   const requestLock = (lock: Lock.AnyLock) =>

@@ -45,7 +45,7 @@ export const upgradeTests = ({
     test("a lock on read /a and write /a/b excludes one on read /a and write /a/c", (tree) =>
       checkClaims(tree, { read: ["/a"], write: ["/a/b"] }, { read: ["/a"], write: ["/a/c"] }, true))
 
-    test("if a waiting writer is cancelled, the readers behind it get the lock at once", (tree) =>
+    test("if a waiting writer is cancelled, the readers behind it get the lock immediately", (tree) =>
       Effect.gen(function* () {
         const holder = yield* requestLock(tree.read("/a"))
         const writer = yield* requestLock(tree.write("/a"))
@@ -57,7 +57,7 @@ export const upgradeTests = ({
         yield* holder.end
       }))
 
-    test("a fiber that requests its own lock again gets AlreadyHeld at once, and keeps what it holds", (tree) =>
+    test("a fiber that requests its own lock again gets AlreadyHeld immediately, and keeps what it holds", (tree) =>
       Effect.gen(function* () {
         const nestedPairs = [
           [tree.write("/a"), tree.write("/a")],
@@ -292,7 +292,7 @@ export const upgradeTests = ({
         )
       }))
 
-    test("two upgrades of one lock at once: it holds what both asked for", (tree) =>
+    test("after two concurrent upgrades of one lock, it holds what both asked for", (tree) =>
       Effect.scoped(
         Effect.gen(function* () {
           const reader = yield* requestLock(tree.read("/b"))

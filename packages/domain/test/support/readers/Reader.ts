@@ -114,7 +114,7 @@ export interface Reader {
   readonly maxRuns: number
   /** Called at the first result. */
   readonly onResult?: () => void
-  /** Whether a live query must go on until it shows the writes that were acknowledged before its first result. */
+  /** Whether a live query must continue until it shows the writes that were acknowledged before its first result. */
   readonly mustCatchUp?: boolean
 }
 

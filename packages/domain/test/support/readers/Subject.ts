@@ -22,7 +22,7 @@ export interface Subject<M = any> {
   readonly writes: (random: Prng, model: M) => ReadonlyArray<Write<M>>
 }
 
-/** How many copies of one write may run at once. They are all alike, so the model needs no order for them. */
+/** How many copies of one write may run concurrently. They are all alike, so the model needs no order for them. */
 export const maxCopies = 3
 
 export const step = <M>(text: string, effect: Run, model: Step<M>["model"]): Step<M> => ({ text, effect, model })

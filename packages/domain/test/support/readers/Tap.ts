@@ -32,7 +32,7 @@ export class Tap {
   readonly gates = { requests: Latch.makeUnsafe(true), replies: Latch.makeUnsafe(true) }
   /** Opens when a commit reaches a closed gate. */
   readonly isHolding = Latch.makeUnsafe()
-  /** A store in memory tells of its commits without a stream. */
+  /** A store in memory reports its commits without a stream. */
   needsStreams = true
 
   wrap(backend: Service): Service {

@@ -28,7 +28,7 @@ const refill = (world: World): Effect.Effect<void> =>
 
 /**
  * Starts a report, and returns when it has stopped. A write overtakes each run of its body before that, so the report reads
- * the past by then. The result lets it go on, and waits for its end.
+ * the past by then. The result lets it continue, and waits for its end.
  */
 export const startReport = Effect.fnUntraced(function* (world: World, { after, before, mode, restarts = 0 }: Report) {
   const { random } = world
@@ -99,9 +99,9 @@ export const throughFault = Effect.fnUntraced(function* (
 })
 
 /**
- * The same for a failover that loses commits. `detach` ends the replication, and `promote` replaces the primary by the
- * replica. The replica is detached before the reports start, so they have read commits that it lacks. New readers must be
- * right, too.
+ * Like `throughFault`, for a failover that loses commits. `detach` ends the replication, and `promote` replaces the
+ * primary by the replica. The replica is detached before the reports start, so they have read commits that it lacks.
+ * New readers must be right, too.
  */
 export const throughLoss = Effect.fnUntraced(function* (
   world: World,

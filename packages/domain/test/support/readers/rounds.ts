@@ -1,4 +1,4 @@
-/** Generated rounds: a few readers start at once, and writers change what they read, mostly while they pause. */
+/** Generated rounds: a few readers start concurrently, and writers change what they read, mostly while they pause. */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -7,7 +7,7 @@ import { plainMap } from "./keyedSubjects.ts"
 import { all, check, drawBody, manyKeys, type Mode, modes as allModes, pausing } from "./Reader.ts"
 import type { World } from "./World.ts"
 
-/** A reader pauses at most so often in each run of its body, which keeps a round cheap. */
+/** A reader pauses at most this often in each run of its body, which keeps a round cheap. */
 const maxPauses = 3
 
 interface Round {
@@ -57,14 +57,17 @@ const drawReader = (round: Round, mode: Mode) => {
   return { run, warmUp: check(world, { ...reader, mode: allModes[0]!, maxRuns: 3 }) }
 }
 
-/** Starts a write of the readers' process, and holds its commit or the reply back. Returns what lets it go on. */
+/**
+ * Starts a write of the readers' process, and holds its commit or the reply back. Returns the effect that lets it
+ * continue.
+ */
 const holdCommit = Effect.fnUntraced(function* ({ subjects, racing, world }: Round) {
   const { gates, isHolding } = world.tap
   const gate = world.random.pick([gates.requests, gates.replies])
   yield* Effect.andThen(isHolding.close, gate.close)
   const write = yield* world.fork(world.write(subjects, world.random.fork(), true))
   racing.push(write)
-  // A store in memory commits at once, and some writes change nothing.
+  // A store in memory commits immediately, and some writes change nothing.
   yield* Effect.raceFirst(isHolding.await, Fiber.join(write))
   return gate.open
 })

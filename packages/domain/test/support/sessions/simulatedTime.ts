@@ -10,7 +10,7 @@ import * as Operation from "../../../src/stm/operations/Operation.ts"
 /** Reads nothing, so it never conflicts, and never waits in simulated time for its next attempt. */
 const count = Operation.make(Store, "suite", (tx) => tx.add(encode([null, "suite", "steps"]), 1))
 
-/** Runs a test while simulated time passes. Each half second begins when the store has answered all processes. */
+/** Runs a test while simulated time passes. Each half second begins when the store has responded to all processes. */
 export const inSimulatedTime = <A, E, R>(
   processes: ReadonlyArray<Context.Context<Store>>,
   self: Effect.Effect<A, E, R>

@@ -61,11 +61,13 @@ export const workflowNamed = (name: string) =>
 
 const steps = DCounter.make("workflow-laws/steps")
 
-/** Runs `self` while simulated time passes. Each step of 100 ms begins when the store has answered, so no lease ends. */
+/**
+ * Runs `self` while simulated time passes. Each step of 100 ms begins when the store has responded, so no lease ends.
+ */
 export const asTimePasses = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.raceFirst(self, Effect.forever(Effect.andThen(TestClock.adjust(100), steps.add(1))))
 
-/** Waits for a condition. Simulated time stands still, unless `stepMillis` lets it pass between two looks. */
+/** Waits for a condition. Simulated time stands still, unless `stepMillis` lets it pass between two polls. */
 export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, E, R>, stepMillis = 0) =>
   until(condition, {
     what,
@@ -76,7 +78,10 @@ export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, 
     )
   })
 
-/** Makes a workflow, and an engine without workers that controls its execution with the key "a". */
+/**
+ * Makes a workflow, and an engine without workers that controls its execution with the key "a". The option `halts` sets
+ * `SuspendOnFailure`, and `escapes` turns `CaptureDefects` off.
+ */
 export const scenario = Effect.fnUntraced(function* (
   body: (key: string) => InWorkflow<unknown>,
   options?: WeftWorkflow.Options & { readonly halts?: boolean; readonly escapes?: boolean; readonly workflow?: string }

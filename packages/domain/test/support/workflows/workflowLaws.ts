@@ -89,7 +89,7 @@ const laws = [
     })
   },
   {
-    name: "workflows: code that can't read a stored result stalls the execution, and a rollback lets it go on",
+    name: "workflows: code that can't read a stored result stalls the execution, and a rollback lets it continue",
     run: Effect.gen(function* () {
       const log: Array<string> = []
       let success: Schema.Codec<any> = Schema.String

@@ -1,4 +1,4 @@
-/** How long a failed job waits, by the schedule of its queue. */
+/** Tests `Backoffs`, which computes how long a failed job waits from the retry Schedule of its queue. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -9,7 +9,7 @@ import { Backoffs, defaultRetry } from "../../../src/work/jobs/worker/Backoffs.t
 
 type Times = { readonly failures: number; readonly firstFailed: number; readonly now: number }
 
-/** In a process that has not seen the job. */
+/** Returns the backoff in a process that has not seen the job before. */
 const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
   new Backoffs(schedule).after({ id: "job", value: Option.some(0), run: "run", error, ...times })
 
@@ -24,7 +24,7 @@ it("a schedule without an end takes at most 10,000 steps after a failure", () =>
   }).pipe(Effect.runPromise)
 })
 
-it("a process runs one step for each failure, and catches up on those of others without their logs", () => {
+it("a process runs one step for each failure, and replays the steps of other processes without logging", () => {
   const logged: Array<unknown> = []
   let steps = 0
   const backoffs = new Backoffs(
@@ -45,7 +45,7 @@ it("a process runs one step for each failure, and catches up on those of others 
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
 })
 
-it("a schedule that depends on the value gives way to the default one if the value can't be read", () => {
+it("the default schedule replaces one that depends on the job's value, if that value can't be read", () => {
   const after = (value: Option.Option<number>) =>
     new Backoffs<number>(Schedule.spaced).after({ id: "job", value, run: "run", error: "no", ...failures(1) })
   return Effect.gen(function* () {
@@ -76,7 +76,7 @@ const backoffsUntilDead = (runMillis: number) =>
     }
   })
 
-it("the default backoff doubles from a second to an hour, and take a day, also if no worker runs for days", () =>
+it("the default backoff doubles from a second to an hour, and totals a day, also if no worker runs for days", () =>
   Effect.gen(function* () {
     const backoffs = yield* backoffsUntilDead(0)
     expect(backoffs.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])

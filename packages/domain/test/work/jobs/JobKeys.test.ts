@@ -9,7 +9,7 @@ const metadata: JobMetadata = { state: "active", priority: 0, added: 5, ready: 5
 it.each([
   ["generated", `a${idSuffix(metadata)}`, false],
   ["given", "a", true]
-])("a job with a %s id uses the key that it was found at only until its metadata changes", (_, id, needsLocator) => {
+])("`keyOf` reuses the found key of a job with a %s id, until its metadata changes", (_, id, needsLocator) => {
   const key = keys.listKey(id, metadata)
   const job = { id, metadata, value: undefined, found: { key, metadata } }
   expect([keys.keyOf(job), keys.needsLocator(job)]).toEqual([key, needsLocator])

@@ -16,12 +16,12 @@ const again = (content: JobContent): JobContent => {
 }
 
 describe("a stored job", () => {
-  it("has these bytes", () => {
+  it("encodes to the expected bytes", () => {
     const text = Buffer.from(encodeJob({ metadata, value }).bytes).toString("latin1")
     expect(text).toBe(`\x08\x01\x02\0\0\0\x36${JSON.stringify(metadata)}\x03\x01\x02hi`)
   })
 
-  it("comes back from its bytes", () => {
+  it("round-trips through encoding and decoding", () => {
     for (const failure of [undefined, "ascii", "Zeichen für ☃ und 𝄞"]) {
       const read = again({ metadata: { ...metadata, failure }, value })
       expect(read.metadata).toEqual(JSON.parse(JSON.stringify({ ...metadata, failure })))
@@ -30,12 +30,12 @@ describe("a stored job", () => {
     expect(again({ metadata, value: undefined })).toEqual({ metadata, value: undefined })
   })
 
-  it("has its own metadata after a job whose metadata is alike", () => {
+  it("decodes its own metadata right after a job with similar metadata", () => {
     for (const name of ["ab", "ab", "ac", "acd", "ac"])
       expect(again({ metadata: { name }, value }).metadata).toEqual({ name })
   })
 
-  it("is not read from other bytes", () => {
+  it("fails to decode from bytes with another codec byte", () => {
     expect(() => decodeJob(value)).toThrow("codec byte 3 where 8 was expected")
   })
 })

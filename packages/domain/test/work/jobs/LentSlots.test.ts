@@ -1,4 +1,7 @@
-/** The cases of `LentPlaces` that a workflow reaches only at a great size, or by luck. */
+/**
+ * Tests `LentSlots`, by which a waiting handler (a lender) lends its worker slot to another job. Workflow tests would
+ * reach these cases only at a large scale, or by luck.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { LentSlots, maxLentSlots } from "../../../src/work/jobs/worker/LentSlots.ts"
@@ -19,14 +22,14 @@ it.effect("a worker refuses a lender beyond maxLentSlots, until another has gone
     const slots = slotsOf(true)
     const [first] = yield* Effect.replicateEffect(begin(slots.lend(Effect.never)), maxLentSlots)
     assert.isFalse(yield* slots.lend(Effect.never))
-    assert.isTrue(yield* slots.lend(Effect.void, Effect.never), "a pinned handler keeps its place")
+    assert.isTrue(yield* slots.lend(Effect.void, Effect.never), "a pinned handler keeps its slot")
     yield* Fiber.interrupt(first!)
     yield* begin(slots.lend(Effect.never))
     assert.strictEqual(slots.size, maxLentSlots)
   })
 )
 
-it.effect("a lender does not go on after a pause of which its watch has not heard yet", () =>
+it.effect("a lender gets no slot back in a paused queue, even before it is notified of the pause", () =>
   Effect.gen(function* () {
     const slots = slotsOf(false)
     const lender = yield* begin(slots.lend(Effect.void))

@@ -1,4 +1,7 @@
-/** Which worker gets a job, and what that choice costs. In simulated time. `running.simulation.test.ts` has the laws. */
+/**
+ * Tests load balancing by `TakeDelay.ts`: a busy worker delays its take, so that an idle one gets the job. In simulated
+ * time. `running.simulation.test.ts` checks the same with random programs.
+ */
 import { Clock, Effect, Latch, Layer, Queue } from "effect"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
@@ -25,7 +28,7 @@ const many = (count: number, millis: number, options?: DJobs.AddOptions) =>
 
 describe("the nearest of four workers gets only its share of long jobs", () => {
   for (const gap of [100, second, 3 * second])
-    test(`that come each ${gap} ms`, function* (world) {
+    test(`that arrive every ${gap} ms`, function* (world) {
       const starts = yield* startWorkers(world, 4)
       yield* Effect.replicateEffect(Effect.andThen(world.run(mails.add(`${13 * gap}`)), Effect.sleep(gap)), 12)
       const shares = [0, 1, 2, 3].map((i) => starts.filter(({ worker }) => worker === i).length)
@@ -33,15 +36,15 @@ describe("the nearest of four workers gets only its share of long jobs", () => {
     })
 })
 
-describe("of two idle workers with ticks, the one without a job comes first", () => {
-  test("if the other has got several in one take", function* (world) {
+describe("of two active workers with free slots, the one without a job gets the next", () => {
+  test("if the other has received several in one take", function* (world) {
     const starts = yield* startWorkers(world, 2)
     yield* world.run(Effect.all([warmUp, mails.addMany(many(3, 9_000)), Effect.sleep(second), mails.add("0")]))
     yield* Effect.sleep(100)
     expect(starts.map(({ worker }) => worker)).toEqual([0, 0, 0, 1])
   })
 
-  test("if it has had more jobs before", function* (world) {
+  test("even if it has had more jobs before", function* (world) {
     const starts = yield* startWorkers(world, 2)
     const add = (jobs: ReturnType<typeof many>) => Effect.andThen(mails.addMany(jobs), Effect.sleep(second))
     yield* world.run(Effect.all([warmUp, add(many(5, 1_500)), add(many(2, 9_000)), add(many(1, 0))]))

@@ -1,4 +1,4 @@
-/** When the calls of a batch worker begin and end, in simulated time. The store is 1 ms away. */
+/** Tests when `batchWorker` begins and ends a call of its handler, in simulated time. The store is 1 ms away. */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -46,7 +46,7 @@ const simulate = (name: string, body: () => Generator<Effect.Effect<any, unknown
     )
   )
 
-simulate("a call begins when it is full or has waited, and the wait is no part of a time limit", function* () {
+simulate("a call begins when its batch is full or after `wait`, which does not count for `timeout`", function* () {
   const { log } = yield* start({ size: 3, wait: "5 seconds", concurrency: 2 })
   yield* add("abcd", { timeout: "2 seconds" })
   yield* Effect.sleep("4 seconds")
@@ -56,7 +56,7 @@ simulate("a call begins when it is full or has waited, and the wait is no part o
   expect([log, yield* statesOf("de")]).toEqual([["abc", "de"], "completed completed"])
 })
 
-simulate("a worker whose calls all run leaves new jobs to other workers", function* () {
+simulate("a worker at its concurrency limit leaves new jobs to other workers", function* () {
   yield* add("a")
   const first = yield* start({ size: 3 })
   yield* Effect.sleep(100)
@@ -79,7 +79,7 @@ simulate("a cancelled job stays active, and holds up its group, until its call h
   expect([log, yield* statesOf("abc")]).toEqual([["ab", "c"], "cancelled completed active"])
 })
 
-simulate("a job that is cancelled before its call is left out, and a call ends if all its jobs are", function* () {
+simulate("a call omits jobs cancelled before it, and is interrupted if all its jobs are cancelled", function* () {
   yield* add("abc")
   const { log } = yield* start({ size: 4, wait: 500 })
   yield* Effect.delay(jobs.cancel("a"), 200)
@@ -97,7 +97,7 @@ simulate("the shortest time limit ends a call, and fails all its jobs", function
   expect(Option.getOrThrow(yield* jobs.get("a")).failure).toMatch(/JobTimedOut.*job "b".*300 ms/)
 })
 
-simulate("a worker that stops returns the jobs of its calls and those that wait for one", function* () {
+simulate("a worker that stops requeues the jobs of its calls and those that wait for one", function* () {
   yield* add("abc")
   const { fiber, log } = yield* start({ size: 2, wait: "1 minute", concurrency: 2 })
   yield* Effect.delay(Fiber.interrupt(fiber), 100)
@@ -106,7 +106,7 @@ simulate("a worker that stops returns the jobs of its calls and those that wait 
   expect((yield* jobs.list("waiting")).map(({ attempts }) => attempts)).toEqual([0, 0, 0])
 })
 
-simulate("a batch has from 1 to 1,000 jobs", function* () {
+simulate("a `size` that is not an integer from 1 to 1,000 gets InvalidInput", function* () {
   for (const size of [0, 1.5, 1_001])
     expect((yield* Effect.flip(jobs.batchWorker(() => Effect.never, { size }))).reason._tag).toBe("InvalidInput")
 })

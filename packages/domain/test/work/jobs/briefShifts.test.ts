@@ -1,4 +1,8 @@
-/** A job costs the same whatever the pause before it, and survives faults at the edges of its shift. In simulated time. */
+/**
+ * Tests the brief active period in which a parked worker runs an occasional job (`runWorker.ts`). Its first take opens
+ * a session, and its last completion closes it. A job must cost few commits at any arrival rate, and survive a fault in
+ * either commit. In simulated time.
+ */
 import { Clock, Duration, Effect, Fiber, Latch, Layer, Schedule, Schema } from "effect"
 import { DurableClock, Workflow } from "effect/workflow"
 import { describe, expect } from "vitest"
@@ -30,13 +34,15 @@ import {
 
 const aSecond = Effect.sleep(second)
 
-/** Starts a resting worker in a process of its own. */
+/** Starts a parked worker in a process of its own. */
 const startIn = <E>(process: Process, worker: Effect.Effect<unknown, E, Store>) =>
   Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
 
 describe("the commits of a job, with its add", () => {
   const rhythms = [1, 2, 3, 12, 60, 3_600]
-  /** `awake` is what a job costs at the first two rhythms if the workers stay awake. `brief` is for all others. */
+  /**
+   * Commits per job. `awake` is for the first two intervals, at which workers stay active. `brief` is for all others.
+   */
   const rows = [
     { name: "one worker", awake: [4.4, 4.8], brief: 3 },
     { name: "three workers", workers: 3, concurrency: 4, awake: [4.3, 5.7], brief: 5 },
@@ -66,7 +72,7 @@ describe("the commits of a job, with its add", () => {
       expect(runs).toBe(added)
     })
 
-  test("are three a minute after frequent jobs", function* ({ callsIn, note, run, start }) {
+  test("are three again, a minute after frequent jobs", function* ({ callsIn, note, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(warmUp), Effect.sleep(minute))
     const calls = yield* callsIn(Effect.andThen(run(mails.add("a")), Effect.sleep(minute)))
@@ -74,9 +80,9 @@ describe("the commits of a job, with its add", () => {
   })
 })
 
-describe("a brief shift", () => {
+describe("a brief active period", () => {
   for (const count of [10, 60])
-    test(`runs ${count} jobs at one a round trip, and leaves nothing`, function* (world) {
+    test(`runs ${count} jobs at one per round trip, and leaves no cells`, function* (world) {
       const { hasScheduler, idleKeys, note, run, sessionCells, start, starts } = world
       yield* start(mails.worker(note))
       yield* Effect.andThen(run(mails.addMany(Array.from({ length: count }, (_, i) => ({ value: `${i}` })))), aSecond)
@@ -84,7 +90,7 @@ describe("a brief shift", () => {
       expect([yield* sessionCells, yield* hasScheduler, yield* idleKeys]).toEqual([0, false, []])
     })
 
-  test("starts new and delayed jobs beside a long one", function* ({ hasScheduler, millisUntil, note, run, start }) {
+  test("starts new and delayed jobs during a long one", function* ({ hasScheduler, millisUntil, note, run, start }) {
     yield* start(mails.worker((name) => (name === "long" ? anHour : note(name)), { concurrency: 2, grace: 0 }))
     yield* Effect.all([run(warmUp), untilIdle, run(mails.add("long")), aSecond])
     expect(inRoundTrips((yield* millisUntil("new", mails.add("new"))) - takeDelayMillis)).toBeLessThanOrEqual(4)
@@ -120,7 +126,7 @@ describe("a brief shift", () => {
     expect([yield* sessionCells, yield* Effect.delay(sessionCells, second), starts.size]).toEqual([4, 0, 2])
   })
 
-  test("leaves the session open if other code has got it", function* ({ run, start }) {
+  test("leaves the session open if other code has used it", function* ({ run, start }) {
     const sessions: Array<Sessions.Session> = []
     yield* start(mails.worker(() => Effect.map(Sessions.current(Store), (session) => void sessions.push(session))))
     yield* Effect.andThen(run(mails.add("a")), Effect.sleep(9 * second))
@@ -137,7 +143,7 @@ describe("a brief shift", () => {
   })
 })
 
-/** Lets a fault hit one of the next commits of a process. Returns whether it has. */
+/** Injects a fault into one of the next commits of a process. The returned function says whether it has happened. */
 const hitCommit = ({ state }: Process, number: number, fault: (commit: Commit) => Commit) => {
   let commits = 0
   state.aroundCommit = (commit) => Effect.suspend(() => (++commits === number ? fault(commit) : commit))
@@ -199,7 +205,7 @@ describe("the take that opens a session", () => {
     expect([...starts.keys()]).toEqual(["a"])
   })
 
-  test("hides no leftover of another session from the process on call", function* (world) {
+  test("does not keep the process from cleaning up after another, dead session", function* (world) {
     const { run, sessionCells, start } = world
     const queues = [mails, DJobs.make("others", { value })]
     const workers = queues.map((jobs) => jobs.worker(() => aSecond))
@@ -218,7 +224,7 @@ describe("the completion that closes a session", () => {
   const getSession = ({ run }: Process) => run(Sessions.current(Store))
   const exists = (session: Sessions.Session) => Operation.make(Store, "exists", (tx) => Sessions.exists(tx, session))
 
-  test("lets other code wait for a new session while it is on its way", function* ({ note, open, run }) {
+  test("makes other code wait for a new session while it is in flight", function* ({ note, open, run }) {
     const process = yield* open
     yield* startIn(process, mails.worker(note))
     const isSent = Latch.makeUnsafe()
@@ -240,7 +246,7 @@ describe("the completion that closes a session", () => {
   })
 
   for (const how of ["opened the session", "came later", "belongs to `process`"])
-    test(`leaves it open for a job of another queue whose end has failed, and whose take ${how}`, function* (world) {
+    test(`leaves it open if another queue's job can't record its end, and its take ${how}`, function* (world) {
       const { note, open, run, start, starts } = world
       const others = DJobs.make("others", { value })
       const process = yield* open
@@ -265,7 +271,7 @@ describe("the completion that closes a session", () => {
       expect([...starts.keys()]).toEqual(["a"])
     })
 
-  test("reads under 10 kB beside 5,000 active jobs, as does a close after a failure or after ticks", function* (world) {
+  test("reads under 10 kB with 5,000 active jobs, as does a close after a failure or after ticks", function* (world) {
     const { open, run, sessionCells } = world
     const jobs = DJobs.make("mails", { value, retry: Schedule.spaced(day) })
     yield* run(jobs.addMany(Array.from({ length: 5_000 }, () => ({ value: "other" }))))
@@ -295,7 +301,7 @@ for (const [number, edge] of [
       "dies on its way": (process) => killAfter(2, process),
       "dies before its reply": (process) => killAfter(7, process),
       "is refused": () => () => Effect.fail(unavailable("no")),
-      "is answered after two leases": () => (commit) => Effect.tap(commit, Effect.sleep(20 * second)),
+      "gets its response after two leases": () => (commit) => Effect.tap(commit, Effect.sleep(20 * second)),
       "is interrupted": (_, worker) => meanwhile(2, () => worker.interruptUnsafe())
     }
     for (const [name, fault] of Object.entries(faults))
@@ -315,7 +321,7 @@ for (const [number, edge] of [
       })
   })
 
-describe("a workflow with two brief shifts makes each step once", () => {
+describe("a workflow that spans two brief active periods runs each step once", () => {
   const steps = DCounter.make("steps")
   const Order = Workflow.make("Order", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id })
   const step = (name: string, amount: number) => Effect.orDie(transactional(name, Effect.asVoid(steps.add(amount))))

@@ -1,4 +1,4 @@
-/** `cancelAll`, `retryAll` and `removeAll` beside producers and workers in other processes, in simulated time. */
+/** Tests `cancelAll`, `retryAll` and `removeAll` while other processes add and run jobs, in simulated time. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -24,7 +24,7 @@ const test = (name: string, body: (elsewhere: Elsewhere) => Effect.Effect<void, 
     return new Sim({ seed: 1 }).run(Effect.provide(Effect.scoped(played), Logger.layer([])))
   })
 
-test("`cancelAll` ends beside busy workers, and every job that it counts is cancelled", (elsewhere) =>
+test("`cancelAll` ends despite busy workers, and every job that it counts is cancelled", (elsewhere) =>
   Effect.gen(function* () {
     yield* jobs.addMany(numbered(600))
     const completed: Array<number> = []
@@ -57,7 +57,7 @@ for (const method of ["retryAll", "cancelAll", "removeAll"] as const)
       expect(yield* jobs[method]("delayed", { onProgress })).toBe(21)
     }))
 
-test("a job that changes between the search and the commit is tested again", (elsewhere) =>
+test("a job that changes between the search and the commit is matched against the filter again", (elsewhere) =>
   Effect.gen(function* () {
     yield* jobs.addMany(numbered(30).map((job) => ({ ...job, id: `j${job.value}`, group: "old", delay: "1 hour" })))
     const moved: Array<string> = []

@@ -42,12 +42,12 @@ it("a new checkpoint resets the count of crashes, but not the attempts", async (
   )
 })
 
-it("the same checkpoint again does not", async () => {
+it("saving the same checkpoint again does not reset the count of crashes", async () => {
   const seen = await new Sim({ seed: 1 }).run(crashes(() => 7))
   expect(seen.at(-1)).toMatchObject({ state: "dead", attempts: 10, checkpoint: 7 })
 })
 
-it("neither does the same checkpoint with another IV", async () => {
+it("the same checkpoint, encrypted to different bytes, does not reset the count of crashes", async () => {
   const seen = await new Sim({ seed: 1 }).run(crashes(() => 7, Sealed.pipe(Schema.decodeTo(Schema.FiniteFromString))))
   expect(seen.at(-1)).toMatchObject({ state: "dead", attempts: 10 })
 })

@@ -1,4 +1,7 @@
-/** `onDead` with two releases, and with large jobs. In simulated time. */
+/**
+ * Tests `onDead`, the callback for jobs that have failed permanently: with two releases, with large jobs, and if it
+ * hangs. In simulated time.
+ */
 import { Array, Effect, Logger, Schedule, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -29,7 +32,7 @@ it("`onDead` runs although the scheduler is of a release without it", () =>
     expect(yield* deaths.get).toBe(20)
   }).pipe(simulate))
 
-it.each(["process", "worker"])("late jobs whose deaths don't fit into one commit don't stop `%s`", (how) =>
+it.each(["process", "worker"])("expired jobs too large for one commit don't block `%s`", (how) =>
   Effect.gen(function* () {
     yield* Effect.replicateEffect(jobs.add("x".repeat(50_000), { startWithin: 1 }), 8)
     yield* jobs.add("in time")
@@ -41,7 +44,7 @@ it.each(["process", "worker"])("late jobs whose deaths don't fit into one commit
   }).pipe(simulate)
 )
 
-it("an `onDead` that hangs does not keep jobs from callers of `process` that have little time", () =>
+it("an `onDead` that hangs does not block callers of `process` that have a short timeout", () =>
   Effect.gen(function* () {
     const stuck = DJobs.make("jobs", { ...options, onDead: () => Effect.never })
     yield* stuck.addMany([{ value: "bad" }, { value: "good" }])

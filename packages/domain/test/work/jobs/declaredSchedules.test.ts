@@ -1,4 +1,8 @@
-/** Versions of an application declare their schedules side by side, each process 1 ms from the store, in simulated time. */
+/**
+ * Tests which set of `declareSchedules` is in force while several versions of an application run. A process whose set
+ * was replaced opens a challenge, and its set returns if no process of the newer version responds in time. In simulated
+ * time.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -52,7 +56,7 @@ const test = (
     new Sim({ seed: 1 }).run(Effect.flatMap(deployment, body).pipe(Effect.scoped, Effect.provide(Logger.layer([]))))
   )
 
-test("old and new processes that restart side by side leave the new schedules in force", ({ expectFor, start }) =>
+test("old and new processes that keep restarting leave the new schedules in force", ({ expectFor, start }) =>
   Effect.gen(function* () {
     let stopOld = yield* start("v1")
     yield* Effect.andThen(start("v1"), expectFor("v1", 10))
@@ -80,21 +84,21 @@ test("a rollback takes effect five minutes after the last new process, and lasts
     yield* Effect.andThen(start("v3"), expectFor("v3", 360))
   }))
 
-test("a release that deletes the schedule that was added last takes effect at once", ({ expectFor, start }) =>
+test("a release that deletes the schedule that was added last takes effect immediately", ({ expectFor, start }) =>
   Effect.gen(function* () {
     yield* Effect.flatten(start("v3"))
     yield* Effect.andThen(start("v2"), expectFor("v2", 660))
     yield* Effect.andThen(start("v3"), expectFor("v3", 360))
   }))
 
-test("short processes roll back, too, although none lives to win a challenge", ({ expectFor, start }) =>
+test("short-lived processes roll back, too, although each ends before its challenge does", ({ expectFor, start }) =>
   Effect.gen(function* () {
     for (const version of ["v1", "v2"] as const) yield* Effect.flatten(start(version))
     for (let run = 0; run < 4; run++) yield* Effect.delay(Effect.flatten(start("v1")), "4 minutes")
     yield* expectFor("v1", 10)
   }))
 
-test("after an outage, the other processes have five minutes again to answer a challenge", () =>
+test("after an outage, the other processes have five minutes again to respond to a challenge", () =>
   Effect.gen(function* () {
     const failingLook = 15
     const overdue: Array<boolean> = []

@@ -1,4 +1,7 @@
-/** Planned events cost jobs and items no attempt, and a process leaves work that it can't read to those that can. */
+/**
+ * Tests that deploys, shutdowns and store moves cost jobs and queue items no attempt, and that a process leaves work
+ * that it can't decode to those that can.
+ */
 import { Clock, Deferred, Effect, Exit, Layer, Schema, Scope } from "effect"
 import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
@@ -79,7 +82,7 @@ const subjects: Record<string, Subject> = {
     ...jobs(),
     work: (value, handler) => Effect.forever(jobsOf(value).process((task, run) => handler(task, run.attempts)))
   },
-  "items without a grace": items(DQueue.make)
+  "items without a grace period": items(DQueue.make)
 }
 
 /** Returns a function that starts a process. All share one store, which is 1 ms away. */
@@ -109,7 +112,7 @@ const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown
 const one: Task = { kind: "both", n: 0, text: "" }
 
 describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
-  test("old workers leave new work to an idle new worker at once", function* () {
+  test("old workers leave new work to an idle new worker immediately", function* () {
     const start = cluster()
     const { attempts, handler, starts } = recorder()
     for (const value of [before, before, before, all, before]) {
@@ -125,7 +128,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     expect(attempts()).toEqual(Array(12).fill(1))
   })
 
-  test("an old worker passes a backlog of new work, which a new worker gets as soon as it starts", function* () {
+  test("an old worker skips a backlog of new work, which a new worker gets as soon as it starts", function* () {
     const start = cluster()
     const { attempts, ends, handler } = recorder()
     const [old, next] = [yield* start, yield* start]
@@ -154,7 +157,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     expect(attempts()).toEqual([1, 1, 1])
   })
 
-  test("a move costs no attempt", function* () {
+  test("a move of the store costs no attempt", function* () {
     const world = new World()
     const { attempts, ends, handler } = recorder(30_000)
     const run = yield* world.start("worker")
@@ -173,7 +176,7 @@ describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
       Effect.flatMap(start, (run) => Effect.andThen(Effect.forkScoped(run(work(all, handler))), Effect.sleep(200)))
     )
 
-  test("a worker that stops lets shorter work than its grace end", function* () {
+  test("a worker that stops finishes work that is shorter than its grace period", function* () {
     const start = cluster()
     const { ends, handler, starts } = recorder(4_000)
     yield* (yield* start)(add(all, one))
@@ -181,7 +184,7 @@ describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
     expect([starts.length, ends]).toEqual([1, [0]])
   })
 
-  test("longer work goes to the next worker at once, however many stops it meets", function* () {
+  test("work that exceeds the grace period goes to the next worker, and never uses an attempt", function* () {
     const start = cluster()
     const { attempts, handler } = recorder(60_000)
     yield* (yield* start)(add(all, one))
@@ -203,7 +206,7 @@ test("a handler that fails because of a move has used no attempt", function* () 
   yield* run(queue.awaitResult(id))
 })
 
-test("an item that is always too slow for its caller does not die, and lets the others pass", function* () {
+test("an item that is always too slow for its caller is no dead letter, and blocks no others", function* () {
   const run = yield* cluster()
   const queue = DQueue.make("slow", { value: Schema.Int, maxDeliveries: 1 })
   const seen: Array<number> = []

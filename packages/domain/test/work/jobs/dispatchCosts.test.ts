@@ -1,4 +1,7 @@
-/** What a worker's dispatches read and write for plain jobs, groups and flows. Simulated time makes counts exact. */
+/**
+ * Counts what a worker reads and writes for plain jobs, groups and flows. A dispatch is one commit of the worker, which
+ * completes finished jobs and takes new ones. Simulated time makes counts exact.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -80,12 +83,12 @@ it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB o
   expect([await roundTripsOf(100), await roundTripsOf(3_000), await roundTripsOf(20_000)]).toEqual([4, 4, 8])
 })
 
-it("a job of a group hands its permit on with four more cells, and one read for the dispatch", async () => {
+it("a job of a group unblocks the next with four more cells, and one read for the dispatch", async () => {
   const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
   expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
 })
 
-it("a dispatch looks at a parent once, and needs one more read for its last children", async () => {
+it("a dispatch reads a parent once, and needs one more read for its last children", async () => {
   const children = jobs.addMany(upTo(64).map((value) => ({ value })))
   const dispatches = await dispatchesOf(
     Effect.flatMap(children, (added) => jobs.add(0, { children: added.map(({ id }) => jobs.ref(id)) }))
@@ -142,12 +145,12 @@ it("an idle worker does not read again at the end of each wait", () => {
   return Effect.gen(function* () {
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportInterval: 0 })
     yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
-    // Without frequent jobs, the worker would rest.
+    // Without frequent jobs, the worker would park.
     yield* Effect.replicateEffect(Effect.andThen(run(jobs.add(1)), Effect.sleep("1 second")), 4)
     yield* Effect.sleep("3 seconds")
     reads = 0
     yield* Effect.sleep("5 seconds")
-    // Two looks of the worker, and two at the sessions.
+    // The worker polls twice for work, and twice for dead sessions.
     expect(reads).toBe(4)
   }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program))
 })

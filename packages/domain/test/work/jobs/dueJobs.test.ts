@@ -1,4 +1,4 @@
-/** Urgent jobs that are due pass a backlog of other due jobs. */
+/** Tests that delayed jobs start by priority once they are due, even behind a large backlog of other due jobs. */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -47,13 +47,13 @@ it.each(["worker", "process"] as const)(
   }
 )
 
-it("jobs pass others with a higher positive priority, and so do the latest with the default priority", async () => {
+it("due jobs overtake a backlog with a higher priority number, also with the default priority", async () => {
   const half = many(backlog / 2, { priority: 10 })
   const all = [...half, { value: "3", priority: 3 }, ...half, { value: "0" }, { value: "20", priority: 20 }]
   expect(await firstOf("process", all)).toEqual(["0", "3", "", "", ""])
 })
 
-it("an urgent job does not pass the earlier jobs of its group", async () => {
+it("an urgent job does not overtake the earlier jobs of its group", async () => {
   const all = [...many(600, { group: "g" }), { value: "urgent", group: "g", priority: -1 }]
   expect(await firstOf("process", [...many(300, { priority: 1 }), ...all])).not.toContain("urgent")
 })

@@ -1,4 +1,6 @@
-/** Where deadlines, debounces, schedules and bulk actions meet limits, groups and flows, in simulated time. */
+/**
+ * Tests how deadlines, debounces, schedules and bulk actions interact with limits, groups and flows, in simulated time.
+ */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schedule from "effect/Schedule"
@@ -17,7 +19,7 @@ const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.spaced("
 const many = (length: number, options: DJobs.AddOptions) =>
   jobs.addMany(Array.from({ length }, () => ({ value: "one of many", ...options })))
 
-/** Starts a worker whose handlers fail for the values that `fails` selects. Returns the values that it has got. */
+/** Starts a worker whose handlers fail for the values that `fails` selects. Returns the values that it has received. */
 const work = (fails = (_value: string, _run: DJobs.Run) => false, millis = 0) => {
   const log: Array<string> = []
   const handler = (value: string, run: DJobs.Run) => {
@@ -50,7 +52,7 @@ for (const owner of ["queue", "group"]) {
   })
 }
 
-simulate("a debounced job that has waited for `maxWait` keeps its place while its group holds it", function* () {
+simulate("a debounced job past its `maxWait` is not starved while its group is rate-limited", function* () {
   const group = { key: "g", rateLimit: { max: 1, per: "3 seconds" } } as const
   const log = yield* work()
   for (let second = 0; second < 15; second++) {
@@ -61,7 +63,7 @@ simulate("a debounced job that has waited for `maxWait` keeps its place while it
   expect(log).toContain("debounced")
 })
 
-simulate("the deadline of a value that replaces an overdue debounced job counts from now", function* () {
+simulate("`startWithin` counts from now if a debounced add replaces an overdue job", function* () {
   const options = { id: "d", onDuplicate: "debounce", delay: 1_000, maxWait: 2_000 } as const
   yield* jobs.add("old", options)
   yield* Effect.delay(jobs.add("new", { ...options, startWithin: 5_000 }), "1 minute")
@@ -82,13 +84,13 @@ simulate("an old job of a schedule that is retried does not hold up the schedule
   expect((yield* jobs.counts).completed).toBeGreaterThanOrEqual(6)
 })
 
-simulate("`removeAll` spares the blocked jobs of a held group, which move up because of it", function* () {
+simulate("`removeAll` skips the jobs of a held group that its own removals unblock", function* () {
   yield* many(10, { group: "g" })
   yield* jobs.group("g").hold("1 hour")
   expect(yield* jobs.removeAll({ state: ["waiting", "delayed"] })).toBe(1)
 })
 
-simulate("`cancelAll` spares the blocked jobs of a group that workers start meanwhile", function* () {
+simulate("`cancelAll` skips the blocked jobs of a group that workers start meanwhile", function* () {
   yield* many(10, { group: "g" })
   yield* work(undefined, 60_000)
   yield* Effect.sleep(500)
@@ -109,14 +111,14 @@ const addFlow = Effect.gen(function* () {
   yield* Effect.all([add("aa", ["aaa", "aab"]), add("ab", ["aba", "abb"]), add("a", ["aa", "ab"])])
 })
 
-simulate("`retryAll` starts no parent without the children that it retries, too", function* () {
+simulate("after `retryAll` of a cancelled flow, parents still wait for their children", function* () {
   yield* addFlow
   expect(yield* jobs.cancelAll({ flow: "a" })).toBe(7)
   expect(yield* jobs.retryAll("cancelled")).toBe(7)
   expect(yield* drain(jobs)).toEqual(["aaa", "aab", "aba", "abb", "aa", "ab", "a"])
 })
 
-simulate("`retryAll` finds the children of a dead parent in another state, if they match", function* () {
+simulate("`retryAll` retries dead parents with those cancelled children that match its filter", function* () {
   yield* addFlow
   yield* Effect.forEach(["aaa", "aba"], jobs.cancel)
   yield* drain(jobs)
@@ -124,7 +126,7 @@ simulate("`retryAll` finds the children of a dead parent in another state, if th
   yield* expectStates(jobs, { aaa: "waiting", aa: "blocked", aba: "cancelled", ab: "waiting", a: "blocked" })
 })
 
-simulate("a schedule is neither a child nor a flow", function* () {
+simulate("a schedule's id is rejected as a child and as a flow", function* () {
   yield* jobs.repeat("daily", "1 day", "report")
   yield* expectRefusal(jobs.add("parent", { children: [jobs.ref("daily")] }), "InvalidInput", /to wait for/)
   yield* expectRefusal(jobs.cancelAll({ flow: "daily" }), "InvalidInput", /belongs to a schedule/)
@@ -132,7 +134,7 @@ simulate("a schedule is neither a child nor a flow", function* () {
 
 const parents = DJobs.make("parents", { value: Schema.String })
 
-simulate("the child of a removed parent does not stand in for one with its id in another queue", function* () {
+simulate("the child of a removed parent does not count as one with its id in another queue", function* () {
   const others = DJobs.make("others", { value: Schema.String })
   for (const queue of [jobs, others]) {
     yield* Effect.andThen(parents.remove("parent"), queue.add("child", { id: "child" }))
@@ -142,7 +144,7 @@ simulate("the child of a removed parent does not stand in for one with its id in
   yield* expectStates(parents, { parent: "blocked" })
 })
 
-simulate("the running child of a removed parent does not stand in for the next job with its id", function* () {
+simulate("the running child of a removed parent does not count as the next job with its id", function* () {
   const addFlow = Effect.andThen(
     jobs.add("child", { id: "child" }),
     parents.add("parent", { id: "parent", children: [jobs.ref("child")] })
@@ -154,7 +156,7 @@ simulate("the running child of a removed parent does not stand in for the next j
   yield* expectStates(parents, { parent: "waiting" })
 })
 
-simulate("a sweep removes no job that is kept for ever", function* () {
+simulate("`sweepJobs` removes no job whose retention is infinite", function* () {
   const sweep = (keepMillis: number) =>
     Operation.make(Store, "sweep", (tx) => {
       storeRetention(tx, jobs.name, [{ state: "cancelled", keepMillis, maxCount: Infinity, sweepMillis: keepMillis }])

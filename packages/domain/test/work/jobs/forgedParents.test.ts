@@ -1,4 +1,6 @@
-/** Whoever may write a queue can forge the parents of its jobs. */
+/**
+ * A user who may write a queue can forge the parents of its jobs. Tests that this reveals nothing about other queues.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -11,7 +13,7 @@ import * as Operation from "../../../src/stm/operations/Operation.ts"
 const mine = DJobs.make("mine", { value: Schema.Int })
 const others = DJobs.make("others", { value: Schema.Int })
 
-it("forged parents don't tell which jobs of another queue wait", () =>
+it("forged parents don't reveal which jobs of another queue wait", () =>
   Effect.gen(function* () {
     yield* others.add(0, { id: "child" })
     yield* others.add(0, { id: "waits", children: [others.ref("child")] })

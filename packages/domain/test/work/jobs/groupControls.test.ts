@@ -1,4 +1,7 @@
-/** The controls of groups with workers in many processes, 1 ms away from their store, in simulated time. */
+/**
+ * Tests the pauses, holds and rate limits of job groups, with workers in many processes, 1 ms away from their store, in
+ * simulated time.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -47,7 +50,7 @@ it.each([
   { concurrency: 30, runMillis: 5, max: 10 },
   { concurrency: 30, runMillis: 2_500, max: 10 },
   { concurrency: 16, runMillis: 20, max: 70 }
-])("workers keep the rate limit of a group, and use it up: %o", ({ concurrency, max, runMillis }) =>
+])("workers reach the rate limit of a group, and never exceed it: %o", ({ concurrency, max, runMillis }) =>
   simulate(
     Effect.gen(function* () {
       const { add, startsOf } = yield* start(4, 8, runMillis)

@@ -1,4 +1,7 @@
-/** The list of idle workers: whom a job wakes, and what the end of a session does. */
+/**
+ * Tests `IdleWorkers`, the stored list of a queue's idle workers: which one a job wakes, and what the end of a session
+ * does.
+ */
 import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"

@@ -1,4 +1,7 @@
-/** Where two features of jobs meet. The store is 1 ms away and has small limits, and the time is simulated. */
+/**
+ * Tests edge cases in which two features of jobs interact, or work exceeds the size of one commit. The store is 1 ms
+ * away and has small limits, and the time is simulated.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -52,7 +55,7 @@ test("a transaction cannot wait for a job that it adds again, retries or replace
     }
   }))
 
-test("a run that is put off is not logged as a failure, unless that was undone", (log) =>
+test("a postponed run is not logged as a failure, unless the `postpone` was rolled back", (log) =>
   Effect.gen(function* () {
     const jobs = make("jobs")
     yield* jobs.add("")
@@ -92,7 +95,7 @@ test("`process` finds a due child behind more due parents than one commit takes"
     expect(yield* jobs.process(Effect.succeed)).toBe("child")
   }))
 
-test("a time of a schedule that `process` has skipped gives no job later", () =>
+test("an occurrence of a schedule that `process` has skipped adds no job later", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
     const start = (yield* Clock.currentTimeMillis) + 1_000
@@ -122,7 +125,7 @@ for (const options of [{ keepDead: 1 }, { maxDead: 0 }]) {
       expect([(yield* jobs.counts).dead, (yield* parents.counts).dead]).toEqual([0, 12])
     }))
 
-  test(`a worker with ${Object.keys(options)[0]} goes on if a single job cannot be removed`, (log) =>
+  test(`a worker with ${Object.keys(options)[0]} continues if a single job cannot be removed`, (log) =>
     Effect.gen(function* () {
       const jobs = make("jobs", options)
       yield* addDeadChildren(make("jobs"), 12, 1)
@@ -170,7 +173,7 @@ test("jobs of many groups that are due together become ready in a few round trip
     expect(((yield* Clock.currentTimeMillis) - before) / 2).toBeLessThan(50)
   }))
 
-test("a worker goes on after it has taken more large jobs that it cannot read than one commit can delay", () =>
+test("a worker continues after taking more large, undecodable jobs than one commit can set aside", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
     for (const value of [...idsOf(12).map(() => large), "short"]) yield* jobs.add(value)
@@ -179,7 +182,7 @@ test("a worker goes on after it has taken more large jobs that it cannot read th
     expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 0, delayed: 12 })
   }))
 
-test("a worker that is stopped while it takes many large jobs returns them all", () =>
+test("a worker that is stopped while it takes many large jobs requeues them all", () =>
   Effect.gen(function* () {
     for (let millis = 4; millis < 30; millis += 4) {
       // Jobs that were often interrupted back off, so each worker gets new ones.

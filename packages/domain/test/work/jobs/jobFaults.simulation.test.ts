@@ -1,4 +1,7 @@
-/** Workers, producers and an operator on simulated nodes, with every kind of fault. A failure prints its seed. */
+/**
+ * Workers, producers and an operator on simulated nodes, with every kind of fault. Each job must be done, and its
+ * transaction must commit once. A failure prints its seed.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
@@ -17,7 +20,7 @@ import { makeEdgeFinder, type SessionEdge } from "../../support/sessionEdges.ts"
 
 const runs = isFullScale ? 200 : 2
 const jobsPerNode = 20
-/** With this lease, workers begin and end their rests in the time in which the cluster has its kills and cuts. */
+/** With this lease, workers park and wake up while the cluster still has its kills and partitions. */
 const restLeaseMillis = 1_000
 const nodes = ["node1", "node2", "node3"]
 
@@ -59,7 +62,7 @@ const allDone = Effect.gen(function* () {
   return (yield* ledger.size) === nodes.length * jobsPerNode && active + dead + delayed + waiting === 0
 })
 
-/** A kill just before or after the commit at an edge of a session. */
+/** A kill just before or after the commit that opens or closes a session. */
 interface EdgeKill {
   readonly edge: SessionEdge
   readonly isLost: boolean
@@ -159,7 +162,7 @@ it(
 it("with kills and partitions, every job is done, and booked once", scenario({}, true), 600_000)
 
 it(
-  "so it is if workers rest between the jobs, and die as they open or close a session",
+  "every job is done if workers park between jobs, and die as they open or close a session",
   scenario({ kills: 6 }, true, true),
   600_000
 )

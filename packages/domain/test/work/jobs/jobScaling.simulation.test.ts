@@ -24,7 +24,7 @@ import { Sim } from "../../../testing/Sim.ts"
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
-/** Frequent jobs keep a queue's only worker awake. A later worker finds a scheduler, and so does not rest. */
+/** Frequent jobs keep a queue's only worker awake. A later worker finds a scheduler, and so does not park. */
 const wakeFirstWorker = Effect.replicateEffect(Effect.andThen(jobs.add(-1), Effect.sleep(50)), 4)
 
 /**
@@ -169,7 +169,7 @@ it.each([1, 16])("a job wakes one of %i idle workers", (count) =>
   )
 )
 
-it("no job starts after a pause, paused workers rest, and a hold that has ended costs nothing", () =>
+it("no job starts after a pause, paused workers idle, and a hold that has ended costs nothing", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(4)
@@ -194,7 +194,7 @@ it("no job starts after a pause, paused workers rest, and a hold that has ended 
     })
   ))
 
-it("workers in many processes keep a maxActive that is set while they run", () =>
+it("workers in many processes obey a maxActive that is set while they run", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started } = yield* start(8)
@@ -218,7 +218,7 @@ it("workers don't race for delayed jobs", () =>
     })
   ))
 
-it("resting workers race only for the first of frequent delayed jobs", () =>
+it("parked workers race only for the first of frequent delayed jobs", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(8, { isParked: true })
@@ -231,7 +231,7 @@ it("resting workers race only for the first of frequent delayed jobs", () =>
     })
   ))
 
-it("workers that a backlog has woken from their rest start it in order, and no job after a pause", () =>
+it("parked workers that a backlog has woken start it in order, and no job after a pause", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started } = yield* start(4, { isParked: true })
@@ -245,7 +245,7 @@ it("workers that a backlog has woken from their rest start it in order, and no j
     })
   ))
 
-it.each([1, 3])("a delayed job is on time right after a job has ended the rest of %i workers", (count) =>
+it.each([1, 3])("a delayed job is on time right after a job has woken %i parked workers", (count) =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(count, { isParked: true })
@@ -266,7 +266,7 @@ it("a worker finds its jobs if the reply does not name them", () =>
     })
   ))
 
-it("a worker that stops passes its wake-up on, and so does a scheduler its role", () =>
+it("a worker that stops hands its wake-up or its scheduler role to another", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(3)
@@ -308,7 +308,7 @@ it("a worker takes the role of a late scheduler only if that one makes no progre
       stuck.calls.isDead = true
       const before = yield* claimed
       const ids = yield* Effect.forEach(upTo(2), (n) => producer.run(jobs.add(n, { delay: 100 })))
-      // The standby looks after half a lease, and again a second later. The first job has changed by then.
+      // The standby checks after half a lease, and again a second later. The first job has changed by then.
       yield* Effect.sleep("5400 millis")
       yield* producer.run(jobs.remove(ids[0]!))
       yield* Effect.sleep("1 second")
@@ -348,7 +348,7 @@ it("after a new epoch, idle workers are woken again, and running jobs are done",
     })
   ))
 
-it("jobs that the store has just handed out can be exported, migrated and removed", () =>
+it("jobs that a worker has just taken can be exported, migrated and removed", () =>
   simulate(
     Effect.gen(function* () {
       const { open, producer } = yield* start(0)
@@ -375,7 +375,7 @@ it("jobs that the store has just handed out can be exported, migrated and remove
     })
   ))
 
-it("counts takes one round trip beside busy workers", () =>
+it("`counts` takes one round trip while workers are busy", () =>
   simulate(
     Effect.gen(function* () {
       const { producer } = yield* start(8)
@@ -437,7 +437,7 @@ it("a take whose outcome was unknown is undone, also if the read cache is older"
     })
   ))
 
-it("the end of the grace is no failure of a job, also if the worker still undoes a take", () =>
+it("the end of the grace period does not fail a job, also if the worker still undoes a take", () =>
   simulate(
     Effect.gen(function* () {
       const { network, run } = yield* withLostReplies()
@@ -454,7 +454,7 @@ it("the end of the grace is no failure of a job, also if the worker still undoes
     })
   ))
 
-it("runs have different names, also if an older transaction goes on between them", () => {
+it("`startMillis` is unique for each run, also if an older transaction runs in between", () => {
   const store = { clientId: "engine" }
   // `startMillis` uses only these three members.
   const at = (millis: number) => {

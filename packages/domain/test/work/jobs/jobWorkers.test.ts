@@ -1,6 +1,6 @@
 /**
- * Workers of job queues that have nothing to do, whose process dies, or whose store is busy: so many commits wait for it
- * that no more may (`maxQueuedRequests`).
+ * Tests workers of job queues that have nothing to do, whose process dies, or whose store is busy: its queue of commits
+ * has reached `maxQueuedRequests`.
  */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
@@ -39,7 +39,7 @@ const makeStore = () => {
     commit: (requests) => Effect.andThen(Deferred.await(isFree), memory.commit(requests))
   })
   const free = Effect.suspend(() => Deferred.succeed(isFree, undefined))
-  /** Runs `self` while as many commits wait as may. */
+  /** Runs `self` while the queue of commits is full. */
   const whileBusy = <A, E, R>(self: Effect.Effect<A, E, R>) =>
     Effect.gen(function* () {
       isFree = Deferred.makeUnsafe()
@@ -65,7 +65,7 @@ const makeStore = () => {
   return { run, whileBusy }
 }
 
-it("a worker goes on after it could not take a job", () => {
+it("a worker continues after a busy store has refused its take", () => {
   const { run, whileBusy } = makeStore()
   return run(
     Effect.gen(function* () {
@@ -175,7 +175,7 @@ it("an idle worker sleeps until it has something to do, so that tests can skip d
     )
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise))
 
-/** The session is removed, as if the process had died. All workers go on as those of another process. */
+/** The session is removed, as if the process had died. All workers continue as those of another process. */
 const die = Effect.gen(function* () {
   const session = yield* Sessions.current(Store)
   expect(yield* Sessions.remove(Store, session.id, 0)).toBe(true)
@@ -183,8 +183,8 @@ const die = Effect.gen(function* () {
 })
 
 /**
- * Runs jobs that take so many seconds, 0 for ever. Each time when `killers` are active, the process dies a second later.
- * Ends when one of these is dead, or after so many deaths.
+ * Runs jobs that take the given seconds (0 means forever). Whenever all `killers` are active, the process dies a second
+ * later. Ends when one of those jobs is dead, or after `maxDeaths` deaths.
  */
 const runUntilDead = (seconds: ReadonlyArray<number>, killers: ReadonlyArray<string>, maxDeaths = 100) =>
   Effect.gen(function* () {
@@ -213,7 +213,7 @@ const withoutHeartbeats = <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>)
     Effect.runPromise
   )
 
-it("a job that keeps killing its process ends as the only dead one, whatever ran beside it", () =>
+it("a job that keeps killing its process ends as the only dead one, whatever ran with it", () =>
   withoutHeartbeats(
     Effect.gen(function* () {
       expect(yield* runUntilDead([5, 60, 0, 600, 5], ["2"])).toEqual(["2"])

@@ -1,4 +1,7 @@
-/** Situations in which other job queues lose or repeat work. The store is in memory, and the clock is simulated. */
+/**
+ * Tests situations in which other job queue libraries lose or repeat work. The store is in memory, and the clock is
+ * simulated.
+ */
 import { expect, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -41,7 +44,7 @@ test("a dead child that is retried keeps its id and its flow, and is not removed
     expect(yield* drain(jobs, same)).toEqual(["child", "parent"])
   }))
 
-test("a removal frees an id with `uniqueFor`, a cancel or a death does not, and a dropped value starts none", () =>
+test("`uniqueFor` ends with a removal, survives a cancel or a death, and is ignored for a dropped add", () =>
   Effect.gen(function* () {
     const jobs = make()
     const add = (id: string) => Effect.map(jobs.submit(0, { id, uniqueFor: "1 day" }), ({ outcome }) => outcome)
@@ -93,7 +96,7 @@ test("a tenant's wake-up that fails is retried, although later ones were set dur
     expect(yield* wakeUps.jobs.counts).toMatchObject({ delayed: 1, blocked: 1 })
   }))
 
-test("a due retry and a freed parent start behind the jobs that were ready before them", () =>
+test("a due retry and an unblocked parent start behind the jobs that were ready before them", () =>
   Effect.gen(function* () {
     const jobs = make({ retry: Schedule.spaced(10) })
     yield* Effect.andThen(jobs.add(0, { id: "retry" }), failNext(jobs))
@@ -103,7 +106,7 @@ test("a due retry and a freed parent start behind the jobs that were ready befor
     expect(yield* drain(jobs, same)).toEqual(["early", "parent", "retry", "late"])
   }))
 
-test("schedules and limits that a process sets again at its start take a shorter interval, and keep a pause and the count of starts", () =>
+test("setting a schedule and a rate limit again applies the new intervals, and keeps a pause and past starts", () =>
   Effect.gen(function* () {
     const jobs = make()
     const start = (times: number) =>

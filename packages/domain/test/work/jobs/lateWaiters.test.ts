@@ -1,4 +1,7 @@
-/** A caller of `awaitResult` in a slow process looks again only after later jobs with the same id have ended, too. */
+/**
+ * Tests `awaitResult` in a slow process, which checks again only after later jobs with the same id have ended, too. The
+ * waiter must never get the result of another job.
+ */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Schema } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -17,7 +20,10 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
   const step = (n: number) =>
     n % 2 === 0 ? jobs.process((value) => Effect.as(add(n + 1), value)) : Effect.tap(runOne, add(n + 1))
 
-  /** Waits for job 0 while that job and `later` others run. Returns the answer, and how many outcomes are stored. */
+  /**
+   * Waits for job 0 while that job and `later` others run. Returns the waiter's result, and how many outcomes are
+   * stored.
+   */
   const play = Effect.fnUntraced(function* (later: number) {
     const server = MemoryBackend.make()
     const [isReachable, isWaiting] = [yield* Latch.make(true), yield* Latch.make()]
@@ -43,17 +49,17 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
     return { answer, stored }
   }, Effect.scoped)
 
-  it.live.each([1, 2, 3, maxOutcomes])("it gets the result of its own job after %i later ones", (later) =>
+  it.live.each([1, 2, 3, maxOutcomes])("a waiter gets its own job's result after %i later ones", (later) =>
     Effect.map(play(later), (seen) => expect(seen).toEqual({ answer: 0, stored: later }))
   )
 
-  it.live("it gets `gone` if its outcome is no longer kept", () =>
+  it.live("a waiter gets `gone` if its outcome is no longer kept", () =>
     Effect.map(play(maxOutcomes + 1), (seen) => expect(seen).toEqual({ answer: "gone", stored: maxOutcomes }))
   )
 })
 
 it.live.each(["completed", "delayed"])(
-  "it gets `gone` if its job left no trace, and a new job with the id is %s",
+  "a waiter gets `gone` if its job left no trace, and a new job with the id is %s",
   (state) =>
     Effect.gen(function* () {
       const jobs = DJobs.make("jobs", { value: Schema.Int, result: Schema.Int, keepCompleted: 0 })

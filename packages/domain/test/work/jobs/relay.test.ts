@@ -1,4 +1,7 @@
-/** The relay of the inbox in simulated time. Its rows come as from a restore. `inbox.laws.test.ts` adds them by SQL. */
+/**
+ * Tests how workers relay rows from the inbox into a job queue, in simulated time. The rows are written directly, as by
+ * a restore. `inbox.laws.test.ts` adds them by SQL.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Logger, Schema, type Scope } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -45,7 +48,7 @@ it("a late relay adds no second job, although the first one has ended and its id
     assert.deepStrictEqual(sent, ["hello"])
   }).pipe(simulated))
 
-it("a row that is too large to be refused stays, and does not end the worker", () =>
+it("a row that is too large to be marked as refused stays, and does not end the worker", () =>
   Effect.gen(function* () {
     const valueBytes = 20_000
     const { run } = yield* openProcess(remote(MemoryBackend.make({ limits: { valueBytes } })))
@@ -61,7 +64,7 @@ it("a row that is too large to be refused stays, and does not end the worker", (
     assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))
 
-it("`process` relays a row that arrives while it waits, and still tells its caller of the wait", () =>
+it("`process` relays a row that arrives while it waits, and still calls `OnWait`", () =>
   Effect.gen(function* () {
     // Like the rows of a restore, these rows come without a notification.
     const inbox = { call: () => ({ strings: [], values: [] }), watch: () => Effect.void }
@@ -79,7 +82,7 @@ it("`process` relays a row that arrives while it waits, and still tells its call
     assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))
 
-it("callers of `process` that wait in line relay a row, although the first of them never waits long", () =>
+it("queued callers of `process` relay a row, although the first of them never waits long", () =>
   Effect.gen(function* () {
     const inbox = { call: () => ({ strings: [], values: [] }), watch: () => Effect.void }
     const { run } = yield* openProcess({ ...remote(MemoryBackend.make()), inbox })

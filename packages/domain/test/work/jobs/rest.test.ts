@@ -1,4 +1,8 @@
-/** Workers that rest: they make no call, and all that their ticks do still happens in time. In simulated time. */
+/**
+ * Tests parked workers (`Parker.ts`). They make no call to the store, yet delays, retention and recovery still happen
+ * on time. The scheduler is the one worker that does such timed work for a queue. `warmUp` adds enough jobs to keep a
+ * worker active. In simulated time.
+ */
 import { Clock, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect } from "vitest"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
@@ -29,7 +33,7 @@ import {
   type World
 } from "./restingWorld.ts"
 
-describe("a resting worker makes no call", () => {
+describe("a parked worker makes no call", () => {
   test("after its start, and commits nothing if the queue has its options", function* ({ callsIn, note, open, start }) {
     yield* start(mails.worker(note))
     const { run } = yield* open
@@ -38,7 +42,7 @@ describe("a resting worker makes no call", () => {
     expect(started).toEqual({ reads: 3, commits: 0 })
   })
 
-  test("after jobs, beside other workers", function* ({ callsIn, note, run, start, starts }) {
+  test("after it has run jobs with other workers", function* ({ callsIn, note, run, start, starts }) {
     yield* start(mails.worker(note))
     yield* start(mails.worker(note, { concurrency: 4 }))
     yield* start(
@@ -63,7 +67,7 @@ describe("a resting worker makes no call", () => {
     expect(inRoundTrips(yield* millisUntil("held", mails.resume))).toBe(1 + 4)
   })
 
-  test("in a queue that was paused during its shift", function* ({ callsIn, note, run, start }) {
+  test("in a queue that was paused while it was active", function* ({ callsIn, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause, mails.add("held")]))
     yield* untilIdle
@@ -88,7 +92,7 @@ describe("a resting worker makes no call", () => {
     expect((starts.get("b")! - starts.get("a")!) / second).toBeCloseTo(2 * 3_600, 0)
   })
 
-  test("until a delayed job is due, which starts at most a round trip later than in a shift", function* (world) {
+  test("until a delayed job is due, which starts at most a round trip later than if active", function* (world) {
     const { callsIn, note, run, start, starts } = world
     yield* start(mails.worker(note))
     yield* run(warmUp)
@@ -106,7 +110,7 @@ describe("a resting worker makes no call", () => {
   })
 })
 
-describe("the cost of a rest", () => {
+describe("the latency of a parked worker", () => {
   test("the first job starts in 3 round trips, and frequent ones in 2", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(warmUp), untilIdle)
@@ -122,7 +126,7 @@ describe("the cost of a rest", () => {
   })
 })
 
-describe("a worker does not rest", () => {
+describe("a worker does not park", () => {
   const staysAwake = Effect.fnUntraced(function* ({ hasScheduler }: World) {
     yield* Effect.sleep(140 * second)
     expect(yield* hasScheduler).toBe(true)
@@ -141,7 +145,7 @@ describe("a worker does not rest", () => {
     expect(inRoundTrips((yield* millisUntil("short", mails.add("short"))) - takeDelayMillis)).toBe(2)
   })
 
-  test("while a handler has lent its place", function* ({ millisUntil, note, start }) {
+  test("while a handler has lent its slot", function* ({ millisUntil, note, start }) {
     const lend = Effect.flatMap(LendSlot, (lend) => lend(Effect.sleep(2 * minute)))
     yield* start(mails.worker((name) => Effect.andThen(lend, note(name))))
     expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
@@ -218,7 +222,7 @@ describe("a worker does not rest", () => {
   })
 })
 
-describe("a resting worker", () => {
+describe("a parked worker", () => {
   const cancelled = (jobs: typeof mails, id: string) =>
     Effect.andThen(jobs.add(id, { id, delay: day }), jobs.cancel(id))
 
@@ -246,7 +250,7 @@ describe("a resting worker", () => {
     expect([state.inboxWatches, [...state.followed].filter((start) => start.startsWith(queue))]).toEqual([1, [queue]])
   })
 
-  test("wakes no other worker when it begins to rest, and leaves it the role when it wakes", function* (world) {
+  test("wakes no other worker when it parks, and does not replace the scheduler when it wakes", function* (world) {
     const { idleKeys, note, roleVersion, run, start } = world
     yield* start(
       mails.worker((name) => (name === "long" ? Effect.sleep(hour) : note(name)), { concurrency: 2, grace: 0 })
@@ -278,7 +282,7 @@ describe("a resting worker", () => {
     expect(yield* run(jobs.counts)).toMatchObject({ cancelled: 1 })
   })
 
-  test("stores how long it keeps jobs, for the time after its end", function* ({ note, run, start }) {
+  test("stores its retention, so that jobs are removed after it has stopped", function* ({ note, run, start }) {
     yield* run(cancelled(mails, "a"))
     for (const keepCancelled of [1_000 * day, hour])
       yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
@@ -295,7 +299,7 @@ describe("a resting worker", () => {
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
   })
 
-  test("leaves a newer worker its longer retention, though it has stored none itself", function* (world) {
+  test("does not overwrite a newer worker's longer retention, though it stored none itself", function* (world) {
     const startWith = (keepCancelled: number) =>
       world.start(DJobs.make("mails", { value, keepCancelled }).worker(world.note))
     yield* Effect.replicateEffect(startWith(hour), 2)
@@ -314,7 +318,7 @@ describe("a resting worker", () => {
       expect(yield* world.run(mails.counts)).toMatchObject({ cancelled: 1 })
     })
 
-  test("rests beside a worker that keeps one state longer, and another shorter", function* (world) {
+  test("stays parked if another worker keeps one state longer, and one shorter", function* (world) {
     yield* world.start(DJobs.make("mails", { value, keepCancelled: day, keepDead: hour }).worker(world.note))
     yield* world.start(DJobs.make("mails", { value, keepCancelled: hour, keepDead: day }).worker(world.note))
     expect(yield* world.callsIn(Effect.sleep(10 * second))).toEqual(none)
@@ -344,7 +348,7 @@ describe("a resting worker", () => {
     expect([...starts.keys()]).toEqual(["dead"])
   })
 
-  test("without `onDead` removes the deaths that nobody has wanted for a week", function* ({ note, run, start }) {
+  test("without `onDead` removes the deaths that nobody has handled for a week", function* ({ note, run, start }) {
     yield* Effect.flatMap(start(DJobs.make("mails", { value, onDead: note }).worker(note)), Fiber.interrupt)
     yield* run(kill)
     yield* start(mails.worker(note))
@@ -353,7 +357,7 @@ describe("a resting worker", () => {
   })
 })
 
-test("a new worker takes the role of the scheduler, so that its options rule", function* ({ note, run, start }) {
+test("a new worker becomes the scheduler, so that its options apply", function* ({ note, run, start }) {
   const keeping = (keepCompleted: number) => DJobs.make("mails", { value, keepCompleted })
   yield* start(keeping(10 * second).worker(note))
   yield* Effect.andThen(run(mails.add("a")), Effect.sleep(second))
@@ -395,7 +399,7 @@ test("a new worker makes due jobs ready before its first take", function* ({ not
 })
 
 describe("of two idle workers, the first", () => {
-  /** Starts both in a shift. A job wakes the first, and the second is the scheduler. */
+  /** Starts two active workers. A job wakes the first, and the second is the scheduler. */
   const startBoth = Effect.fnUntraced(function* ({ note, open, run, start }: World, permits?: SharedPermits) {
     const first = yield* open
     const options = { concurrency: 1, permits }
@@ -406,26 +410,26 @@ describe("of two idle workers, the first", () => {
   /** The scheduler would find the job only in its next tick. */
   const promptly = 10 * roundTripMillis
 
-  test("passes on a wake-up that it has not heard when it stops", function* (world) {
+  test("hands over a wake-up that it has missed, when it stops", function* (world) {
     const { state, stop } = yield* startBoth(world)
     state.isDeaf = true
     expect(yield* world.millisUntil("a", Effect.andThen(mails.add("a"), stop))).toBeLessThan(promptly)
   })
 
-  test("passes on a wake-up from a pause when it stops", function* (world) {
+  test("hands over a wake-up that came during a pause, when it stops", function* (world) {
     const { stop } = yield* startBoth(world)
     yield* world.run(Effect.all([mails.pause, mails.add("a"), Effect.sleep(promptly), stop]))
     expect(yield* world.millisUntil("a", mails.resume)).toBeLessThan(promptly)
   })
 
-  test("passes on a wake-up for which it has no permit", function* (world) {
+  test("hands over a wake-up for which it has no permit", function* (world) {
     const permits = new SharedPermits(1)
     yield* startBoth(world, permits)
     permits.occupy(1)
     expect(yield* world.millisUntil("a", mails.add("a"))).toBeLessThan(promptly)
   })
 
-  test("leaves the second its role when it stops", function* (world) {
+  test("leaves the second as the scheduler when it stops", function* (world) {
     const { stop } = yield* startBoth(world)
     const before = yield* world.roleVersion
     yield* Effect.andThen(stop, Effect.sleep(second))
@@ -433,7 +437,7 @@ describe("of two idle workers, the first", () => {
   })
 })
 
-test("a worker that has got all its jobs leaves the idle workers", function* ({ idleKeys, note, open, run, start }) {
+test("a worker without a free slot leaves the list of idle workers", function* ({ idleKeys, note, open, run, start }) {
   const older = yield* Effect.replicateEffect(open, 3)
   for (const each of older) yield* Effect.forkScoped(each.run(mails.worker(note)))
   yield* run(warmUp)
@@ -452,7 +456,7 @@ test("a scheduler with a backlog and no idle worker commits only heartbeats", fu
 const firstSeed = chooseSeed()
 
 for (let seed = firstSeed; seed < firstSeed + (isFullScale ? 200 : 4); seed++) {
-  test(`each job is done in time, with kills at the edges of a rest (WEFT_SEED=${seed})`, function* (world) {
+  test(`each job is done in time, with kills as workers park or wake (WEFT_SEED=${seed})`, function* (world) {
     const { callsIn, note, open, run, starts } = world
     const random = new Prng(seed)
     const handler = (name: string) => Effect.delay(note(name), random.pick([0, 30, 500]))
@@ -462,7 +466,7 @@ for (let seed = firstSeed; seed < firstSeed + (isFullScale ? 200 : 4); seed++) {
     const workers = yield* Effect.replicateEffect(startWorker, 2)
     for (let round = 0; round < 5; round++) {
       if (random.chance(0.5)) yield* run(warmUp)
-      // A shift is brief after a pause of 2.5 seconds. Any other ends after 10 to 12.5 seconds.
+      // An active period is brief after a pause of 2.5 seconds. Any other ends after 10 to 12.5 seconds.
       const pause = random.pick([0.1, 1, 2.5, 10, 12.5, 200]) * second + random.between(0, 150)
       const delay = random.pick([0, 0, pause])
       const kill = Effect.suspend(() => {

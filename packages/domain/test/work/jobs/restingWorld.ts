@@ -1,4 +1,7 @@
-/** Processes with workers around one store, in simulated time. For the tests of rests and of brief shifts. */
+/**
+ * Processes with workers around one store, in simulated time. For the tests of parked workers and of brief active
+ * periods.
+ */
 import { Clock, Effect, Latch, Logger, Schema, type Scope, Stream } from "effect"
 import { it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
@@ -43,9 +46,9 @@ const makeWorld = Effect.fnUntraced(function* () {
   const counts = { reads: 0, commits: 0 }
   const starts = new Map<string, number>()
   const isOver = Latch.makeUnsafe()
-  /** Starts a process whose calls take so many milliseconds to reach the store. */
+  /** Starts a process whose calls take this many milliseconds to reach the store. */
   const openAt = (oneWayMillis: number) => {
-    /** A deaf process hears of no change. */
+    /** A deaf process receives no change notifications. */
     const state = {
       isKilled: false,
       isDeaf: false,
@@ -106,7 +109,7 @@ const makeWorld = Effect.fnUntraced(function* () {
       () => Object.values(prefixes).flatMap((start) => server.sync!.range({ start, end: prefixEnd(start) })).length
     ),
     hasScheduler: has(cells.scheduler),
-    /** Changes whenever a worker takes the role. */
+    /** Changes whenever a worker becomes the scheduler. */
     roleVersion: Effect.map(server.read({ keys: [cells.scheduler], ranges: [] }), ({ cells }) => cells[0]?.version),
     idleKeys: Effect.sync(() => {
       const { list } = cells.idleWorkers

@@ -1,5 +1,5 @@
 /**
- * Random programs of running jobs at sparse and dense rhythms, with workers at different distances from the store. It
+ * Random programs that run jobs at low and high arrival rates, with workers at different distances from the store. It
  * needs no model of the queue, and checks laws that hold for any program:
  *
  * - Prompt: no job is ready for longer than 50 ms and a few round trips while a worker has capacity.
@@ -54,7 +54,7 @@ interface Job {
   readonly failsOnce: boolean
   /** From when it can start. `Infinity` while it runs, waits for its group, or is done. */
   readyAt: number
-  /** By when the scheduler must know of it, if it was added with a delay beside a backlog. */
+  /** By when the scheduler must know of it, if it was added with a delay during a backlog. */
   noticedAt?: number
   runs: number
   isDone: boolean
@@ -128,7 +128,7 @@ class Program {
   /** Runs before a job starts. */
   private checkSpread(job: Job, worker: Worker): void {
     const since = job.readyAt - promptMillis
-    // A take is blind. So one that is on its way for another job, or after a completion, may get this job, too.
+    // A take is blind. So one that is in flight for another job, or after a completion, may get this job, too.
     const isAlone = this.arrivals.filter((at) => at > since && at <= this.now).length === 1 && worker.endedAt < since
     if (!isAlone || this.troubleUntil > since) return
     const empty = this.workersOf(job.queue).filter(({ isEmptySince }) => isEmptySince < since)

@@ -7,7 +7,7 @@ import { makeProcesses } from "./model/processes.ts"
 
 const jobs = DJobs.make("sync", { value: Schema.String })
 
-it("a schedule goes on at its next time after its jobs have crashed for a while", () => {
+it("a schedule resumes at its next occurrence after its jobs have crashed for a while", () => {
   const sim = new Sim({ seed: 2, idleIterations: 1 })
   const mendedMillis = 10 * 60_000
   const program = Effect.gen(function* () {

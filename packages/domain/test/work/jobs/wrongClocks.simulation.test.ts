@@ -1,4 +1,7 @@
-/** Jobs, expiry and rate limits while clocks differ or jump. All in simulated time. */
+/**
+ * Jobs, expiry and rate limits while clocks differ or jump. A fast process has a clock that is ahead, and a slow one a
+ * clock that is behind. All in simulated time.
+ */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -23,7 +26,7 @@ import { makeProcesses, type Process, type Skew, trueMillis } from "./model/proc
 const [second, minute, hour] = [1_000, 60_000, 3_600_000]
 
 interface World {
-  /** Starts a process whose clock is so far ahead. */
+  /** Starts a process whose clock is this far ahead. */
   readonly open: (aheadMillis: number) => Effect.Effect<Process, never, Scope.Scope>
   /** The warnings that name a clock. */
   readonly warnings: ReadonlyArray<string>
@@ -70,7 +73,7 @@ const work = Effect.fnUntraced(function* (
   return starts
 })
 
-/** Keeps the workers awake, by a row of the inbox that they refuse. They then look at the time in each tick. */
+/** Keeps the workers awake, by a row of the inbox that they refuse. They then check the time in each tick. */
 const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) => {
   const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value: "no number" }))
   const add = Operation.make(Store, "addRow", (tx) =>
@@ -89,7 +92,7 @@ describe("a store with a clock", () => {
   const test = (name: string, body: Parameters<typeof simulate>[1]) =>
     it(name, () => simulate({ aheadMillis: 0 }, body))
 
-  test("a fast worker keeps the rate limit, and says once that its clock is off", (world) =>
+  test("a fast worker obeys the rate limit, and warns once that its clock is off", (world) =>
     Effect.gen(function* () {
       const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
       const jobs = makeJobs(threeAMinute)
@@ -100,7 +103,7 @@ describe("a store with a clock", () => {
       expect(world.warnings).toEqual([expect.stringContaining("this process is 2m ahead of that of the store")])
     }))
 
-  test("a fast scheduler ends no backoff", (world) =>
+  test("a fast scheduler ends no backoff early", (world) =>
     Effect.gen(function* () {
       const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
       const jobs = makeJobs(everyMinute)
@@ -146,7 +149,7 @@ describe("a store with a clock", () => {
       expect(Duration.toMillis(duration)).toBeLessThan(3.5)
     }))
 
-  test("a TestClock rules", ({ open }) =>
+  test("a TestClock overrides the store's clock", ({ open }) =>
     Effect.gen(function* () {
       const { run } = yield* open(hour)
       const added = Effect.gen(function* () {
@@ -169,7 +172,7 @@ describe("a store with a clock", () => {
         const { run, state } = yield* open(0)
         const jobs = makeJobs()
         yield* Effect.andThen(run(jobs.add(1)), Effect.sleep(idleMillis))
-        // In a sleep, the wall clocks go on, and the monotonic clock does not.
+        // In a sleep, the wall clocks advance, and the monotonic clock does not.
         state.aheadMillis = sleptMillis
         store.aheadMillis = hour
         const now = (yield* trueMillis) + hour
@@ -212,7 +215,7 @@ describe("a store without a clock", () => {
       })
     ))
 
-  it("so do the limits of the rate limiter", () =>
+  it("`WeftRateLimiter` keeps its limits between processes whose clocks differ", () =>
     simulate(undefined, ({ open }) =>
       Effect.gen(function* () {
         const takes = [yield* takeTokens(yield* open(0)), yield* takeTokens(yield* open(hour))]
@@ -222,7 +225,7 @@ describe("a store without a clock", () => {
     ))
 })
 
-it("a wait is no longer if the clock comes back just before it begins", () =>
+it("a wait is not extended if the clock jumps back just before it begins", () =>
   simulate(undefined, ({ open, seconds }) =>
     Effect.gen(function* () {
       const { run, state } = yield* open(2 * hour)
@@ -251,7 +254,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const store = whose === "the store" ? { aheadMillis: 0 } : undefined
       return simulate(store, (world) =>
         Effect.flatMap(world.open(0), (process) => {
-          // The process hears of the store's jump with its next response.
+          // The process learns of the store's jump with its next response.
           const set = (aheadMillis: number) =>
             Effect.suspend(() => {
               Object.assign(store ?? process.state, { aheadMillis })
@@ -262,7 +265,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       )
     })
 
-  test("a rate limit goes on", (world, process, whileAhead) =>
+  test("a queue's rate limit recovers", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs(threeAMinute)
       const starts = yield* work(world, [process], jobs)
@@ -272,7 +275,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(starts).toEqual(thrice(0, 120, 180))
     }))
 
-  test("the rate limiter goes on", (_, process, whileAhead) =>
+  test("`WeftRateLimiter` recovers", (_, process, whileAhead) =>
     Effect.gen(function* () {
       const take = yield* takeTokens(process)
       yield* whileAhead(Effect.replicateEffect(take, 3))
@@ -293,7 +296,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
 
   // Simulated clocks are not watched for jumps, so these workers notice only when their timers end. `clocks.test.ts` has
   // the watch.
-  test("a resting worker corrects a hold, also for a later process", (world, process, whileAhead) =>
+  test("a parked worker corrects a hold, also for a later process", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       yield* whileAhead(process.run(jobs.hold("20 seconds")))
@@ -302,7 +305,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(yield* (yield* world.open(0)).run(jobs.controls)).toEqual({ isPaused: false })
     }))
 
-  test("a resting worker corrects a delay behind a job whose time is right", (world, process, whileAhead) =>
+  test("a parked worker corrects a delay behind a job whose time is right", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       const at = new Date((yield* trueMillis) + 2 * hour + minute)
@@ -326,7 +329,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(yield* run(jobs.process(() => seconds))).toBe(30)
     }))
 
-  test("a schedule goes on, behind a job that is due before its wrong time", (world, process, whileAhead) =>
+  test("a schedule recovers, behind a job that is due before its wrong time", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       const start = yield* trueMillis
@@ -341,7 +344,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(world.warnings.at(-1)).toContain("behind a clock that has written")
     }))
 
-  test("backoffs and delays end, and a date stays", (world, process, whileAhead) =>
+  test("backoffs and delays end, and a fixed date is preserved", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs(everyMinute)
       const date = (yield* trueMillis) + 3 * hour

@@ -1,4 +1,8 @@
-/** A command concerns what its caller could have seen, and reaches the present execution of a long loop. */
+/**
+ * Tests `resume`, `interrupt`, `list` and `get` while executions change. A resume applies only to the failure that its
+ * caller could have seen, and a replay does not send it again. `halts` sets `SuspendOnFailure`. The helpers are in
+ * `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -21,7 +25,7 @@ import { all, aWhile, fails, law, resumeWith } from "./laws.ts"
 
 const [Law, found] = [workflowNamed("Law"), inspect.of(executions, "Law")]
 
-law("a list ends, although each of its executions fails again, and has a successor that fails", function* () {
+law("`list` of failed executions ends, although they fail again and new ones fail meanwhile", function* () {
   const it = yield* scenario(() => fails, { halts: true })
   const start = (key: string) => Law.execute({ key }, { discard: true })
   yield* it.call(Tx.transact(all(...Array.from({ length: 102 }, (_, i) => start(`${i}`)))))
@@ -33,7 +37,7 @@ law("a list ends, although each of its executions fails again, and has a success
   assert.strictEqual(yield* it.call(count), 102)
 })
 
-law("a resume during a run does not repeat the failure of that run", function* ({ log, note }) {
+law("a resume during a run does not retry the failure of that run", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), aWhile, Effect.fail("no")))
   const it = yield* scenario(() => all(note("run"), charge), { halts: true })
   yield* all(it.work, it.start, Effect.sleep("1 second"))
@@ -42,7 +46,7 @@ law("a resume during a run does not repeat the failure of that run", function* (
   assert.deepStrictEqual([yield* it.state, log], ["failed", ["run", "charge"]])
 })
 
-law("a resume does not repeat a later failure than its caller has seen", function* ({ log, note }) {
+law("a resume with an old `failureId` does not retry a later failure", function* ({ log, note }) {
   const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
   yield* all(it.work, it.start, aWhile)
   const { failureId } = (yield* inspect.show(found, it.id))!
@@ -53,7 +57,7 @@ law("a resume does not repeat a later failure than its caller has seen", functio
   assert.lengthOf(log, 2)
 })
 
-law("a resume in a backoff says that it does nothing", function* ({ log, note }) {
+law("a resume during a backoff does nothing, and logs why", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const it = yield* scenario(() => Activity.retry(charge, { schedule: Schedule.spaced("10 minutes") }))
   yield* all(it.work, it.start, aWhile)
@@ -108,7 +112,7 @@ law("a workflow resumes an execution of another engine only in a step", function
   assert.lengthOf(log, 2)
 })
 
-law("one execution is read by its id, as a list has it", function* () {
+law("`get` returns the same execution as `list`, in each state", function* () {
   const it = yield* scenario(() => all(signal("go"), fails), { halts: true })
   const get = it.call(WeftWorkflow.get(Law, it.id))
   assert.deepStrictEqual(yield* get, Option.none())
@@ -126,7 +130,7 @@ law("one execution is read by its id, as a list has it", function* () {
 })
 
 law(
-  "the guide's long loop stops, whenever the cancel meets the start of its next execution",
+  "the guide's long loop stops, however the cancel races with the start of its next execution",
   function* ({ does, log }) {
     const present = DMap.make("present", { key: Schema.String, value: Schema.String })
     const startAt = (id: string, key: string) =>
@@ -157,7 +161,7 @@ law(
   }
 )
 
-law("a resume of all that have failed leaves one that fails anew meanwhile", function* ({ log, note }) {
+law("`resumeFailed` skips an execution that fails again meanwhile", function* ({ log, note }) {
   const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
   yield* all(it.work, it.start, aWhile)
   // Each commit of the command is late. Another operator resumes the execution before it arrives.

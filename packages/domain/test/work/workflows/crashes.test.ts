@@ -1,7 +1,8 @@
 /**
- * A process dies right after one of its commits, and its order may be interrupted after another. Whichever these are, the
- * order has made all its steps once, or has undone them in order. The short form tries a few random commits. Replay with
- * `WEFT_SEED=<seed> npx vitest run packages/domain/test/work/workflows/crashes.test.ts`.
+ * Tests crash recovery with a workflow for a shop's order. Its process dies right after one commit, and the execution
+ * may be interrupted after another. In each case it must run all its steps once, or compensate them in reverse order.
+ * The short form tries a few random commits. Replay with `WEFT_SEED=<seed> npx vitest run
+ * packages/domain/test/work/workflows/crashes.test.ts`.
  */
 import { assert, it as test } from "@effect/vitest"
 import { Context, Deferred, Effect, Exit, Fiber, Layer, Option, Schema } from "effect"
@@ -83,7 +84,7 @@ const history = Effect.fnUntraced(function* (decision: string, crashAt: number, 
 
 const settle = Effect.replicateEffect(Effect.yieldNow, 30, { discard: true })
 
-test.effect("an order is complete or undone, after whichever commit its process dies", () =>
+test.effect("an order is complete or compensated, after whichever commit its process dies", () =>
   Effect.gen(function* () {
     const seed = Prng.chooseSeed()
     const random = Prng.make(seed)

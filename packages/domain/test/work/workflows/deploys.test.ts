@@ -1,4 +1,7 @@
-/** An orderly stop and new code repeat no step. */
+/**
+ * Tests that a graceful stop of a worker, and a deploy that adds, renames or removes steps, repeat no step of a
+ * workflow. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
@@ -8,7 +11,7 @@ import { all, aWhile, beside, fails, law, millisOf, type Code } from "./laws.ts"
 const grace = "10 seconds"
 
 for (const where of ["function", "compensations"] as const)
-  law(`a worker that stops ends its step in the ${where}, and begins no other`, function* ({ log, slow }) {
+  law(`a worker that stops finishes its step in the ${where}, and begins no other`, function* ({ log, slow }) {
     const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
     const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
     const it = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
@@ -20,7 +23,7 @@ for (const where of ["function", "compensations"] as const)
     assert.deepStrictEqual(log, ["a begins", "a", "b begins", "b", "c begins", "c"])
   })
 
-law("a worker that stops lets a step run its parts", function* ({ does, log, slow }) {
+law("a worker that stops lets a running step run its nested steps", function* ({ does, log, slow }) {
   const it = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
   const { stop } = yield* it.work
   yield* Effect.all([it.start, aWhile, stop])
@@ -45,7 +48,7 @@ for (const change of ["added", "renamed"] as const)
     assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
   })
 
-law("the function sees only the real result of a step that was added", function* ({ log, note }) {
+law("the workflow body sees only the real result of a step that was added", function* ({ log, note }) {
   let added: Code = Effect.void
   const it = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
   yield* Effect.all([it.work, it.start, aWhile])
@@ -68,7 +71,7 @@ law("another execution gets only the real result of a step that was added", func
   assert.strictEqual(yield* other.result, "new")
 })
 
-law("a step that was removed is no old name of a later one", function* ({ does, log }) {
+law("a later step still runs after an earlier one was removed", function* ({ does, log }) {
   let removed: Code = does("old")
   const it = yield* scenario(() => all(removed, signal("go"), does("ship")))
   yield* Effect.all([it.work, it.start, aWhile])

@@ -1,4 +1,8 @@
-/** The rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. */
+/**
+ * Tests the rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. An execution
+ * stalls if its job is retried and no outcome is stored. In `scenario`, `halts` sets `SuspendOnFailure`, and `escapes`
+ * turns `CaptureDefects` off.
+ */
 import { assert, describe, it as test } from "@effect/vitest"
 import { Cause, Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
 import { PersistedQueue } from "effect/persistence"
@@ -35,11 +39,11 @@ const law = (name: string, body: () => Generator<Effect.Effect<any, any, Store |
     Effect.provide(Effect.scoped(Effect.gen(body)), Store.layer(withoutSyncMethods(MemoryBackend.layer())))
   )
 
-describe("what is no outcome", () => {
+describe("errors that stall an execution instead of failing it", () => {
   const sqlError = (reason: SqlError.SqlErrorReason) => new SqlError.SqlError({ reason })
   const withCode = (code: string) => ({ cause: Object.assign(new Error("from PostgreSQL"), { code }) })
   const failures = [
-    ["a store that is away", storeError(new StoreError.Unavailable({ message: "away" })), true],
+    ["an unavailable store", storeError(new StoreError.Unavailable({ message: "away" })), true],
     ["a value of newer code", storeError(new StoreError.Undecodable({ message: "newer", key: "k" })), true],
     ["a lost SQL connection", sqlError(new SqlError.ConnectionError(withCode("08006"))), true],
     ["a PostgreSQL that shuts down", sqlError(new SqlError.UnknownError(withCode("57P01"))), true],
@@ -96,7 +100,7 @@ describe("what is no outcome", () => {
     assert.deepStrictEqual([yield* it.result, yield* counter.get], ["added", 1])
   })
 
-  law("a shutdown runs no compensation, and the next worker goes on", function* () {
+  law("a shutdown runs no compensation, and the next worker continues", function* () {
     const log: Array<string> = []
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const slow = step("slow", Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd)))
@@ -109,7 +113,7 @@ describe("what is no outcome", () => {
 })
 
 describe("an execution that has failed", () => {
-  law("is resumed with the attempts of its last step, but not with a failure that it has handled", function* () {
+  law("retries its last step on resume, but not a failure that it has handled", function* () {
     const log: Array<string> = []
     let isRepaired = false
     const tries = (name: string) =>
@@ -143,7 +147,7 @@ describe("an execution that has failed", () => {
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
-  law("is also one whose finalizer has a step that fails", function* () {
+  law("in a step of its finalizer can be resumed, too", function* () {
     const left = [Effect.fail("no mail")]
     const mail = step(
       "mail",
@@ -167,7 +171,7 @@ describe("an execution that has failed", () => {
     assert.deepStrictEqual([yield* payload, (yield* it.job)?.state], [Option.some({ key: "first" }), "waiting"])
   })
 
-  law("has reached maxJournalEntries, and goes on under a higher limit", function* () {
+  law("at maxJournalEntries can be resumed under a higher limit", function* () {
     const log: Array<string> = []
     const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
     const it = yield* scenario(body, { maxJournalEntries: 3 })
@@ -238,7 +242,7 @@ describe("compensations", () => {
   })
 
   for (const mended of ["goes on", "returns"])
-    law(`once they have begun, the execution fails although mended code ${mended}`, function* () {
+    law(`once they have begun, the execution fails although fixed code ${mended}`, function* () {
       const log: Array<string> = []
       let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
       const it = yield* scenario(() =>
@@ -250,7 +254,7 @@ describe("compensations", () => {
       assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
     })
 
-  law("none runs if the function interrupts itself, because it is tried again", function* () {
+  law("none runs if the workflow body interrupts itself, because it is retried", function* () {
     const log: Array<string> = []
     const left = [Effect.interrupt]
     const it = yield* scenario(() =>
@@ -260,7 +264,7 @@ describe("compensations", () => {
     assert.deepStrictEqual([yield* asTimePasses(it.result), log], ["sent", []])
   })
 
-  law("an interrupt during a short sleep lets no step follow that a replay would not undo", function* () {
+  law("an interrupt during a short sleep starts no further step, which would go uncompensated", function* () {
     const log: Array<string> = []
     const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
     const charge = Workflow.withCompensation(logged(log, "charge"), refund)
@@ -378,7 +382,7 @@ describe("races", () => {
     assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (it) => it.result)), ["go", "woke", "paid", "born"])
   })
 
-  law("a signal and a sleep beside a step don't interrupt it, and count in the order of their times", function* () {
+  law("signals and a sleep don't interrupt a parallel step, and take effect in time order", function* () {
     const log: Array<string> = []
     const mayEnd = Deferred.makeUnsafe<void>()
     const slow = step(
@@ -418,7 +422,7 @@ describe("races", () => {
     assert.strictEqual(yield* it.result, "rejected")
   })
 
-  law("a child that has ended in time wins, although its branch asks later", function* () {
+  law("a child that has ended in time wins, although its branch awaits it later", function* () {
     const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
     const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
     const it = yield* scenario(() => race(sleep("limit", 1_200), later))
@@ -506,7 +510,7 @@ describe("steps", () => {
     assert.strictEqual(yield* counter.get, 1)
   })
 
-  law("an interrupt stops a running execution before its next step, and an unsafe one at once", function* () {
+  law("an interrupt stops a running execution before its next step, and an unsafe one immediately", function* () {
     const log: Array<string> = []
     const mayEnd = Deferred.makeUnsafe<void>()
     const slow = step("slow", Effect.andThen(counter.add(1), Deferred.await(mayEnd)))

@@ -1,4 +1,4 @@
-/** What stays of an execution when it expires, is removed, or starts again. */
+/** Tests what remains of a workflow execution when it expires, is removed, or starts again. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -64,7 +64,7 @@ const end = Effect.all([
 ])
 const inMemory = Effect.provide(Store.layerMemory)
 
-it.live("only the executions expire that are old enough, of each workflow", () =>
+it.live("in each workflow, only executions that are old enough expire", () =>
   Effect.gen(function* () {
     const recent = yield* now
     for (const workflow of ["A", "B", "C"])
@@ -77,7 +77,7 @@ it.live("only the executions expire that are old enough, of each workflow", () =
   }).pipe(inMemory)
 )
 
-it.live("a half deleted execution has ended and knows its parents, but can't start again", () =>
+it.live("a half-deleted execution keeps its result and its parents, but can't start again", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(end, executions.setParents(ref, [parent], parent))
     yield* journal.setMany(names(499).map((name) => [[...ref, "clock", name], entry]))

@@ -1,4 +1,8 @@
-/** Runs a small program in simulated time on a distant store. */
+/**
+ * Helpers for tests of workflows. `law` registers a test that runs in simulated time on a remote store. It gets a `log`
+ * and these tools: `note` logs, `does` is a step that logs its name, `slow` is a step of 5 seconds, and `undone` adds a
+ * compensation that logs.
+ */
 import { it as test } from "@effect/vitest"
 import { Clock, Effect, Logger, Scope } from "effect"
 import { Workflow } from "effect/workflow"

@@ -1,4 +1,8 @@
-/** A run with a long journal stays for its short sleeps and lends its place. Nothing in a worker starves the rest. */
+/**
+ * Tests workflows with long journals, whose replay is expensive. During a short sleep, such a run does not suspend, but
+ * lends its worker slot to other jobs (`LentSlots.ts`). Neither these runs nor new executions may starve. The helpers
+ * are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Option, Schedule, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -27,7 +31,7 @@ for (const [what, loop] of Object.entries({
   "a loop that polls each minute": polls(Effect.void, 60_000, 36),
   "a long retry": Activity.retry(step("call", inAttempt36), { schedule: Schedule.spaced("5 seconds") })
 }))
-  law(`${what} has no more runs once its journal is long`, function* ({ log, note }) {
+  law(`${what} is not replayed once its journal is long`, function* ({ log, note }) {
     const it = yield* scenario(() => all(note("run"), loop))
     yield* Effect.all([it.work, it.result])
     assert.isAtMost(log.length, 31)
@@ -39,7 +43,7 @@ law("a long journal suspends for a sleep of more than a minute", function* () {
   assert.strictEqual((yield* it.job)?.state, "delayed")
 })
 
-law("a run that has lent its place gets a signal and an interrupt at once", function* ({ does, log }) {
+law("a run that has lent its slot gets a signal and an interrupt immediately", function* ({ does, log }) {
   const it = yield* scenario(() =>
     all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("went"), sleep("nap", 60_000))
   )
@@ -48,7 +52,7 @@ law("a run that has lent its place gets a signal and an interrupt at once", func
   assert.isBelow(yield* millisOf(all(it.interrupt, Effect.exit(it.result)) as Effect.Effect<void>), 1_000)
 })
 
-law("a run stores its sleep and its waits before it lends its place", function* () {
+law("a run stores its sleep and its waits before it lends its slot", function* () {
   const it = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
   yield* Effect.all([it.work, it.start, aWhile])
   assert.isDefined(yield* executions.entry(["Law", it.id], "clock", "DurableClock/limit"))
@@ -56,13 +60,13 @@ law("a run stores its sleep and its waits before it lends its place", function* 
   assert.isTrue(awaited.some(([, , , label]) => label.endsWith("go")))
 })
 
-law("a loop hides no mistake beside it", function* ({ does }) {
+law("a repeated step name fails the execution, although a parallel loop keeps running", function* ({ does }) {
   const it = yield* scenario(() => all(longJournal, beside(polls(Effect.void, 5_000), all(does("a"), does("a")))))
   yield* Effect.all([it.work, it.start, aWhile])
   assert.strictEqual(yield* it.state, "failed")
 })
 
-law("runs that have lent their places delay neither a new one nor a stop, and keep their times", function* () {
+law("runs that have lent their slots delay neither a new one nor a stop, and keep their times", function* () {
   const nap = all(longJournal, sleep("nap", 30_000))
   const it = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
   const { stop } = yield* it.work
@@ -86,7 +90,7 @@ for (const cause of ["its time", "a signal", "an interrupt"])
     assert.deepStrictEqual([yield* it.state, log], ["ended", ["next"]])
   })
 
-law("an idle worker whose places have gone back to lenders passes its wake-up on", function* ({ does, log }) {
+law("an idle worker whose slots have gone back to lenders hands over its wake-up", function* ({ does, log }) {
   const fills = all(longJournal, sleep("nap", 5_000), blocks)
   const it = yield* scenario(
     (key) => (key === "a" ? does("next") : key === "0" ? fills : all(longJournal, sleep("nap", 60_000))),
@@ -129,7 +133,7 @@ law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker"
   )
 })
 
-law("loops and a batch share the places, and never exceed them", function* () {
+law("loops and a batch share the slots, and never exceed them", function* () {
   let [busy, most] = [0, 0]
   const done = { loop: 0, batch: 0 }
   const work = (kind: keyof typeof done) =>
@@ -162,7 +166,7 @@ for (const [what, limits] of Object.entries({
     assert.deepStrictEqual(log, ["run", "run"])
   })
 
-law("a pause suspends a run that has lent its place, until the queue is resumed", function* ({ does, log }) {
+law("a pause suspends a run that has lent its slot, until the queue is resumed", function* ({ does, log }) {
   const it = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
   yield* Effect.all([it.work, it.start, aWhile, queue.pause, aWhile])
   assert.strictEqual((yield* it.job)?.state, "delayed")
@@ -171,7 +175,7 @@ law("a pause suspends a run that has lent its place, until the queue is resumed"
   yield* Effect.all([queue.resume, it.result])
 })
 
-law("a pause holds back a run that waits for a place, and loses no wake-up", function* ({ does, log }) {
+law("a pause holds back a run that waits for a slot, and loses no wake-up", function* ({ does, log }) {
   const waits = all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
   const it = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
   yield* Effect.all([it.work, it.start, aWhile, startMany(it, 1), aWhile, it.send("go"), aWhile, queue.pause])
@@ -181,7 +185,7 @@ law("a pause holds back a run that waits for a place, and loses no wake-up", fun
 })
 
 for (const [where, options] of Object.entries({
-  "two places": { concurrency: 2 },
+  "two slots": { concurrency: 2 },
   maxActive: { maxActive: 2 },
   "a rate limit": { rateLimit: { max: 2, per: 1_000 } }
 })) {

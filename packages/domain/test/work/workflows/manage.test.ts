@@ -1,4 +1,4 @@
-/** Programs list, resume and remove executions. */
+/** Tests `list`, `resume` and `remove` of `WeftWorkflow`. The helpers are in `laws.ts`. */
 import { assert } from "@effect/vitest"
 import { Cause, Effect, Option, Stream } from "effect"
 import { Activity } from "effect/workflow"
@@ -10,7 +10,7 @@ import { all, aWhile, fails, law, type Code, resumeWith } from "./laws.ts"
 
 const whyNot = (self: Code) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
 
-law("a list has all executions in its state, and only those of its engine", function* () {
+law("`list` returns all executions in a state, and only those of its engine", function* () {
   const body = (key: string) => (key === "a" ? fails : signal("go"))
   const [it, other] = [yield* scenario(body), yield* scenario(body, { name: "other" })]
   const keys = Array.from({ length: 101 }, (_, i) => `${i}`)
@@ -45,7 +45,7 @@ law("a removal frees the key of an ended execution, and joins a transaction", fu
   assert.deepStrictEqual([yield* it.state, log], ["suspended", [log[0], log[0]]])
 })
 
-law("a caller whose execution is removed meanwhile does not wait for ever", function* () {
+law("a caller whose execution is removed meanwhile does not wait forever", function* () {
   const it = yield* scenario(() => Effect.void)
   const outcome = Effect.catchDefect(Effect.as(it.result, "ok"), (defect) => Effect.succeed(String(defect)))
   const remove = it.call(WeftWorkflow.remove(it.workflow, it.id))
@@ -57,7 +57,7 @@ law("a caller whose execution is removed meanwhile does not wait for ever", func
   }
 })
 
-law("a refused resume has a command for the shell, and mended code goes on without a step", function* ({ does, log }) {
+law("a refused resume shows a shell command, and fixed code resumes without `--step`", function* ({ does, log }) {
   let rest: Code = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))
   const it = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })

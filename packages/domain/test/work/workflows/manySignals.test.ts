@@ -1,4 +1,7 @@
-/** The guide's recipe for many signals counts exactly the payments that it has accepted, whenever its worker runs. */
+/**
+ * Tests the guide's recipe for a workflow that receives many signals: an invoice collects payments until a time limit.
+ * It must count exactly the accepted payments, no matter when its worker runs.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Option, Schema } from "effect"
 import * as DSet from "../../../src/data/collections/DSet.ts"

@@ -1,4 +1,8 @@
-/** Code that Weft knows to be wrong stops its execution. The advice mends it, and an interrupt ends it. */
+/**
+ * Tests workflow code that Weft detects as wrong, such as a write outside a step or a repeated step name. The execution
+ * must stop with an error. It then continues if the code follows the error's advice, or is compensated after an
+ * interrupt. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Logger, Schedule, Schema } from "effect"
 import { RateLimiterStore } from "effect/persistence/RateLimiter"
@@ -62,15 +66,15 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
     /Move withCompensation out/
   ],
   "a repeated step": [twice(nothing), /the step "nothing" twice/],
-  "a step inside its namesake": [step("nothing", nothing), /twice/],
-  "one step side by side": [beside(nothing, nothing), /twice/],
+  "a step inside one of the same name": [step("nothing", nothing), /twice/],
+  "one step in two parallel branches": [beside(nothing, nothing), /twice/],
   "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry with Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
   "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
-  law(`${what} stops the execution, and an interrupt undoes it`, function* ({ does, log, undone }) {
+  law(`${what} stops the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {
     const it = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
     yield* Effect.all([it.work, it.start, aWhile])
     assert.match((yield* it.job)!.failure!, message)
@@ -125,7 +129,7 @@ for (const [where, inContext] of Object.entries(contexts)) {
       })
 }
 
-law("a loop that is mended as its error says charges no iteration twice", function* ({ log, note }) {
+law("a loop that is fixed as its error says charges no iteration twice", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"
   const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
   yield* Effect.all([it.work, it.start, aWhile])
@@ -145,7 +149,7 @@ const insideRetry: Record<string, (index: string, work: Code) => Code> = {
   "a retry": (index, work) => Activity.retry(step(`work${index}`, work), { schedule: Schedule.spaced(200), times: 1 })
 }
 for (const [what, inner] of Object.entries(insideRetry))
-  law(`the advice mends ${what} inside a retry`, function* () {
+  law(`the error's advice fixes ${what} inside a retry`, function* () {
     let [isMended, calls] = [false, 0]
     const failures = what === "a retry" ? 3 : 2
     const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))

@@ -1,4 +1,7 @@
-/** When a name may come twice. A workflow that is refused goes on after the rewrite that its error shows. */
+/**
+ * Tests when a workflow may use the name of a signal, sleep or step twice. An execution that is refused must continue
+ * after the rewrite that its error suggests. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Schema } from "effect"
 import { Activity, DurableDeferred } from "effect/workflow"
@@ -84,7 +87,7 @@ interface Rewrite {
 const retry = (self: Code) => Activity.retry(self, { times: 3 })
 const permit = Coordination.semaphore("permits", { permits: 2 }).take()
 
-/** `work` logs its name, and fails in the first so many attempts. */
+/** `work` logs its name, and fails in the first `failures` attempts. */
 const rewrites: Record<string, (work: (name: string, failures?: number) => Code) => Rewrite> = {
   "a wait after a released lock": (work) => ({
     refused: step("call", all(Lock.write("/token").withLock(Effect.void), signal("hook"))),
@@ -136,7 +139,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
       work: ["download", "upload", "download", "upload"]
     }
   },
-  "a retry inside a retry, whose result can stay,": (work) => {
+  "a retry inside a retry, whose result can be reused,": (work) => {
     const [download, upload] = [retry(step("download", work("download"))), step("upload", work("upload", 1))]
     return {
       refused: retry(all(download, upload)),
@@ -147,7 +150,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
   }
 }
 for (const [what, rewriteOf] of Object.entries(rewrites))
-  law(`${what} goes on after the rewrite that its error shows`, function* ({ log, note }) {
+  law(`${what} is refused, and continues after the rewrite that its error suggests`, function* ({ log, note }) {
     const { advice, mended, refused, work } = rewriteOf((name, failures = 0) =>
       Effect.andThen(
         note(name),

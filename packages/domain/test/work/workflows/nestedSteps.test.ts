@@ -1,4 +1,7 @@
-/** A step keeps its transaction, its Schemas and its name, wherever it is called. */
+/**
+ * Tests steps inside other steps and races. A nested step keeps its own transaction and Schemas, and its name still
+ * counts as used. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Cause, Effect, Schema } from "effect"
 import { ClusterSchema } from "effect/cluster"
@@ -56,7 +59,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     assert.deepStrictEqual(log, ["closed", '{"id":1}', '{"id":1}'])
   })
 
-  law(`in ${where}, an outage of a step leads to no fallback`, function* () {
+  law(`in ${where}, an outage in a step does not run its fallback`, function* () {
     let outages = 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const debit = Effect.suspend(() => (outages-- > 0 ? Effect.fail(away) : wallet.add(-30)))
@@ -75,7 +78,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     yield* all(wallet.add(1), it.result)
   })
 
-  law(`in ${where}, a defect leads to no fallback without CaptureDefects`, function* () {
+  law(`in ${where}, a defect runs no fallback without CaptureDefects`, function* () {
     let debit: Code = Effect.die("bug")
     const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))), { escapes: true })
     yield* all(it.work, it.start, aWhile)

@@ -1,4 +1,4 @@
-/** What a workflow stores comes back as it was. */
+/** Tests that the payloads, results and errors of workflows round-trip through storage unchanged. */
 import { assert, it } from "@effect/vitest"
 import { Cause, Effect, Exit, Layer, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -7,11 +7,11 @@ import { decodeExit, encodeExit, jsonCodec, stalls } from "../../../src/work/wor
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 
 const values: ReadonlyArray<readonly [string, Schema.Codec<unknown, unknown>, unknown]> = [
-  ["undefined beside null", Schema.NullishOr(Schema.String), undefined],
-  ["null beside undefined", Schema.Union([Schema.Undefined, Schema.Null]), null],
+  ["undefined in a union with null", Schema.NullishOr(Schema.String), undefined],
+  ["null in a union with undefined", Schema.Union([Schema.Undefined, Schema.Null]), null],
   ["an optional field", Schema.Struct({ note: Schema.optional(Schema.NullOr(Schema.String)) }), { note: undefined }],
   ["undefined without a Schema", Schema.Any, undefined],
-  ["a string beside a bigint", Schema.Union([Schema.String, Schema.BigInt]), "007"]
+  ["a string in a union with bigint", Schema.Union([Schema.String, Schema.BigInt]), "007"]
 ]
 
 it.live.each(values)("%s stays the same as a payload, an error and a result", ([, schema, value]) => {

@@ -1,4 +1,8 @@
-/** `patched` after a stop, after a resume that changes the path, and with a wrong `before`. */
+/**
+ * Tests `WeftWorkflow.patched`, which says whether an execution runs newly deployed code: after a worker's stop, after
+ * a resume, and with a wrong `before`. A resume bypasses a patch if the retried step now succeeds, so that the fallback
+ * with the patch is not reached. An operator waives a patch by `resume --step`. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Activity } from "effect/workflow"
@@ -25,23 +29,23 @@ const released = Effect.fnUntraced(function* (first: Code, options?: Parameters<
 })
 
 for (const [what, grace, around] of [
-  ["without a grace", 0, (self: Code) => self],
-  ["after its grace", 1_000, (self: Code) => self],
-  ["although it began in the grace", 1_000, (self: Code) => step("outer", Effect.delay(self, 3_500))]
+  ["without a grace period", 0, (self: Code) => self],
+  ["after its grace period", 1_000, (self: Code) => self],
+  ["although it began in the grace period", 1_000, (self: Code) => step("outer", Effect.delay(self, 3_500))]
 ] as const)
-  law(`no patch replaces a step that a stop has cut off ${what}`, function* ({ does, log, slow }) {
+  law(`no patch replaces a step that a stop has interrupted ${what}`, function* ({ does, log, slow }) {
     const it = yield* released(around(slow("A")), { grace })
     yield* all(it.deploy(around(ifPatched("B", { step: "A" }, does("B"), slow("A")))), it.result)
     assert.deepStrictEqual(log, ["A begins", "A begins", "A"])
   })
 
-law("a step in flight is stored when the grace begins", function* ({ slow }) {
+law("a step in flight is stored when the grace period begins", function* ({ slow }) {
   const it = yield* released(slow("A"), { grace: 1_000 })
   yield* all(Effect.forkChild(it.deploy(Effect.void)), Effect.sleep(200))
   assert.isDefined(yield* executions.entry(["Law", it.id], "awaited", "step A/1"))
 })
 
-law("a short sleep before a step that a stop has cut off has begun", function* ({ does, log, slow }) {
+law("a short sleep counts as begun if a stop has interrupted the next step", function* ({ does, log, slow }) {
   const old = all(sleep("nap", 10), slow("A"))
   const it = yield* released(all(signal("go"), old))
   yield* all(
@@ -66,7 +70,7 @@ for (const [what, pay] of Object.entries<() => Code>({
   "a retry": () => orWallet(Activity.retry(declined("card", 2), { times: 1, schedule: Schedule.spaced(1_500) })),
   "a timer": () => Effect.delay(orWallet(declined("card")), 100)
 }))
-  law(`each new worker goes on when a resume bypasses the patch after ${what}`, function* ({ does, log }) {
+  law(`each new worker continues when a resume bypasses the patch after ${what}`, function* ({ does, log }) {
     const code = all(pay(), signal("go"), does("ship"))
     const it = yield* released(code, halts)
     yield* all(it.deploy(code), resumeWith(it, "card"), aWhile, it.deploy(code), it.send("go"), aWhile)
@@ -74,7 +78,7 @@ for (const [what, pay] of Object.entries<() => Code>({
   })
 
 for (const [where, around] of Object.entries({ function: (self: Code) => self, race }))
-  law(`an old worker does not pass a bypassed patch in a ${where}, and a new one does`, function* ({ does, log }) {
+  law(`a bypassed patch in a ${where} stalls an old worker, but not a new one`, function* ({ does, log }) {
     const card = declined("card")
     const code = around(all(orWallet(card), does("ship")))
     const it = yield* released(code, halts)
@@ -94,7 +98,7 @@ law("a child that starts again may bypass its patch", function* ({ does, log }) 
   assert.deepStrictEqual(log, ["ship"])
 })
 
-law("if a worker can't tell whether it has the patch, the command in the error helps", function* ({ does, log }) {
+law("if a worker can't tell whether it has the patch, `resume --step` continues", function* ({ does, log }) {
   const code = step("outer", all(orWallet(declined("card")), does("ship")))
   const it = yield* released(code, halts)
   yield* all(it.deploy(code), resumeWith(it, "card"), aWhile)
@@ -133,7 +137,7 @@ for (const what of ["comes before the failure", "is on the new path, too"])
   })
 
 for (const what of ["step", "interrupt", "detached child"] as const)
-  law(`the replay of an old failure leaves out a new ${what}`, function* ({ does, log }) {
+  law(`the replay of an old failure skips a new ${what}`, function* ({ does, log }) {
     const other = yield* scenario((key) => (key === "a" ? signal("never") : does("child")), { workflow: "Other" })
     const handler: Code = {
       step: does("alert"),
@@ -148,7 +152,7 @@ for (const what of ["step", "interrupt", "detached child"] as const)
   })
 
 for (const suspends of [false, true])
-  law(`a typo in before costs one fee${suspends ? ", which suspends" : ""}`, function* ({ does, log, undone }) {
+  law(`a typo in 'before' runs one wrong step${suspends ? ", and suspends" : ""}`, function* ({ does, log, undone }) {
     const month = (i: number, prefix?: string) => {
       const fee = beside(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
       const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
@@ -164,7 +168,7 @@ for (const suspends of [false, true])
 
 for (const what of ["begins a step", "suspends", "fails"] as const)
   law(
-    `a wrong before stops an execution before it ${what}, and an interrupt ends it`,
+    `a wrong 'before' stops an execution before it ${what}, and an interrupt ends it`,
     function* ({ does, log, undone }) {
       const old = all(undone(does("book"), "cancel"), signal("go"))
       const it = yield* released(old)
@@ -184,7 +188,7 @@ const replaced = ifPatched("post", { step: "ship" }, all(step("post", Effect.voi
 
 for (const [what, code] of Object.entries<Code>({
   "runs in parallel": beside(replaced, book),
-  "was moved behind its successor": all(patched("fee", { before: { step: "ship" } }), ship, book),
+  "was moved after the step in `before`": all(patched("fee", { before: { step: "ship" } }), ship, book),
   "is the patched step itself": ifPatched("book", { step: "ship" }, book)
 }))
   law(`a finished step may follow a new patch if it ${what}`, function* () {
@@ -193,7 +197,7 @@ for (const [what, code] of Object.entries<Code>({
     assert.strictEqual(yield* it.state, "ended")
   })
 
-law("the cleanup after a failure may follow a patch that the resume takes", function* () {
+law("a finalizer step that ran after a failure may follow a patch that the resume takes", function* () {
   const code = Effect.ensuring(all(declined("card"), replaced), Effect.orDie(book))
   const it = yield* released(all(code, sleep("replay", 1_500)), halts)
   yield* all(resumeWith(it, "card"), aWhile)

@@ -1,4 +1,8 @@
-/** `patched` with several patches, several successors, nested work and unusual names. */
+/**
+ * Tests `WeftWorkflow.patched` with several patches, nested work and unusual names. It returns false, so the new step
+ * is skipped, if work named in `before` counts as begun. Once it has returned true, old code without the patch must
+ * stall before that work. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -29,14 +33,14 @@ for (const [what, earlier] of [
   ["is in a step that has ended", step("outer", beforePay("inner"))],
   ["has become a plain step", all(beforePay("plain"), step("plain", Effect.void))]
 ] as const)
-  law(`a patch binds old code, although an earlier one ${what}`, function* ({ does, log }) {
+  law(`old code stalls at a patch, although an earlier patch ${what}`, function* ({ does, log }) {
     const plain = what.includes("plain") ? step("plain", Effect.void) : Effect.void
     const failure = yield* releases(all(earlier, beforePay("verdict"), go1), all(plain, go1, does("pay")))
     assert.include(failure, 'without the patch "verdict"')
     assert.deepStrictEqual(log, [])
   })
 
-law("a patch in a step binds a step further inside", function* ({ does }) {
+law("a patch in a step stalls old code at a more deeply nested step", function* ({ does }) {
   const old = all(go1, step("inner", does("pay")))
   assert.include(yield* releases(step("outer", all(beforePay("check"), old)), step("outer", old)), "without the patch")
 })
@@ -52,13 +56,13 @@ const undoing = (undo: Code) =>
     fails
   )
 
-law("a patch in a compensation binds what follows it there", function* ({ does, log }) {
+law("a patch in a compensation stalls old code in that compensation", function* ({ does, log }) {
   const old = all(go1, does("pay"))
   assert.include(yield* releases(undoing(all(beforePay("check"), old)), undoing(old)), "without the patch")
   assert.deepStrictEqual(log, [])
 })
 
-law("a step, a sleep and a race of a compensation have begun", function* ({ does, log }) {
+law("a patch is skipped if its step, sleep or race has begun in a compensation", function* ({ does, log }) {
   const old = all(does("pay"), sleep("nap", 10), Activity.raceAll("offers", [step("offer", Effect.void)]), go1)
   const next = all(
     ...[{ step: "pay" }, { sleep: "nap" }, { race: "offers" }].map((it, i) => added(log, `${i}`, it)),
@@ -68,7 +72,7 @@ law("a step, a sleep and a race of a compensation have begun", function* ({ does
   assert.deepStrictEqual(log, ["pay"])
 })
 
-law("a signal that had arrived before its wait has begun", function* ({ log }) {
+law("a patch before a signal is skipped, also if the signal arrived before the wait", function* ({ log }) {
   let code = all(signal("early"), go1)
   const it = yield* scenario(() => code)
   yield* Effect.all([it.start, it.send("early"), it.work, aWhile])
@@ -77,7 +81,7 @@ law("a signal that had arrived before its wait has begun", function* ({ log }) {
   assert.deepStrictEqual(log, [])
 })
 
-law("any successor that has begun skips the new step", function* ({ does, log }) {
+law("a patch is skipped if any step in its `before` has begun", function* ({ does, log }) {
   const old = all(does("pay"), go1)
   yield* releases(old, all(added(log, "a", { step: ["other", "pay"] }), old))
   assert.deepStrictEqual(log, ["pay"])
@@ -87,23 +91,23 @@ for (const [what, isTaken] of [
   ["taken", true],
   ["skipped", false]
 ] as const)
-  law(`a successor whose patch was ${what} has begun`, function* ({ log }) {
+  law(`a patch is skipped if it precedes a step whose own patch was ${what}`, function* ({ log }) {
     const first = all(patched("a", { before: isTaken ? { step: "pay" } : { signal: "go 1" } }), go1, go2)
     yield* releases(go1, first, all(added(log, "b", { step: ["other", "a"] }), first))
     assert.deepStrictEqual(log, [])
   })
 
-law("a replay does not change what a patch binds", function* ({ does }) {
+law("a replay with another `before` does not change where old code stalls", function* ({ does }) {
   const [old, other] = [all(go1, go2, does("pay")), patched("check", { before: { step: "other" } })]
   assert.include(yield* releases(all(beforePay("check"), old), all(other, old), old), "without the patch")
 })
 
-law("a new step that is asked twice still shows a wrong yes", function* ({ log }) {
+law("a patch that was wrongly taken is reported, even if `patched` was called twice", function* ({ log }) {
   const b = patched("b", { before: { step: "a" } })
   assert.include(yield* releases(go1, all(b, b, added(log, "a", { signal: "go 1" }), go1)), "Let that one also name")
 })
 
-law("children are found in several workflows, and with slashes in names and keys", function* ({ log }) {
+law("`before` finds children by key in several workflows, also with slashes in names and keys", function* ({ log }) {
   const [mail, bill] = [
     yield* scenario(() => Effect.void, { workflow: "shop/Mail" }),
     yield* scenario(() => Effect.void, { workflow: "Bill" })
@@ -115,27 +119,27 @@ law("children are found in several workflows, and with slashes in names and keys
   assert.deepStrictEqual(log, [])
 })
 
-law("each successor is checked for a key that an earlier child has", function* () {
+law("`before` is refused if any of its entries is the key of an earlier child", function* () {
   const child = yield* scenario(() => Effect.void, { workflow: "Child" })
   yield* child.work
   const code = all(child.workflow.execute({ key: "A17" }), patched("check", { before: { step: "pay", child: "A17" } }))
   assert.include(yield* releases(code), '"NAME/A17"')
 })
 
-law("a child that still runs has begun, although nothing waits for it", function* ({ log }) {
+law("a patch is skipped if its child still runs, although nothing waits for it", function* ({ log }) {
   const child = yield* scenario(() => Effect.void, { workflow: "Child" })
   const old = all(transactional("starts", child.workflow.execute({ key: "a" }, { discard: true })), go1, go2)
   yield* releases(old, all(added(log, "a", { child: "a" }), old))
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch binds a short sleep inside a step", function* ({ does, log }) {
+law("old code stalls at a short sleep inside a step, if a patch names it", function* ({ does, log }) {
   const old = all(go1, step("outer", all(sleep("nap", 10), does("pay"))))
   assert.include(yield* releases(all(patched("check", { before: { sleep: "nap" } }), old), old), "without the patch")
   assert.deepStrictEqual(log, [])
 })
 
-law("a step that was cut off after it got a signal has begun", function* ({ log }) {
+law("a patch is skipped if a stop has interrupted its step after a signal", function* ({ log }) {
   let code: Code = step("outer", all(signal("inner"), Effect.never))
   const it = yield* scenario(() => code)
   yield* Effect.all([it.start, it.send("inner")])
@@ -146,7 +150,7 @@ law("a step that was cut off after it got a signal has begun", function* ({ log 
   assert.deepStrictEqual(log, [])
 })
 
-law("a failed step has begun, also after a resume", function* ({ log }) {
+law("a patch is skipped if its step has failed, also after a resume", function* ({ log }) {
   let code: Code = fails
   const it = yield* scenario(() => code, { halts: true })
   const { stop } = yield* it.work

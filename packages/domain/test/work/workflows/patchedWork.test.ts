@@ -1,4 +1,8 @@
-/** `patched` names children and queued items by their keys, and a taken patch binds code that lacks it. */
+/**
+ * Tests `WeftWorkflow.patched` with children and queued items, which `before` names by their keys, and after a
+ * rollback. A patch is taken once it has returned true. Old code without it must then stall before the work in
+ * `before`. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Layer, Schema } from "effect"
 import { PersistedQueue } from "effect/persistence"
@@ -46,7 +50,7 @@ for (const kind of ["child", "item"] as const) {
       assert.deepStrictEqual(log, ["mail 3"])
     })
 
-  law(`a key that an earlier ${kind} has, too, is refused, and the advice helps`, function* ({ log, does }) {
+  law(`a key that an earlier ${kind} shares is refused, and NAME/KEY is accepted`, function* ({ log, does }) {
     const [pay, ship] = [(yield* others(log, "Payment"))[kind], (yield* others(log, "Shipping"))[kind]]
     let name = "A17"
     const check = Effect.suspend(() => Effect.when(does("check"), patched("check", { before: { [kind]: name } })))
@@ -92,7 +96,7 @@ for (const [what, [before, payout]] of Object.entries(payouts))
     assert.deepStrictEqual(log, ["pay"])
   })
 
-law("beside an old worker, a new one gets the execution, and the refusal holds", function* ({ log, does, elsewhere }) {
+law("an old worker leaves the execution to a new one, whose new step fails it", function* ({ log, does, elsewhere }) {
   const refusal = Effect.when(all(signal("verdict"), fails), patched("verdict", { before: { step: "pay" } }))
   const [old, next] = [yield* scenario(() => does("pay")), yield* scenario(() => all(refusal, does("pay")))]
   const { stop } = yield* next.work
@@ -101,7 +105,7 @@ law("beside an old worker, a new one gets the execution, and the refusal holds",
   assert.deepStrictEqual([log, yield* next.state], [[], "ended"])
 })
 
-law("a step that replaces another is cut off, and old code does not run the other", function* ({ log, does, slow }) {
+law("after a stop in a replacement step, old code does not run the replaced step", function* ({ log, does, slow }) {
   const charge = Effect.flatMap(patched("B", { before: { step: "A" } }), (isNew) => (isNew ? slow("B") : does("A")))
   const [old, next] = [yield* scenario(() => does("A")), yield* scenario(() => charge)]
   const { stop } = yield* next.work
@@ -124,13 +128,13 @@ const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, outc
 const mail = (log: Array<string>, before: Next) =>
   Effect.asVoid(Effect.when(logged(log, "mail"), patched("mail", { before })))
 
-law("old code goes on if what follows the patch has begun", function* ({ log, does }) {
+law("old code continues if what follows the patch has begun", function* ({ log, does }) {
   const old = all(does("pay"), signal("go"), does("ship"))
   assert.strictEqual(yield* afterDeploy(all(mail(log, { step: "pay" }), old), old), "ended")
   assert.deepStrictEqual(log, ["mail", "pay", "ship"])
 })
 
-law("a skipped patch binds no code", function* ({ log, does }) {
+law("a skipped patch does not stall old code", function* ({ log, does }) {
   const old = all(does("book"), signal("go"), signal("end"), does("pay"))
   let code = old
   const it = yield* scenario(() => code)
@@ -142,20 +146,20 @@ law("a skipped patch binds no code", function* ({ log, does }) {
   assert.deepStrictEqual(log, ["book", "pay"])
 })
 
-law("code that has asked for the patch need not come to a step of its name", function* ({ does }) {
+law("code that calls `patched` needs no step with the patch's name", function* ({ does }) {
   const code = all(patched("second version", { before: { step: "pay" } }), signal("go"), does("pay"))
   assert.strictEqual(yield* afterDeploy(code, code), "ended")
 })
 
 for (const kind of ["step", "child", "item"] as const)
-  law(`the call can be removed, if the new ${kind} keeps its name`, function* ({ log, does }) {
+  law(`the patch can be removed, if the new ${kind} keeps its name`, function* ({ log, does }) {
     const added = { ...(yield* others(log)), step: does }[kind]("mail")
     const rest = all(added, signal("go"), does("pay"))
     assert.strictEqual(yield* afterDeploy(all(patched("mail", { before: { step: "pay" } }), rest), rest), "ended")
     assert.deepStrictEqual(log, ["mail", "pay"])
   })
 
-law("a release that has only the later of two patches does not pass the earlier", function* ({ log, does }) {
+law("a release that has only the later of two patches stalls at the earlier", function* ({ log, does }) {
   const first = all(mail(log, { step: "pay" }), does("pay"))
   const check = patched("check", { before: { step: ["mail", "pay"] } })
   yield* afterDeploy(all(check, patched("mail", { before: { step: "pay" } }), signal("go")), first)
@@ -171,7 +175,7 @@ for (const [what, around] of [
     assert.strictEqual(yield* afterDeploy(code, code), "ended")
   })
 
-  law(`a patch inside a ${what} binds what follows it there`, function* ({ log, does }) {
+  law(`a patch inside a ${what} stalls old code there`, function* ({ log, does }) {
     yield* afterDeploy(around(all(mail(log, { step: "pay" }), signal("go"))), around(all(signal("go"), does("pay"))))
     assert.deepStrictEqual(log, ["mail"])
   })
@@ -196,14 +200,14 @@ law("an interrupt does not let a step of old code pass the patch", function* ({ 
   assert.deepStrictEqual(log, ["book"])
 })
 
-law("old code can finish the undoing that a refusal has begun", function* ({ log, does }) {
+law("old code can finish the compensation that a failed new step has begun", function* ({ log, does }) {
   const book = Workflow.withCompensation(does("book"), () => Effect.orDie(all(signal("go"), does("cancel"))))
   const refusal = Effect.when(fails, patched("fails", { before: { step: "pay" } }))
   assert.strictEqual(yield* afterDeploy(all(book, refusal, does("pay")), all(book, does("pay"))), "ended")
   assert.deepStrictEqual(log, ["book", "cancel"])
 })
 
-law("an item in another store has begun once the function waits for it", function* ({ log }) {
+law("an item in another store counts as begun once the workflow waits for it", function* ({ log }) {
   const queue = DurableQueue.make({ name: "Far", payload: {}, idempotencyKey: () => "bill" })
   const far = Layer.provide(PersistedQueue.layer, PersistedQueue.layerStoreMemory)
   const old = Effect.race(Effect.provide(DurableQueue.process(queue, {}), far), signal("go"))

@@ -1,4 +1,8 @@
-/** No child runs with a new payload on the results or the signals of another. */
+/**
+ * Tests child workflows that start again with the same key and a changed payload. Such a child must never reuse the
+ * step results or signals of its old payload, so its parent is refused: it fails with advice. `anew` removes and
+ * restarts the parent, and `keep` resumes it with `keepPayload`. The other helpers are in `laws.ts`.
+ */
 import { assert, it as test } from "@effect/vitest"
 import { Context, DateTime, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
@@ -11,7 +15,7 @@ import { all, aWhile, beside, type Code, fails, law } from "./laws.ts"
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
 const withVault = Effect.provideService(Vault, { iv: 0 })
 
-/** Needs a service, takes time, and gives other JSON each time. */
+/** A codec that needs a service, decodes asynchronously, and encodes to different JSON each time. */
 const Encrypted = Schema.String.pipe(
   Schema.decodeTo(Schema.Int, {
     decode: SchemaGetter.transformEffect((text) => Vault.use(() => Effect.as(Effect.sleep(1), parseInt(text)))),
@@ -68,7 +72,7 @@ const starts: Record<string, (cents: number) => Code> = {
   "has a transaction with": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
 }
 for (const [how, start] of Object.entries(starts))
-  law(`a new parent that ${how} a corrected child stops, and the advice helps`, function* ({ does, log, undone }) {
+  law(`a new parent that ${how} a changed child fails until the child is removed`, function* ({ does, log, undone }) {
     let code = start(100_000)
     const it = yield* payroll(() => code, taxed(log))
     code = all(
@@ -81,7 +85,7 @@ for (const [how, start] of Object.entries(starts))
   })
 
 for (const [how, start] of Object.entries(starts))
-  law(`a new parent that ${how} a corrected child may keep the stored payload`, function* ({ log }) {
+  law(`a new parent that ${how} a changed child continues with keepPayload`, function* ({ log }) {
     let cents = 100
     const it = yield* payroll(() => start(cents), taxed(log))
     cents = 200
@@ -89,7 +93,7 @@ for (const [how, start] of Object.entries(starts))
     assert.deepStrictEqual(log, ["pay 80"])
   })
 
-law("a refusal cuts off no step, and an interrupt ends the parent", function* ({ log, slow, undone }) {
+law("a refused parent finishes its running step, and can be interrupted", function* ({ log, slow, undone }) {
   let code: Code = salary(100)
   const it = yield* payroll(() => code, taxed(log))
   code = beside(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
@@ -98,7 +102,7 @@ law("a refusal cuts off no step, and an interrupt ends the parent", function* ({
 })
 
 for (const advice of ["the old payload", "a removal"])
-  law(`a resume with another payload is refused, and goes on after ${advice}`, function* ({ log }) {
+  law(`a resume with a changed payload is refused, and succeeds with ${advice}`, function* ({ log }) {
     let cents = 100
     const it = yield* payroll(() => salary(cents), taxed(log), true)
     assert.include((yield* Effect.flip(it.removeChild)).message, "has not ended")
@@ -110,7 +114,7 @@ for (const advice of ["the old payload", "a removal"])
     assert.deepStrictEqual(log, [`pay ${cents * 0.8}`])
   })
 
-law("a stopped child with a result is not detached with another payload", function* ({ does }) {
+law("a stopped child with a finished step refuses a detached start with a new payload", function* ({ does }) {
   const it = yield* payroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), begin(2, true)),
     () => all(does("tax"), approval)
@@ -120,7 +124,7 @@ law("a stopped child with a result is not detached with another payload", functi
 
 for (const by of ["its parent", "itself"])
   for (const second of [100, 90_000])
-    law(`a child that ${by} has undone has its approval only for 100: ${second}`, function* ({ does, log, undone }) {
+    law(`a child undone by ${by} keeps its signal only for the same payload: 100, ${second}`, function* ({ does, log, undone }) {
       let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
       const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
       const it = yield* payroll(
@@ -136,7 +140,7 @@ for (const by of ["its parent", "itself"])
       assert.deepStrictEqual(log, ["pay 100", "refund", `pay ${second}`])
     })
 
-law("a stopped child that has only waited takes a new payload, but no late signal", function* ({ does, log }) {
+law("a stopped child that has only waited accepts a new payload, and drops old signals", function* ({ does, log }) {
   const it = yield* payroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
     (cents) => all(sleep("nap", 10), approval, does(`pay ${cents}`))
@@ -147,7 +151,7 @@ law("a stopped child that has only waited takes a new payload, but no late signa
   assert.deepStrictEqual(log, ["pay 2"])
 })
 
-law("an undone child drops its results, even if it is aborted before its next run", function* ({ log, note, undone }) {
+law("a compensated child drops its results, even if aborted before its next run", function* ({ log, note, undone }) {
   let code = all(undone(salary(100), "refund"), Effect.fail("no"))
   const it = yield* payroll(
     () => code,
@@ -160,7 +164,7 @@ law("an undone child drops its results, even if it is aborted before its next ru
   assert.deepStrictEqual(log, ["pay 100", "refund", "pay 200"])
 })
 
-law("a child that runs or has succeeded ignores another payload", function* ({ does, log }) {
+law("a running or successful child ignores a changed payload", function* ({ does, log }) {
   let code = all(begin(1), salary(2))
   const it = yield* payroll(
     () => code,
@@ -172,7 +176,7 @@ law("a child that runs or has succeeded ignores another payload", function* ({ d
   assert.deepStrictEqual(log, ["pay 1"])
 })
 
-law("a child that is removed after the refusal has no payload to keep", function* ({ log }) {
+law("keepPayload has no effect on a child that was removed after the refusal", function* ({ log }) {
   let cents = 100
   const it = yield* payroll(() => salary(cents), taxed(log))
   cents = 200
@@ -180,7 +184,7 @@ law("a child that is removed after the refusal has no payload to keep", function
   assert.deepStrictEqual(log, ["pay 160"])
 })
 
-law("a resume keeps a payload only once", function* () {
+law("keepPayload applies to only one resume", function* () {
   let cents = 100
   const it = yield* payroll(
     () => salary(cents),
@@ -193,7 +197,7 @@ law("a resume keeps a payload only once", function* () {
   yield* all(it.resume, aWhile, it.isRefused)
 })
 
-law("a resume keeps the payloads that differ as its failure says, and no others", function* ({ does, log }) {
+law("keepPayload covers only payloads that differ in the reported fields", function* ({ does, log }) {
   const requestedAt = Schema.DateTimeUtc.pipe(Schema.withConstructorDefault(DateTime.now))
   const payload = { key: Schema.String, cents: Schema.Int, requestedAt }
   const Ship = Workflow.make("Ship", { payload, error: Schema.Any, idempotencyKey: ({ key }) => key })
@@ -215,7 +219,7 @@ law("a resume keeps the payloads that differ as its failure says, and no others"
   assert.sameMembers(log, ["charge x", "charge y", "charge z", "x 1", "y 1"])
 })
 
-law("a long refusal loses none of its advice", function* ({ does }) {
+law("a refusal that lists many steps is shortened without losing its advice", function* ({ does }) {
   const reserve = Effect.forEach(["the stock", "the truck", "the driver"], (what) => does(`reserve ${what}`))
   let cents = 100
   const it = yield* payroll(
@@ -259,7 +263,7 @@ law("one field of a payload may contain both encrypted data and a class", functi
   assert.strictEqual(yield* differenceFrom({ lines: [{ ...line, iban: "8 old" }] }), '"lines.*.iban" differs')
 })
 
-test.effect("payloads are compared field by field, under today's Schema", () =>
+test.effect("payloads are compared field by field, under the current Schema", () =>
   Effect.gen(function* () {
     const schema = Schema.Struct({
       money: MoneyFromInt,

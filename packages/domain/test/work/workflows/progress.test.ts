@@ -1,4 +1,7 @@
-/** A child takes a new payload only if none of its steps may have taken effect without being undone. */
+/**
+ * Tests `progress.ts`. A child workflow accepts a changed payload only if each step that may have taken effect was
+ * compensated. Otherwise its parent is refused, with a message that names the step. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Exit, Layer, Schema, Scope } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -39,7 +42,9 @@ const family = Effect.fnUntraced(function* (
     stop,
     work,
     anew,
-    /** Starts the parent anew with 2 cents. Returns the work for which the child is refused. */
+    /**
+     * Restarts the parent with 2 cents. Returns the work that the refusal names, or `undefined` if there is no refusal.
+     */
     correct: Effect.gen(function* () {
       yield* all(
         Effect.exit(it.result),
@@ -56,12 +61,12 @@ const deadline = sleep("deadline", 2_000)
 const outage = Effect.die(storeError(new StoreError.Unavailable({ message: "away" })))
 const unknown = 'the step "(unknown)"'
 
-law("a step that a deadline has cut off keeps its child from another payload", function* () {
+law("a child refuses a new payload after a deadline has interrupted its step", function* () {
   const it = yield* family(all(Effect.raceFirst(pay, deadline), Effect.fail("late")))
   assert.strictEqual(yield* it.correct, 'the step "pay"')
 })
 
-law("so does a step that a stop has cut off, although no replay comes to it", function* () {
+law("a child refuses a new payload after a stop has interrupted a step that no replay reaches", function* () {
   let code: Code = pay
   const it = yield* family(Effect.suspend(() => code))
   code = Effect.die("a bug")
@@ -69,33 +74,33 @@ law("so does a step that a stop has cut off, although no replay comes to it", fu
   assert.strictEqual(yield* it.correct, 'the step "pay"')
 })
 
-law("so does a step that a stall has cut off", function* () {
+law("a child refuses a new payload after an outage has stalled its step", function* () {
   const it = yield* family(step("pay", outage))
   yield* all(runs.pause, aWhile, it.interrupt, runs.resume)
   assert.include(yield* it.correct, 'the step "pay"')
 })
 
 for (const [what, wait] of Object.entries<Code>({ "a short sleep": sleep("nap", 10), "a timer": Effect.sleep(1_500) }))
-  law(`so does a step after ${what} that no run has stored`, function* () {
+  law(`a child refuses a new payload if an unstored step may have followed ${what}`, function* () {
     const it = yield* family(all(wait, step("pay", outage)))
     yield* all(runs.pause, aWhile, aWhile, it.interrupt, runs.resume)
     assert.strictEqual(yield* it.correct, unknown)
   })
 
-law("so does a step to which the code of a later run does not come", function* () {
+law("a child refuses a new payload if new code no longer reaches its stalled step", function* () {
   let code: Code = step("pay", outage)
   const it = yield* family(Effect.suspend(() => code))
   code = Effect.die("a bug")
   assert.strictEqual(yield* it.correct, unknown)
 })
 
-law("so does a step whose name no run has stored before a forced interrupt", function* () {
+law("a child refuses a new payload after an abort during a step that was not stored", function* () {
   const it = yield* family(pay)
   yield* it.abortChild
   assert.strictEqual(yield* it.correct, unknown)
 })
 
-law("so does a failure that a resume has forgotten", function* ({ undone }) {
+law("a child refuses a new payload after a failed step whose failure a resume has cleared", function* ({ undone }) {
   const it = yield* family(undone(fails, "refund"))
   yield* all(runs.pause, it.anew, it.interrupt, runs.resume)
   assert.strictEqual(yield* it.correct, 'the step "fails"')
@@ -113,19 +118,19 @@ for (const how of ["interrupt", "abortChild"] as const)
     "waits for data": all(inStock, pay),
     "has halted before its first step": all(Effect.fail("invalid"), pay)
   }))
-    law(`a child that ${what} takes another payload after ${how}`, function* ({ does, log }) {
+    law(`a child that ${what} accepts a new payload after ${how}`, function* ({ does, log }) {
       const it = yield* family(first, { halts: true, second: does("pay 2") })
       yield* it[how]
       assert.deepStrictEqual([yield* it.correct, log], [undefined, ["pay 2"]])
     })
 
-law("a child that is stopped between two steps with compensations takes another payload", function* ({ undone }) {
+law("a child that is stopped between two compensable steps accepts a new payload", function* ({ undone }) {
   const it = yield* family(all(undone(pay, "refund"), undone(step("ship", Effect.void), "recall")))
   yield* it.interrupt
   assert.isUndefined(yield* it.correct)
 })
 
-law("a step that was cut off gets a new key once its parent has undone the child", function* ({ log, undone }) {
+law("an interrupted step gets a new idempotency key once its child is compensated", function* ({ log, undone }) {
   const call = Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key))
   const code = Effect.raceFirst(step("pay", all(call, Effect.never)), deadline)
   const it = yield* family(code, { second: code, around: (child: Code) => all(undone(child, "refund"), fails) })

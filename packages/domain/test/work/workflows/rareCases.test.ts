@@ -55,7 +55,7 @@ law("an activity inside a transactional step commits with that step, or not at a
   assert.strictEqual(yield* counter.get, 1)
 })
 
-law("an activity inside any other transaction does not run", function* () {
+law("an activity inside a plain Tx.transact is a defect, and does not run", function* () {
   const log: Array<string> = []
   const it = yield* scenario(() => Tx.transact(logged(log, "mail")))
   yield* it.work
@@ -63,14 +63,14 @@ law("an activity inside any other transaction does not run", function* () {
   assert.isEmpty(log)
 })
 
-law("a transactional step refuses another store than that of its workflow", function* () {
+law("a transactional step refuses a store other than its workflow's", function* () {
   const it = yield* scenario(() => Effect.provide(transactional("add", counter.add(1)), Layer.fresh(Store.layerMemory)))
   yield* it.work
   assert.include(yield* defectOf(it.result), "not of the workflows' store")
   assert.strictEqual(yield* counter.get, 0)
 })
 
-law("an error that does not fit its Schema is a defect", function* () {
+law("an error that does not match its Schema is a defect", function* () {
   const it = yield* scenario(() => Activity.make({ name: "half", error: Schema.Int, execute: Effect.fail(0.5) }))
   yield* it.work
   assert.include(yield* defectOf(it.result), "0.5")
@@ -89,7 +89,7 @@ for (const [what, schemas, message] of [
   ["payload", { payload: { key: Schema.String.check(Schema.isMinLength(2)) } }, "can't read its payload"],
   ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not match its Schema"]
 ] as const)
-  law(`an execution stalls while its ${what} does not fit, and ends after a deploy`, function* () {
+  law(`an execution stalls while its ${what} fails its Schema, and ends after a deploy`, function* () {
     const it = yield* scenario(() => Effect.succeed("done"))
     const wrongCode = Workflow.make("Law", { ...declared, ...schemas }).toLayer(() => Effect.succeed(0.5))
     yield* it.start
@@ -98,7 +98,7 @@ for (const [what, schemas, message] of [
     assert.strictEqual(yield* asTimePasses(it.result), "done")
   })
 
-law("a caller with a schedule for suspensions gets the result before its next retry", function* () {
+law("a caller with suspendedRetrySchedule gets the result before its next retry", function* () {
   const it = yield* scenario(() => signal("paid"))
   const hourly = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.spaced("1 hour") })
   const fewRetries = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
@@ -109,7 +109,7 @@ law("a caller with a schedule for suspensions gets the result before its next re
   assert.strictEqual(yield* Fiber.join(caller), "paid")
 })
 
-law("a caller that has missed both the result and its expiry does not wait for ever", function* () {
+law("a caller that has missed both the result and its expiry fails instead of hanging", function* () {
   const it = yield* scenario(() => Effect.void)
   const { waiters } = (yield* Store).engine
   const caller = yield* Effect.forkChild(defectOf(it.result))

@@ -1,4 +1,7 @@
-/** A removal frees one key. The children of the execution keep theirs, and what they have done. */
+/**
+ * Tests `WeftWorkflow.remove`, which frees the key of one execution. Its children keep their keys and their finished
+ * steps, unless they were compensated. `anew` removes the root and runs it again. The other helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import { Workflow } from "effect/workflow"
@@ -32,7 +35,7 @@ law("after a removal, children and their children repeat only what has failed", 
   assert.deepStrictEqual(log, ["ada", "fee", "bob", "cyd"])
 })
 
-law("a child runs again if the removed parent has undone it, and only then", function* ({ does, log }) {
+law("a child runs again if the removed parent has compensated it, and only then", function* ({ does, log }) {
   let rest: Code = Effect.void
   const it = yield* family({
     a: () =>
@@ -55,7 +58,7 @@ for (const keys of [
   ["team", "a"],
   ["a", "team"]
 ])
-  law(`the children of an undone child run again after the removal of ${keys.join(", ")}`, function* ({ does, log }) {
+  law(`a compensated child's children run again after removing ${keys.join(", ")}`, function* ({ does, log }) {
     let rest: Code = fails
     const it = yield* family({
       a: () =>
@@ -72,7 +75,7 @@ for (const keys of [
     assert.deepStrictEqual(log, ["pay", "refund", "pay"])
   })
 
-law("a removal that was interrupted does not forget which child was undone", function* ({ does, log }) {
+law("an interrupted removal still records which child was compensated", function* ({ does, log }) {
   const it = yield* family({
     a: () =>
       all(
@@ -92,7 +95,7 @@ law("a removal that was interrupted does not forget which child was undone", fun
   assert.deepStrictEqual(log, ["pay", "refund", "pay", "refund"])
 })
 
-law("a child is removed only after all above it have ended", function* ({ does, log }) {
+law("a child can be removed only after all its ancestors have ended", function* ({ does, log }) {
   const it = yield* family({
     a: () => all(child("team"), signal("go")),
     team: () => child("bob"),

@@ -1,11 +1,15 @@
-/** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
+/**
+ * Tests `resume` and `interrupt` of workflows. A resume reruns only the steps that failed or were compensated. If it
+ * can't tell which, the operator must name them with `--step`. An interrupt ends any execution. `halts` sets
+ * `SuspendOnFailure`. The helpers are in `laws.ts`.
+ */
 import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law, type Code, resumeWith } from "./laws.ts"
 
-/** A step that fails so many times, with a new object. */
+/** A step that fails `failures` times, each with a new error object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
   step(
     name,
@@ -20,7 +24,7 @@ const family = Effect.fnUntraced(function* (body: () => Code, options?: { readon
 })
 
 describe("the resume of a parent", () => {
-  law("renews a signal that the child has sent to itself", function* ({ log, undone }) {
+  law("resets a signal that the child has sent to itself", function* ({ log, undone }) {
     const booking = DurableDeferred.make("booking", { success: Schema.Any, error: Schema.Any })
     let bookings = 0
     const book = step(
@@ -38,7 +42,7 @@ describe("the resume of a parent", () => {
     assert.strictEqual(yield* parent.result, 2)
   })
 
-  law("repeats only what its child has undone, and keeps all signals", function* ({ does, log, undone }) {
+  law("reruns only the child's failed and compensated steps, and keeps its signals", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship", 2)
     const reserve = undone(step("outer", does("reserve")), "release")
     const { child, parent } = yield* family(() =>
@@ -58,7 +62,7 @@ describe("the resume of a parent", () => {
   })
 
   law(
-    "keeps the key of a step that has failed, and renews those of an undone step and its compensation",
+    "keeps a failed step's idempotency key, and gives new keys to a compensated step and its compensation",
     function* ({ log }) {
       const keys: Record<string, Set<string>> = { reserve: new Set(), release: new Set(), ship: new Set() }
       const noted = (name: string) => Effect.map(Activity.idempotencyKey("key"), (key) => void keys[name]!.add(key))
@@ -75,7 +79,7 @@ describe("the resume of a parent", () => {
     }
   )
 
-  law("asks what a finalizer without a step has undone", function* ({ does, log, undone }) {
+  law("requires --step if a compensation that wraps no step has run", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship")
     const { child, parent } = yield* family(() =>
       all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
@@ -86,7 +90,7 @@ describe("the resume of a parent", () => {
     assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
   })
 
-  law("asks if it can tell the cause for only one side of a race", function* ({ does }) {
+  law("requires --step if the failed step is known for only one side of a race", function* ({ does }) {
     let card: Code = Effect.fail("declined")
     const charge = Effect.suspend(() => step("charge", card))
     const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
@@ -108,16 +112,16 @@ describe("the resume of a parent", () => {
 
 describe("a resume", () => {
   const forms: Record<string, (charge: Code, other: Code) => Code> = {
-    "is passed on after a refund": (charge, other) => Effect.tapError(charge, () => other),
-    "is passed on after a cleanup": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
-    "is passed on after a race": (charge, other) =>
+    "is rethrown after a refund": (charge, other) => Effect.tapError(charge, () => other),
+    "is rethrown after a finalizer": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
+    "is rethrown after a race": (charge, other) =>
       Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
-    "ends a branch with a cleanup": (charge, other) =>
+    "interrupts a branch that has a finalizer": (charge, other) =>
       beside(
         charge,
         Effect.onError(signal("go"), () => Effect.orDie(other))
       ),
-    "ends a step with a cleanup": (charge, other) =>
+    "interrupts a step that has a finalizer": (charge, other) =>
       beside(
         all(sleep("nap", 500), charge),
         step(
@@ -128,19 +132,19 @@ describe("a resume", () => {
           )
         )
       ),
-    "a living branch passes to another": (charge, other) =>
+    "reaches another branch through a Deferred": (charge, other) =>
       Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
         beside(
           all(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
           Effect.tapError(Deferred.await(charged), () => other)
         ).pipe(Effect.raceFirst(Effect.catch(Deferred.await(charged), () => Effect.never)))
       ),
-    "is the cause of another": (charge, other) =>
+    "is wrapped in another error": (charge, other) =>
       Effect.mapError(
         Effect.tapError(charge, () => other),
         (cause) => new Cause.UnknownError(cause)
       ),
-    "is collected": (charge, other) => Effect.validate([charge, other], (each) => each),
+    "is collected by Effect.validate": (charge, other) => Effect.validate([charge, other], (each) => each),
     "is replaced after onError": (charge, other) =>
       Effect.mapError(
         Effect.onError(charge, () => Effect.orDie(other)),
@@ -148,7 +152,7 @@ describe("a resume", () => {
       )
   }
   for (const [how, form] of Object.entries(forms))
-    law(`asks before it repeats a step whose error ${how}`, function* ({ does, log }) {
+    law(`requires --step to rerun a step whose error ${how}`, function* ({ does, log }) {
       const charge = flaky(log, "charge")
       const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
       yield* Effect.all([it.work, it.start, aWhile])
@@ -159,14 +163,14 @@ describe("a resume", () => {
       assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
     })
 
-  law("repeats a step after which the function has only slept", function* ({ log }) {
+  law("reruns a failed step if only a sleep has followed it", function* ({ log }) {
     const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
     const it = yield* scenario(() => charge, { halts: true })
     yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
     assert.deepStrictEqual(log, ["charge", "charge"])
   })
 
-  law("does not go back to an attempt after which other steps have run", function* ({ log, note }) {
+  law("reruns only the last attempt of a retry that has several steps", function* ({ log, note }) {
     const compute = flaky(log, "compute", 2)
     const attempt = Effect.flatMap(step("rent", Activity.CurrentAttempt), (machine) =>
       all(compute, note(`on ${machine}`))
@@ -177,7 +181,7 @@ describe("a resume", () => {
   })
 
   for (const where of ["function", "step", "child"] as const)
-    law(`asks for the name if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
+    law(`requires --step if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
       const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
       const child = yield* scenario(() => body, { workflow: "Child" })
       const it = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
@@ -192,7 +196,7 @@ describe("a resume", () => {
     })
 
   for (const how of ["alone", "in a step", "with a compensation"] as const)
-    law(`repeats all steps that have failed side by side, ${how}`, function* ({ log, undone }) {
+    law(`reruns all steps that have failed concurrently, each ${how}`, function* ({ log, undone }) {
       const parts = [1, 2, 3].map((i) => {
         const late = step(`${i}`, Effect.delay(flaky(log, `${i}`).execute, 100 * i))
         return { alone: late, "in a step": step(`outer ${i}`, late), "with a compensation": undone(late, "undo") }[how]
@@ -202,17 +206,17 @@ describe("a resume", () => {
       assert.deepStrictEqual([yield* it.state, log.join("")], ["ended", "123123"])
     })
 
-  law("is not needed for an error that the function handles", function* ({ does }) {
+  law("is not needed for an error that the workflow body handles", function* ({ does }) {
     const it = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
     yield* Effect.all([it.work, it.result])
   })
 })
 
 describe("an interrupt", () => {
-  const errors = { "a wrong login": "28P01", "a slow statement": "57014", "a lost connection": "08006" }
+  const errors = { "a failed SQL login": "28P01", "a statement timeout": "57014", "a lost connection": "08006" }
   for (const [what, code] of Object.entries(errors))
     for (const where of ["a step", "a step with a compensation", "a finalizer"] as const)
-      law(`meets ${what} in ${where}`, function* ({ does, log, undone }) {
+      law(`waits only if a transient error stalls work that must finish: ${what} in ${where}`, function* ({ does, log, undone }) {
         const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
         const parts = {
           "a step": read,
@@ -223,7 +227,8 @@ describe("an interrupt", () => {
         yield* Effect.all([it.work, it.start, aWhile])
         assert.deepStrictEqual(log, ["charge"])
         yield* Effect.all([it.interrupt, aWhile])
-        // The statement may have taken effect, or be needed. Such an outage ends by itself.
+        // A lost connection is transient, so the interrupt waits: a compensable step may have taken effect, and a
+        // finalizer must run.
         const waits = code === "08006" && where !== "a step"
         assert.deepStrictEqual(
           [(yield* it.state) === "ended", log],

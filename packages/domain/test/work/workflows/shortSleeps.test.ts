@@ -1,4 +1,7 @@
-/** Executions that sleep or back off hold up no other, and no stop. With `WEFT_SCALE=full`, 10,000 do so. */
+/**
+ * Tests short sleeps in workflows. Executions that sleep or back off must not delay other executions or a worker's
+ * shutdown, and a sleep inside a step must not rerun that step. `WEFT_SCALE=full` uses 10,000 executions.
+ */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Schedule } from "effect"
 import { Activity, DurableClock } from "effect/workflow"
@@ -28,7 +31,7 @@ for (const [what, total, wait] of waits)
     assert.isBelow(yield* millisOf(stop), 1_000)
   })
 
-law("a threshold that the user has set keeps a sleep in its worker", function* () {
+law("a user's InMemoryThreshold keeps a sleep in its worker", function* () {
   const it = yield* scenario(() => sleep("nap", 30_000))
   yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
   yield* Effect.all([it.start, aWhile])
@@ -62,7 +65,7 @@ law("two steps may share a helper that pauses, also across a replay", function* 
   assert.isAtLeast(yield* millisOf(it.result), 115_000)
 })
 
-law("a threshold of two minutes keeps a step's sleep of 61 s out of the journal", function* () {
+law("an InMemoryThreshold of two minutes keeps a step's sleep of 61 s out of the journal", function* () {
   const it = yield* scenario(() => step("pay", sleep("pause", 61_000)))
   yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(2))
   yield* it.result

@@ -1,6 +1,7 @@
 /**
- * A sleep of up to an hour inside a plain step does not repeat that step while its worker lives. A step with a
- * compensation finishes, however long it sleeps.
+ * Tests durable sleeps inside workflow steps. A sleep of up to an hour does not rerun a non-transactional step while
+ * its worker lives. A step with a compensation finishes, however long it sleeps. A worker is full if all its slots are
+ * busy. The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Exit, Logger, Option, Schedule } from "effect"
@@ -80,7 +81,7 @@ law("an interrupt in a full worker repeats no sleeping step that must finish", f
   assert.deepStrictEqual(log, ["transfer", "cleanup"])
 })
 
-law("a pause holds back a sleeping step, and does not repeat it", function* ({ log, note }) {
+law("pausing the queue delays a sleeping step, and does not rerun it", function* ({ log, note }) {
   const it = yield* scenario(() => step("pay", all(note("transfer"), nap, note("done"))))
   yield* Effect.all([it.work, it.start, aWhile, queue.pause, Effect.sleep(70_000)])
   assert.deepStrictEqual(log, ["transfer"])
@@ -88,7 +89,7 @@ law("a pause holds back a sleeping step, and does not repeat it", function* ({ l
   assert.deepStrictEqual(log, ["transfer", "done"])
 })
 
-law("a sleeping step holds up no stop, and its sleep keeps its end", function* ({ log, note }) {
+law("a sleeping step does not delay a shutdown, and keeps its wake-up time", function* ({ log, note }) {
   const it = yield* scenario(() => step("pay", all(note("transfer"), nap)), { grace: undefined })
   const { stop } = yield* Effect.provide(it.work, logInto(log))
   yield* Effect.all([it.start, Effect.sleep(40_000)])
@@ -97,7 +98,7 @@ law("a sleeping step holds up no stop, and its sleep keeps its end", function* (
   assert.deepStrictEqual(log, ["transfer", "transfer"])
 })
 
-law("a sleep of more than a minute is refused after a lock, and in a transaction", function* ({ log }) {
+law("a sleep of more than a minute is refused under a lock, and in a transaction", function* ({ log }) {
   let code: Code = step("pay", Lock.write("/a").withLock(nap))
   const it = yield* scenario(() => code)
   yield* Effect.all([Effect.provide(it.work, logInto(log)), it.start, aWhile])
@@ -111,7 +112,7 @@ const found = inspect.of(executions, "Law")
 const soon = sleep("soon", 2_000)
 
 const outcomes: Record<string, (room: Code) => Code> = {
-  "a failure beside it": (room) => beside(room, all(soon, fails)),
+  "a concurrent failure": (room) => beside(room, all(soon, fails)),
   "a deadline": (room) => all(Effect.raceFirst(room, soon), fails),
   "an interrupt": (room) => all(room, signal("never"))
 }
@@ -137,7 +138,7 @@ for (const [what, around] of Object.entries(outcomes))
   })
 
 for (const [what, around] of Object.entries(outcomes))
-  law(`after ${what}, a step finishes when its time limit beats a signal`, function* ({ log, note, undone }) {
+  law(`after ${what}, a compensable step finishes when its wait for a signal times out`, function* ({ log, note, undone }) {
     const book = step("book", all(Effect.raceFirst(signal("confirmed"), nap), note("booked")))
     const it = yield* scenario(() => around(undone(book, "cancel")))
     yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.sleep(70_000))
@@ -162,7 +163,7 @@ for (const [what, [book, around, isUndone]] of Object.entries(lastSteps))
   })
 
 for (const how of ["interruptUnsafe", "force"])
-  law(`${how} does not wait for a sleeping step, and lists it as owed`, function* ({ undone }) {
+  law(`${how} does not wait for a sleeping step, and reports it as uncompensated`, function* ({ undone }) {
     const it = yield* scenario(() => undone(step("book", nap), "cancel"))
     const end = how === "force" ? inspect.stop(found, it.id, "abort") : it.engine.interruptUnsafe(it.workflow, it.id)
     yield* all(it.work, it.start, aWhile, it.interrupt, aWhile, end, Effect.sleep("20 seconds"))
@@ -174,7 +175,7 @@ for (const [what, wait] of Object.entries<Code>({
   "suspends itself": WorkflowInstance.use(Workflow.suspend),
   "is refused a sleep": Lock.write("/a").withLock(nap)
 }))
-  law(`a step with a compensation that ${what} holds up no interrupt, and is reported`, function* (tools) {
+  law(`a step with a compensation that ${what} delays no interrupt, and is reported`, function* (tools) {
     const { does, log, undone } = tools
     const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(step("book", wait), "cancel")))
     yield* all(it.work, it.start, aWhile, it.interrupt, aWhile)
@@ -182,7 +183,7 @@ for (const [what, wait] of Object.entries<Code>({
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-law("one interrupt ends an execution that is refused while a step must finish", function* ({ does, log, undone }) {
+law("one interrupt ends an execution that repeats a step name while a step sleeps", function* ({ does, log, undone }) {
   const it = yield* scenario(() => beside(undone(step("book", nap), "cancel"), all(does("twice"), does("twice"))))
   yield* all(it.work, it.start, aWhile, it.interrupt)
   yield* Effect.sleep(70_000)
@@ -198,7 +199,7 @@ law("a step that an interrupt waits for does not restart its stopped child", fun
   assert.strictEqual((yield* executions.entry(["Child", child.id], "generation"))?.value, undefined)
 })
 
-law("the history shows a step that was cut off, but not one that never began", function* ({ does, slow }) {
+law("the history shows an interrupted step, but not one that never began", function* ({ does, slow }) {
   const it = yield* scenario(() => beside(step("poll", nap), all(slow("mail"), does("ship"))))
   yield* all(it.work, it.start, aWhile, it.interrupt, Effect.exit(it.result))
   const steps = (yield* inspect.show(found, it.id))!.timeline.filter(({ kind }) => kind === "step")

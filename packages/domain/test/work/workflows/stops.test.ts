@@ -1,4 +1,7 @@
-/** Workers that are started as the guide says stop together, and their handlers get the grace. */
+/**
+ * Tests the graceful shutdown of workers of jobs, workflows and `DurableQueue`s. If they are started as the guide says,
+ * they stop concurrently, and their handlers get one grace period to finish.
+ */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Layer, Schema } from "effect"
 import { PersistedQueue } from "effect/persistence"
@@ -22,7 +25,7 @@ const millisToStop = (fiber: Fiber.Fiber<unknown, unknown>) =>
   Effect.map(Effect.timed(Fiber.interrupt(fiber)), ([duration]) => Duration.toMillis(duration))
 
 for (const seconds of [8, 60])
-  law(`six workers with handlers of ${seconds} seconds stop within one grace`, function* ({ log, note }) {
+  law(`six workers with handlers of ${seconds} seconds stop within one grace period`, function* ({ log, note }) {
     const work = Effect.orDie(all(note("begins"), Effect.sleep(seconds * 1_000), ended.add(1))) as Effect.Effect<void>
     const [names, keys] = [
       ["a", "b"],
@@ -68,7 +71,7 @@ for (const seconds of [8, 60])
     assert.strictEqual(yield* ended.get, 18)
   })
 
-law("the worker of a DurableQueue stops at once if it is idle, also after an item", function* () {
+law("the worker of a DurableQueue stops immediately if it is idle, also after an item", function* () {
   const call = Effect.provideContext(yield* Layer.build(services))
   const it = yield* scenario(() => oneItem)
   const worker = yield* Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), () => Effect.void)))
@@ -76,7 +79,7 @@ law("the worker of a DurableQueue stops at once if it is idle, also after an ite
   assert.isBelow(yield* millisToStop(worker), 100)
 })
 
-law("an item that a stop has cut off runs to its end before it is undone", function* ({ log, note, undone }) {
+law("an item interrupted by a shutdown finishes before it is compensated", function* ({ log, note, undone }) {
   const call = Effect.provideContext(yield* Layer.build(services))
   const it = yield* scenario(() => undone(oneItem, "undo"))
   const handler = () => Effect.andThen(note("begins"), Effect.delay(note("ends"), "20 seconds"))

@@ -1,4 +1,7 @@
-/** Neither a crash nor a replay gives a command that nobody has asked for. */
+/**
+ * A crash must not resume a failed workflow execution. A replay must not repeat an interrupt or a signal that the
+ * workflow has sent to another execution. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Effect, Scope } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
@@ -34,7 +37,7 @@ for (const [what, bodyOf] of Object.entries({
     assert.notStrictEqual(yield* it.state, "failed")
     yield* all(it.work, aWhile)
     assert.deepStrictEqual([yield* it.state, log], ["failed", ["call"]])
-    // Whatever lets the job run again, it is no resume.
+    // A retry of the job does not count as a resume.
     yield* all(executions.queue("Law").retry(it.id), aWhile)
     assert.deepStrictEqual([yield* it.state, log], ["failed", ["call"]])
     yield* all(it.resume, aWhile, inspect.resumeFailed(inspect.of(executions, "Law")), aWhile)
@@ -62,7 +65,7 @@ law("a replay of an interrupt does not repeat a failed compensation", function* 
   assert.deepStrictEqual([yield* other.state, log], ["failed", ["refund"]])
 })
 
-law("a replay does not approve a new execution with the key of an old one", function* ({ does, log }) {
+law("a replay does not signal a new execution with the key of an old one", function* ({ does, log }) {
   const other = yield* scenario(() => all(DurableDeferred.await(approval), does("pay")), { workflow: "Other" })
   const token = DurableDeferred.tokenFromExecutionId(approval, { workflow: other.workflow, executionId: other.id })
   const it = yield* scenario(() => all(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go")))

@@ -1,5 +1,7 @@
 /**
- * One small program for each part of the guide's laws, in simulated time on a distant store. `programs/` has random ones.
+ * Tests compensation, interruption and child workflows, with one small workflow for each guarantee in
+ * docs/guide/workflows.md. To undo a step is to run its compensation. An item is an item of a `DurableQueue`. The
+ * helpers are in `laws.ts`, and `programs/` has random workflows.
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Schedule, Schema, Semaphore } from "effect"
@@ -30,8 +32,8 @@ const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.
   return (name: string) => Effect.provideContext(DurableQueue.process(queue, { name }), queues)
 })
 
-describe("the journal knows what is owed", () => {
-  law("an interrupt undoes the steps behind one that a deploy has added", function* ({ does, log, note, undone }) {
+describe("the journal tracks which steps need compensation", () => {
+  law("an interrupt undoes the steps after one that a deploy has added", function* ({ does, log, note, undone }) {
     let added: Code = Effect.void
     const it = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
     yield* Effect.all([it.work, it.start, aWhile])
@@ -47,7 +49,7 @@ describe("the journal knows what is owed", () => {
     "no such finalizer",
     "a new step with a result"
   ] as const)
-    law(`code with ${change} stalls the undoing, until it is rolled back`, function* ({ does, log, undone }) {
+    law(`code with ${change} stalls compensation, until it is rolled back`, function* ({ does, log, undone }) {
       const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
       let part: Code = all(finalizer, charge)
       const it = yield* scenario(() => all(part, signal("never")))
@@ -74,9 +76,9 @@ describe("the journal knows what is owed", () => {
     assert.deepStrictEqual(log, ["late begins", "early", "late", "undo late", "undo early"])
   })
 
-  for (const what of ["an earlier step", "a step that a time limit has cut off"] as const)
+  for (const what of ["an earlier step", "a step that has timed out"] as const)
     law(
-      `${what} inside a withCompensation that fails stops the execution, until it is forced`,
+      `${what} inside a failing withCompensation halts the execution, until it is aborted`,
       function* ({ does, log, slow, undone }) {
         const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
         const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
@@ -114,8 +116,8 @@ describe("the journal knows what is owed", () => {
   })
 })
 
-describe("steps in flight settle before the undoing", () => {
-  law("transactional steps beside a failing one are undone, or have not committed", function* () {
+describe("steps in flight finish before compensation begins", () => {
+  law("transactional steps concurrent with a failure are undone, or never commit", function* () {
     const take = (i: number) =>
       Workflow.withCompensation(transactional(`take ${i}`, counter.add(-1)), () =>
         Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
@@ -127,13 +129,13 @@ describe("steps in flight settle before the undoing", () => {
     assert.strictEqual(yield* counter.get, 0)
   })
 
-  law("so does a plain step without a compensation", function* ({ does, log, slow, undone }) {
+  law("a plain step finishes first, even if it has no compensation", function* ({ does, log, slow, undone }) {
     const it = yield* scenario(() => all(undone(does("charge"), "refund"), beside(slow("mail"), fails)))
     yield* Effect.all([it.work, Effect.flip(it.result)])
     assert.deepStrictEqual(log, ["charge", "mail begins", "mail", "refund"])
   })
 
-  law("a step that was cut off runs again after an interrupt", function* ({ does, log, slow, undone }) {
+  law("after an interrupt, a step that a shutdown has cut off runs again", function* ({ does, log, slow, undone }) {
     const it = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
     const { stop } = yield* it.work
     yield* Effect.all([it.start, aWhile, stop, it.interrupt, it.work, Effect.exit(it.result)])
@@ -141,7 +143,7 @@ describe("steps in flight settle before the undoing", () => {
   })
 
   for (const kind of ["step", "child"] as const)
-    law(`a ${kind} that does not end is a problem after settleTime`, function* () {
+    law(`a ${kind} that does not end is reported as overdue after settleTime`, function* () {
       const long = step("long", Effect.sleep("1 minute"))
       const child = yield* scenario(() => long, { workflow: "Child" })
       const it = yield* scenario(() => (kind === "step" ? long : asChild(child)), { settleTime: "20 seconds" })
@@ -154,9 +156,9 @@ describe("steps in flight settle before the undoing", () => {
     })
 })
 
-describe("nothing outlives its owner", () => {
+describe("children, steps and items end with their execution", () => {
   for (const how of ["interrupt", "failure", "lost race", "success", "force"] as const)
-    law(`a child ships nothing after the ${how} of its parent`, function* ({ does, log, undone }) {
+    law(`a child starts no further step after the ${how} of its parent`, function* ({ does, log, undone }) {
       const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
         workflow: "Child"
       })
@@ -181,7 +183,7 @@ describe("nothing outlives its owner", () => {
     })
 
   for (const why of ["it is detached", "a caller has started it", "another parent waits for it"] as const)
-    law(`a child goes on if ${why}`, function* () {
+    law(`a child survives its parent's interrupt if ${why}`, function* () {
       const child = yield* scenario(() => signal("go"), { workflow: "Child" })
       const detached = child.workflow.execute({ key: "a" }, { discard: true, detached: true })
       const it = yield* scenario(() => all(why === "it is detached" ? detached : Effect.void, asChild(child)))
@@ -247,7 +249,7 @@ describe("nothing outlives its owner", () => {
     yield* it.result
   })
 
-  law("a step that has lost its race while it waited takes nothing later", function* () {
+  law("a step that loses its race while it waits for data never commits", function* () {
     const takes = transactional(
       "take",
       all(
@@ -263,7 +265,7 @@ describe("nothing outlives its owner", () => {
   })
 
   law(
-    "an item that runs is undone, one that waits is removed, and expiry forgets both",
+    "an interrupt undoes a running item and removes a waiting one, and both run again after expiry",
     function* ({ log, note, undone }) {
       const item = yield* queueWith((name) => Effect.delay(note(name), "5 seconds"))
       const second = all(sleep("nap", 500), undone(item("b"), "undo b"))
@@ -301,7 +303,7 @@ describe("nothing outlives its owner", () => {
     })
 })
 
-describe("waiting is no failure", () => {
+describe("a suspension is not a failure", () => {
   for (const way of ["onError", "catchCause", "ensuring"] as const)
     law(`a step in ${way} runs at a failure, and not at a suspension`, function* ({ does, log }) {
       const body = all(beside(signal("a"), signal("b")), does("ship"), fails)
@@ -316,14 +318,14 @@ describe("waiting is no failure", () => {
   const contexts = {
     "inside a step": step("asks", Effect.andThen(nap, signal("yes"))),
     "before a step": Effect.tap(signal("yes"), step("notes", nap)),
-    "behind a promise": Effect.andThen(Effect.sleep(100), signal("yes"))
+    "after a promise": Effect.andThen(Effect.sleep(100), signal("yes"))
   }
   for (const [where, side] of Object.entries(contexts))
     for (const [millis, winner] of [
       [1_000, "yes"],
       [20_000, "limit"]
     ] as const)
-      law(`a signal ${where} counts by its time, although no worker runs: ${winner}`, function* () {
+      law(`a signal ${where} races by its arrival time, although no worker runs. Winner: ${winner}`, function* () {
         const it = yield* scenario(() => race(Effect.as(sleep("limit", 15_000), "limit"), side))
         const { stop } = yield* it.work
         yield* Effect.all([it.start, aWhile, stop, Effect.delay(it.send("yes"), millis), Effect.sleep(20_000), it.work])
@@ -342,7 +344,7 @@ describe("waiting is no failure", () => {
 })
 
 for (const where of ["item", "race"] as const)
-  law(`an outage is no outcome of a queued item or a race: ${where}`, function* () {
+  law(`an outage is retried, and not stored as the outcome of: ${where}`, function* () {
     let outages = where === "item" ? 11 : 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
@@ -351,7 +353,7 @@ for (const where of ["item", "race"] as const)
     yield* Effect.all([it.work, it.result])
   })
 
-describe("what can't work is refused", () => {
+describe("invalid workflows are refused", () => {
   const adds = counter.add(1)
   const refused = [
     [/can't wait for the signal "yes"/, transactional("asks", all(adds, signal("yes")))],
@@ -366,7 +368,7 @@ describe("what can't work is refused", () => {
       assert.strictEqual(yield* counter.get, 0)
     })
 
-  law("a child that waits for its parent", function* () {
+  law("a child that awaits its parent fails instead of deadlocking", function* () {
     let parent: Code = Effect.void
     const child = yield* scenario(() => parent, { workflow: "Child" })
     const it = yield* scenario(() => asChild(child))
@@ -379,7 +381,7 @@ describe("what can't work is refused", () => {
     [/returned a promise/, Promise.resolve(1)],
     [/its result can't be stored/, 0.5]
   ] as const)
-    law(`a step that has run stays owed: ${message.source}`, function* ({ log, undone }) {
+    law(`a step with an unusable result is still compensated: ${message.source}`, function* ({ log, undone }) {
       let result: any = value
       const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
       const it = yield* scenario(() => all(undone(charge, "refund"), signal("never")))
@@ -390,7 +392,7 @@ describe("what can't work is refused", () => {
       assert.deepStrictEqual(log, ["refund"])
     })
 
-  law("a transactional step that is interrupted inside counts once", function* () {
+  law("a transactional step that interrupts itself and is retried commits once", function* () {
     const left = [Effect.interrupt]
     const pay = step(
       "pay",
@@ -404,7 +406,7 @@ describe("what can't work is refused", () => {
     assert.strictEqual(yield* counter.get, 1)
   })
 
-  law("a journal beyond maxJournalBytes stops, and can still be undone", function* ({ does, log, undone }) {
+  law("an execution beyond maxJournalBytes halts, and can still be undone", function* ({ does, log, undone }) {
     const large = undone(step("large", Effect.succeed("é".repeat(600))), "undo")
     const it = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
     yield* Effect.all([it.work, it.start, aWhile])

@@ -1,4 +1,7 @@
-/** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
+/**
+ * The guarantees of workflows (docs/guide/workflows.md) must hold with timeouts, streams, scopes, forks and other valid
+ * uses of Effect that the random workflows in `programs/` lack. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -6,7 +9,7 @@ import { race, scenario, signal, sleep, step, transactional } from "../../suppor
 import { all, asChild, aWhile, beside, fails, law } from "./laws.ts"
 
 law(
-  "a step that has ended after its Effect.timeout is too late in each replay",
+  "a step that finished after its Effect.timeout also times out in each replay",
   function* ({ does, log, slow, undone }) {
     const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
     const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
@@ -16,7 +19,7 @@ law(
   }
 )
 
-law("a run stays for a slow part of a stream, beside a signal", function* () {
+law("a run does not suspend for a signal while another part of its stream is busy", function* () {
   const first = Stream.make(Effect.asVoid(signal("never")), aWhile).pipe(
     Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
     Stream.take(1)
@@ -35,7 +38,7 @@ law("a step that releases a resource of the workflow's scope runs at the end", f
   assert.deepStrictEqual(log, ["rent", "return"])
 })
 
-law("a compensation that has a compensation stays done", function* ({ does, log }) {
+law("a compensation's own compensation does not run", function* ({ does, log }) {
   const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
   const it = yield* scenario(() =>
     all(
@@ -47,7 +50,7 @@ law("a compensation that has a compensation stays done", function* ({ does, log 
   assert.deepStrictEqual(log, ["charge", "refund"])
 })
 
-law("a detached fork starts no step during the undoing", function* ({ does, log, slow }) {
+law("a detached fork starts no step during compensation", function* ({ does, log, slow }) {
   const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
   const it = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
   yield* Effect.all([it.work, Effect.flip(it.result)])

@@ -1,4 +1,7 @@
-/** Executions that wait cost nothing. With `WEFT_SCALE=full`, 100,000 sleep and 10,000 wait for data. */
+/**
+ * Suspended workflow executions cause no runs and no polling of the store. With `WEFT_SCALE=full`, 100,000 sleep and
+ * 10,000 wait for data.
+ */
 import { assert, it as test } from "@effect/vitest"
 import { Effect, Layer, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -23,7 +26,7 @@ const kinds = [
 ] as const
 
 for (const [what, count, body] of kinds)
-  test.effect(`${count} executions that ${what} cost no run, and no more calls of the store than one`, () => {
+  test.effect(`${count} executions that ${what} cause no runs, and no more store calls than one does`, () => {
     const counts = { calls: 0, runs: 0 }
     const counting = Effect.map(Backend, (inner): Backend["Service"] => ({
       ...inner,

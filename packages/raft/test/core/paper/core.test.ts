@@ -72,7 +72,7 @@ describe(`quorums (seed ${seed})`, () => {
     }
   })
 
-  it("no voters, no quorum", () => {
+  it("an empty set of voters has no quorum", () => {
     assert.throws(() => reachedByQuorum([[]], () => 9), /a decision needs voters/)
     assert.throws(() => reachedByQuorum([], () => 9), /a decision needs voters/)
     assert.notStrictEqual(voteResult([[]], new Map()), "won")
@@ -155,7 +155,7 @@ describe("configurations", () => {
     assert.strictEqual(history.all.length, 1, "the base is never undone")
   })
 
-  it("numbers in entries", () => {
+  it("numbers in entries round-trip", () => {
     for (const value of [0, 1, 255, 2 ** 40, Number.MAX_SAFE_INTEGER])
       assert.strictEqual(decodeNumber(encodeNumber(value)), value)
   })
@@ -168,7 +168,7 @@ describe("log", () => {
     return made
   }
 
-  it("slices keep both limits, give at least one entry, and are shared", () => {
+  it("slices respect the limits of count and bytes, have at least one entry, and are cached", () => {
     const made = log(1, 1, 1, 1)
     assert.strictEqual(made.slice(2, 2, 1e9).length, 2)
     assert.strictEqual(made.slice(2, 9, 120).length, 2)
@@ -177,7 +177,7 @@ describe("log", () => {
     const first = made.slice(1, 9, 1e9)
     assert.strictEqual(made.slice(1, 9, 1e9), first)
     made.append(makeEntry(5, 1, "noop"))
-    assert.strictEqual(first.length, 4, "a slice that was given never changes")
+    assert.strictEqual(first.length, 4, "a returned slice never changes")
     assert.strictEqual(made.slice(1, 9, 1e9).length, 5)
   })
 
@@ -294,7 +294,7 @@ const messages = (roll: (n: number) => number): ReadonlyArray<Message> => {
 }
 
 describe(`codec (seed ${seed})`, () => {
-  it("every message comes back equal", () => {
+  it("every message round-trips", () => {
     const roll = dice(4)
     for (let run = 0; run < 50; run++) {
       for (const message of messages(roll)) assert.deepStrictEqual(decodeMessage(encodeMessage(message)), message)
@@ -321,7 +321,7 @@ describe(`codec (seed ${seed})`, () => {
     }
   })
 
-  it("entries and snapshot descriptions come back equal", () => {
+  it("entries and snapshot metadata round-trip", () => {
     const roll = dice(5)
     for (let run = 0; run < 200; run++) {
       const entry = randomEntry(roll, 1 + roll(1e9))
@@ -375,7 +375,7 @@ describe(`codec (seed ${seed})`, () => {
     assert.strictEqual(hex(encodeMessage(vote)), "020161016202030101")
   })
 
-  it("integers are safe integers", () => {
+  it("Reader decodes all safe integers, and rejects malformed integers, booleans and strings", () => {
     const writer = new Writer(1)
     for (const value of [0, 127, 128, 2 ** 31, 2 ** 40 + 5, Number.MAX_SAFE_INTEGER]) writer.uint(value)
     const reader = new Reader(writer.done())

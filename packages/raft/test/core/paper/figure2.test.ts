@@ -67,7 +67,7 @@ describe("figure 2: RequestVote, receiver", () => {
     assert.deepInclude(a.receive(vote(2, 1, 1, "b"))[0], { granted: true })
   })
 
-  it("2. not after a restart either", () => {
+  it("2. a server casts no second vote in a term after a restart", () => {
     const a = new Server({ log: [1], term: 2, vote: "b" })
     assert.deepInclude(a.receive(vote(2, 5, 2, "c"))[0], { granted: false })
     assert.deepInclude(a.receive(vote(2, 5, 2, "b"))[0], { granted: true })
@@ -117,7 +117,7 @@ describe("figure 2: AppendEntries, receiver", () => {
     assert.strictEqual(a.works[a.works.length - 1]?.truncateFrom, 2)
   })
 
-  it("3. and only then: entries beyond a matching message stay", () => {
+  it("3. without a conflict, entries beyond the message are preserved", () => {
     const a = new Server({ log: [1, 2, 2, 2] })
     a.receive(append(2, 1, 1, [command(2, 2)]))
     assert.deepStrictEqual(a.terms, [1, 2, 2, 2])
@@ -150,7 +150,7 @@ describe("figure 2: AppendEntries, receiver", () => {
     assert.strictEqual(a.raft.commit, 3)
   })
 
-  it("figure 7: a new leader makes each of the six logs its own", () => {
+  it("figure 7: a new leader makes each of the six logs match its own", () => {
     const leader = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
     const logs: ReadonlyArray<ReadonlyArray<number>> = [
       [1, 1, 1, 4, 4, 5, 5, 6, 6],

@@ -13,7 +13,7 @@ describe("figure 2: rules for all servers", () => {
     )
   })
 
-  it("a higher term in any RPC or response makes a follower in that term (5.1)", () => {
+  it("a higher term in any RPC or response converts to follower in that term (5.1)", () => {
     for (const role of ["candidate", "leader"] as const) {
       const a = new Server({ log: [1] })
       a.lead("b")
@@ -39,7 +39,7 @@ describe("figure 2: followers", () => {
     assert.strictEqual(a.raft.role, "follower")
   })
 
-  it("an election timeout without leader or granted vote makes a candidate, after a pre-vote", () => {
+  it("an election timeout without leader or granted vote starts a pre-vote", () => {
     const a = new Server({ log: [1] })
     a.receive(heartbeat(2))
     a.tick(9)
@@ -109,7 +109,7 @@ describe("figure 2: candidates", () => {
     assert.strictEqual(a.raft.role, "leader")
   })
 
-  it("a vote from a node that is no member does not count", () => {
+  it("a vote from a node that is not a member does not count", () => {
     const a = new Server({ log: [1] })
     a.step({ _tag: "Campaign" })
     a.receive({ _tag: "PreVoteReply", from: "b", to: "a", term: 2, granted: true })
@@ -152,7 +152,7 @@ describe("figure 2: candidates", () => {
 })
 
 describe("figure 2: leaders", () => {
-  it("upon election: an AppendEntries to each server at once; repeat in idle periods (5.2)", () => {
+  it("upon election: an AppendEntries to each server immediately; repeat in idle periods (5.2)", () => {
     const a = new Server({ log: [1] })
     a.step({ _tag: "Campaign" })
     a.receive({ _tag: "PreVoteReply", from: "b", to: "a", term: 2, granted: true })
@@ -190,7 +190,7 @@ describe("figure 2: leaders", () => {
     )
   })
 
-  it("success: update nextIndex and matchIndex; they never fall by a late response", () => {
+  it("success: update nextIndex and matchIndex; a stale reply never decreases them", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     a.propose().propose()
     a.ack("b", 4).ack("b", 3)
@@ -225,7 +225,7 @@ describe("figure 2: leaders", () => {
     assert.strictEqual(a.raft.commit, 3)
   })
 
-  it("an entry of an older term is not, whatever its count; one of the own term commits it too (5.4.2, figure 8)", () => {
+  it("an older term's entry commits only with one of the current term, not by its replica count (5.4.2, figure 8)", () => {
     const a = new Server({ log: [1, 2, 2] }).lead("b")
     a.ack("b", 3).ack("c", 3)
     assert.strictEqual(a.raft.commit, 1)

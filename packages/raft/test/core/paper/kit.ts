@@ -1,6 +1,6 @@
 /**
  * One server for the paper tests. A test creates it with a log of given terms, sends it messages and reads its output.
- * Its disk answers at once, unless `disk` is "hold".
+ * Its disk completes writes immediately, unless `disk` is "hold".
  */
 import { encodeConfiguration, normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import { makeEntry } from "../../../src/core/replication/Log.ts"

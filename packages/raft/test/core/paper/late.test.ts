@@ -1,4 +1,7 @@
-/** What is said or written late must not count for a later term or another log. Also the limits of the core in bytes. */
+/**
+ * Tests that the Raft core does not count a delayed message or disk write for a later term or a replaced log. Also
+ * tests its limits in bytes. `Server` (`kit.ts`) is one node, and `works` are its disk writes.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import { append, command, heartbeat, Server, vote } from "./kit.ts"
@@ -6,7 +9,7 @@ import { append, command, heartbeat, Server, vote } from "./kit.ts"
 const proposal = () => ({ kind: "command", session: 0, sequence: 0, resolved: 0, data: new Uint8Array(1) }) as const
 
 describe("a new term", () => {
-  it("drops an acknowledgement of the same cycle, which speaks for the old one", () => {
+  it("drops an unsent acknowledgement of the old term", () => {
     const a = new Server({ log: [1, 1] })
     a.raft.step({ _tag: "Receive", message: append(2, 2, 1, [command(3, 2)]) })
     a.step({ _tag: "Receive", message: vote(3, 3, 2, "c", true) })
@@ -22,7 +25,7 @@ describe("a new term", () => {
   })
 })
 
-describe("a late write", () => {
+describe("a disk write that completes late", () => {
   it("does not count for the log that an installed snapshot has replaced", () => {
     const a = new Server({ log: [1, 2, 2, 2], commit: 2 })
     a.disk = "hold"
@@ -47,7 +50,7 @@ describe("a late write", () => {
   })
 })
 
-describe("a long write", () => {
+describe("a write above maxWriteBytes", () => {
   it("is split, and the acknowledgement waits for its last part", () => {
     const a = new Server({ limits: { maxWriteBytes: 100 } })
     a.receive(heartbeat(1))
@@ -71,7 +74,7 @@ describe("a long write", () => {
     assert.deepInclude(a.takeOf("AppendReply")[0], { ok: true, index: 6 })
   })
 
-  it("does not make a slow disk count as hung, as long as one part after the other is done", () => {
+  it("does not make a slow disk count as hung, as long as its parts keep completing", () => {
     const a = new Server({ voters: ["a"], limits: { maxWriteBytes: 1, diskHangTicks: 5 } }).lead()
     a.disk = "hold"
     a.works.length = 0
@@ -89,7 +92,7 @@ describe("a long write", () => {
 })
 
 describe("limits in bytes", () => {
-  it("uncommitted bytes are given back under steady load, when some entry is always uncommitted", () => {
+  it("uncommitted bytes are released under steady load, when some entry is always uncommitted", () => {
     const a = new Server({ limits: { maxUncommittedBytes: 1000 } }).leadCommitted("b")
     for (let at = 0; at < 50; at++) a.propose("x".repeat(100)).ack("b", a.raft.lastIndex - 1)
     assert.deepStrictEqual(
@@ -98,7 +101,7 @@ describe("limits in bytes", () => {
     )
   })
 
-  it("committed entries are returned in portions", () => {
+  it("committed entries are applied in batches, within maxApplyEntries and maxApplyBytes", () => {
     const portions = (limits: object): ReadonlyArray<number> => {
       const a = new Server({ log: [1, 1, 1, 1, 1, 1, 1], commit: 1, limits })
       a.raft.step({ _tag: "Receive", message: append(1, 7, 1, [], 7) })
@@ -142,7 +145,7 @@ describe("limits in bytes", () => {
     assert.strictEqual(a.raft.firstIndex, 5)
   })
 
-  it("a transport without room gets no more appends until the peer was heard", () => {
+  it("a full transport gets no more appends until the peer responds", () => {
     const a = new Server().leadCommitted("b", "c")
     let sent = 0
     for (let at = 0; at < 20; at++) {

@@ -1,4 +1,7 @@
-/** Repair of corrupted logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. */
+/**
+ * Repair of corrupted logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. A hole is a range of corrupted
+ * entries. Once filled, it stays open until the entry after it confirms that both belong to the same log.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { encodeConfiguration, normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import { makeEntry } from "../../../src/core/replication/Log.ts"
@@ -50,7 +53,7 @@ describe("corruption, with a leader", () => {
     a.receive(append(2, 2, 2, [entries[2] as Entry]))
     assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }], "filled, not confirmed")
     a.wait(10).step({ _tag: "Campaign" })
-    assert.strictEqual(a.raft.role, "follower", "no candidate with a log that may be joined of two")
+    assert.strictEqual(a.raft.role, "follower", "no candidate with a log that may mix two histories")
     assert.deepStrictEqual(
       a.works.slice(works).flatMap((work) => work.entries),
       [],
@@ -72,7 +75,7 @@ describe("corruption, with a leader", () => {
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 5], []])
   })
 
-  it("an entry of a later term in the hole truncates the rest at once: terms never decrease along a log", () => {
+  it("an entry of a later term in the hole truncates the rest immediately: terms never decrease along a log", () => {
     const a = corrupted([1, 2, 2, 2], [{ from: 2, to: 2 }])
     a.receive(append(5, 1, 1, [command(2, 5)]))
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 5], []])
@@ -158,13 +161,13 @@ describe("corruption, without a leader", () => {
     )
   })
 
-  it("a run that ends in an intact entry equals the lost entries (Log Matching)", () => {
+  it("fetched entries that end in a locally intact entry fill the hole (Log Matching)", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     a.receive(found(log(1, 2, 2, 2).slice(1)))
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 2, 2], []])
   })
 
-  it("the end of a long hole first, then the rest", () => {
+  it("repairs the end of a long hole first, then the rest", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 4 }])
     a.receive(found(log(1, 2, 2, 2, 2).slice(3)))
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 0, 0, 2, 2], [{ from: 2, to: 3 }]])
@@ -174,7 +177,7 @@ describe("corruption, without a leader", () => {
     assert.deepStrictEqual(a.raft.snapshot().corrupted, [])
   })
 
-  it("a run that ends in another entry is ignored, unless it is committed", () => {
+  it("fetched entries that end in a conflicting entry are ignored, unless they are committed", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const other = [command(2, 1), command(3, 1), command(4, 1)]
     a.receive(found(other))
@@ -182,7 +185,7 @@ describe("corruption, without a leader", () => {
     a.receive(found([command(2, 2), command(3, 2), command(4, 3)], 2))
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 0, 2, 2], [{ from: 3, to: 3 }]])
     a.receive(found([command(3, 2), command(4, 3)], 3))
-    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 3, to: 3 }], "on what do these stand?")
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 3, to: 3 }], "their predecessor is not verified")
     a.receive(found([command(2, 2), command(3, 2), command(4, 3)], 3))
     assert.deepStrictEqual(
       a.raft.snapshot().corrupted,
@@ -199,7 +202,7 @@ describe("corruption, without a leader", () => {
     assert.deepStrictEqual(a.raft.snapshot().corrupted, [])
   })
 
-  it("a lost tail whose term is known", () => {
+  it("a lost tail is repaired only from entries that end in its known term", () => {
     const a = corrupted([1, 2, 2, 2], [{ from: 3, to: 4 }])
     a.receive(found([command(3, 2), command(4, 3)]))
     assert.deepStrictEqual(kinds(a), [1, 2, 0, 0], "another tail")
@@ -226,7 +229,7 @@ describe("corruption, without a leader", () => {
       ]
     )
     assert.deepStrictEqual(wanted(holed, 1, 5), [4])
-    assert.strictEqual(holed.raft.term, 2, "a question changes no term")
+    assert.strictEqual(holed.raft.term, 2, "EntriesWanted changes no term")
   })
 
   it("reports once that no peer can help, and keeps asking", () => {
@@ -333,7 +336,7 @@ describe("corruption and snapshots", () => {
     }
   })
 
-  it("after such a snapshot, a later leader's shorter log is enough", () => {
+  it("after a snapshot that ends inside the hole, a later leader's shorter log ends the recovery", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     install(a, 3, 2)
     a.receive(heartbeat(3, { lastIndex: 4 }))

@@ -51,7 +51,7 @@ describe("a leader that sends a snapshot", () => {
     )
   })
 
-  it("after a loss continues there, once, although every later chunk reports it", () => {
+  it("resends from a lost chunk only once, although the reply to each later chunk reports the gap", () => {
     const { a, answer, offsets } = makeLeader()
     offsets()
     answer(10, 10)
@@ -66,7 +66,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [0, 10, 20], "the receiver has restarted")
   })
 
-  it("after a silence sends the chunks again, but not while it is still reading them", () => {
+  it("resends chunks after a timeout, but not while it is still reading them", () => {
     const { a, offsets } = makeLeader()
     a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(4)
     assert.deepStrictEqual(offsets(), [0, 10, 20])
@@ -76,7 +76,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [0, 10, 20])
   })
 
-  it("waits longer each time, because the link may only be slow, but not if the connection was lost", () => {
+  it("backs off between resends, because the link may only be slow, but not if the connection was lost", () => {
     const { a, answer, offsets } = makeLeader()
     offsets()
     const repeats = (ticks: number): number => {
@@ -96,7 +96,7 @@ describe("a leader that sends a snapshot", () => {
     assert.strictEqual(repeats(6), 1)
   })
 
-  it("begins again if the receiver has lost everything during a silence", () => {
+  it("begins again if the receiver has lost everything before a resend", () => {
     const { a, answer, offsets } = makeLeader()
     offsets()
     answer(30, 10)
@@ -108,7 +108,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [0, 10, 20])
   })
 
-  it("does not send what was read before a repetition twice", () => {
+  it("sends no chunk twice if a resend begins while chunks are being read", () => {
     const { a, answer, offsets } = makeLeader()
     offsets()
     answer(30, 10)

@@ -67,7 +67,7 @@ describe("thesis 3.10: leadership transfer", () => {
     assert.deepInclude(a.takeOf("TimeoutNow")[0], { to: "b" })
   })
 
-  it("the target campaigns at once, without waiting or asking", () => {
+  it("the target campaigns immediately, without a timeout or a pre-vote", () => {
     const a = new Server({ log: [1] })
     a.receive(heartbeat(2))
     const sent = a.receive({ _tag: "TimeoutNow", from: "b", to: "a", term: 2 })
@@ -138,7 +138,7 @@ describe("thesis 9.6: pre-vote", () => {
     assert.deepStrictEqual([a.raft.term, a.raft.role], [6, "follower"])
   })
 
-  it("a grant for an older question does not count", () => {
+  it("a grant for an older pre-vote does not count", () => {
     const a = new Server({ log: [1], term: 4 })
     a.step({ _tag: "Campaign" })
     a.receive({ _tag: "PreVoteReply", from: "b", to: "a", term: 4, granted: true })

@@ -60,7 +60,7 @@ describe("thesis 4.1: a configuration takes effect when it is appended", () => {
     assert.deepInclude(a.receive(vote(2, 1, 1, "x"))[0], { to: "x", granted: true })
   })
 
-  it("and AppendEntries of leaders outside of it", () => {
+  it("servers process AppendEntries of leaders outside of their configuration", () => {
     const a = new Server({ log: [1] })
     assert.deepInclude(a.receive(append(2, 1, 1, [command(2, 2)], 0, "x"))[0], { ok: true, index: 2 })
   })
@@ -239,7 +239,7 @@ describe("thesis 4.3: joint consensus", () => {
     assert.deepStrictEqual([a.raft.commit, a.raft.role], [5, "follower"])
   })
 
-  it("learners alone need no joint step: the voters decide alike before and after", () => {
+  it("a change of learners alone needs no joint configuration: the quorums stay the same", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     change(a, ["a", "b", "c"], ["d"])
     assert.strictEqual(inForce(a), "abc")

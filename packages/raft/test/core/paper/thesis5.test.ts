@@ -44,18 +44,18 @@ describe("thesis 5.1: snapshots of memory-based state machines", () => {
     assert.deepInclude(a.works[a.works.length - 1], { compactTo: 4 })
   })
 
-  it("it keeps the last included index and term for the consistency check of the next append", () => {
+  it("a snapshot keeps the last included index and term for the consistency check of the next append", () => {
     const a = new Server({ restored: { snapshot: meta(4, 2), entries: [] }, term: 2, log: [2] })
     assert.deepInclude(a.receive(append(3, 4, 2, [command(5, 3)]))[0], { ok: true, index: 5 })
     assert.deepInclude(a.receive(append(3, 6, 3))[0], { ok: false, hintIndex: 5 })
   })
 
-  it("and the configuration as of that index", () => {
+  it("a snapshot keeps the configuration as of its last index", () => {
     const a = new Server({ restored: { snapshot: meta(4, 2), entries: [] }, term: 2, log: [2] })
     assert.deepStrictEqual(a.raft.configuration.configuration.voters, ["a", "b", "d"])
   })
 
-  it("and the up-to-date check of votes", () => {
+  it("the up-to-date check of votes uses the snapshot's last index and term", () => {
     const a = new Server({ restored: { snapshot: meta(4, 2), entries: [] }, term: 2, log: [2] })
     assert.deepInclude(a.receive(vote(3, 3, 2))[0], { granted: false })
     assert.deepInclude(a.receive(vote(3, 4, 2))[0], { granted: true })
@@ -193,7 +193,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     assert.deepInclude(a.take()[0], { _tag: "SnapshotReply", index: 9, installed: true })
   })
 
-  it("until then it appends nothing and casts no votes", () => {
+  it("during the install it appends nothing and casts no votes", () => {
     const a = server()
     give(a, chunk(meta(9, 3), 0, 4))
     assert.deepStrictEqual(a.receive(append(3, 4, 2, [command(5, 3)])), [])
@@ -203,7 +203,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     assert.strictEqual(a.raft.role, "follower")
   })
 
-  it("an old snapshot (at or below the commit index) is not installed, and answered as there", () => {
+  it("an old snapshot (at or below the commit index) is not installed, but acknowledged as installed", () => {
     const a = server()
     const outputs = give(a, chunk(meta(2, 2), 0, 4))
     assert.deepStrictEqual(

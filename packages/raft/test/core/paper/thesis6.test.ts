@@ -64,7 +64,7 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     assert.deepStrictEqual(entry("openSession"), { _tag: "SessionOpened", session: 1 })
   })
 
-  it("a command with a serial number that was executed: its kept response, without executing again", () => {
+  it("a repeated serial number gets its stored response, and the command is not executed again", () => {
     const { entry, machine, run } = make()
     entry("openSession")
     const first = run("x", 1, 1)
@@ -153,7 +153,7 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     assert.deepInclude(run("x", 1, 2), { _tag: "Result" })
   })
 
-  it("beyond the thesis: fragments form one command, and an interrupted run is ignored", () => {
+  it("beyond the thesis: fragments form one command, and an incomplete sequence is ignored", () => {
     const { entry, machine, replica } = make()
     entry("fragment", { data: bytes("lo"), term: 1 })
     entry("noop", { term: 2 })
@@ -307,7 +307,7 @@ describe("thesis 6.4.1: reads by lease", () => {
     assert.isFalse(b.raft.hasLease)
   })
 
-  it("a transfer ends it for the rest of the term", () => {
+  it("a leadership transfer ends the lease for the rest of the term", () => {
     const a = leased()
     a.step({ _tag: "Transfer", requestId: 1, to: "b" })
     assert.isFalse(a.raft.hasLease)

@@ -5,7 +5,7 @@ import type { Configuration, HardState, Index, NodeId, Term } from "../../../src
 export interface ObservedNode {
   readonly id: NodeId
   readonly raft: Raft
-  /** False if the process does not run. Then do not use `raft`. */
+  /** False if the process does not run. Then `raft` must not be used. */
   readonly running: boolean
   /** The node may grant no votes: by its clock it heard a leader within an election timeout, or it leads or is down. */
   readonly mayNotVote: boolean

@@ -1,8 +1,8 @@
 /**
  * Changes the members of a simulated Raft cluster, and decides which disks may be corrupted. Usually that is one at a
  * time, so that every possible quorum has an intact copy of each committed entry. While the members stay the same,
- * entries and snapshots on any minority of disks may be corrupted at once (`minorityCorrupted`): of a majority that has an
- * entry, at least one disk is then intact.
+ * entries and snapshots on any minority of disks may be corrupted at the same time (`minorityCorrupted`): of a majority
+ * that has an entry, at least one disk is then intact.
  */
 import type { NodeId } from "../../../src/core/Types.ts"
 import { isWhole } from "./corruption.ts"
@@ -57,7 +57,7 @@ export class Members {
   /** True if this machine's disk may be lost now, in addition to `others` that are corrupted. */
   mayLose(victim: SimNode, others = 0): boolean {
     const { nodes, options } = this.world
-    // A founding waits for every first member. If one is gone for good, only an operator can help.
+    // Bootstrapping waits for every initial member. If one is gone permanently, only an operator can help.
     if (options.founding === "all" && nodes.every(({ driver }) => driver?.raft.lineage === undefined)) return false
     this.corruptedNodes = this.corruptedNodes.filter((node) => !isWhole(node))
     if (this.corruptedNodes.filter((node) => node !== victim).length > others) return false

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import type { Overrides } from "./Options.ts"
 import { type RunReport, simulate } from "./Simulation.ts"
 
-/** One seed in so many runs twice. A source of nondeterminism shows in nearly every run. */
+/** One in this many seeds runs twice. A source of nondeterminism shows in nearly every run. */
 const replayEvery = 5
 
 const replay = (seed: number, overrides: Overrides): string =>
@@ -35,7 +35,7 @@ export const simulationSuite = (
   describe(name, () => {
     for (let first = from; first < from + seeds; first += chunk) {
       const last = Math.min(first + chunk, from + seeds) - 1
-      it(`seeds ${first} to ${last} break no rule, and again in the same way (${replay(first, overrides)})`, () => {
+      it(`seeds ${first} to ${last} break no rule, and replay identically (${replay(first, overrides)})`, () => {
         for (let seed = first; seed <= last; seed++) {
           const report = simulate(seed, overrides)
           check(report, overrides)

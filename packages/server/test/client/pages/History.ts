@@ -1,4 +1,7 @@
-/** Plays a plan. Then all faults heal, each page makes one more edit, and everything must settle. */
+/**
+ * Plays a plan (`plan.ts`) of the simulation of browser clients ("pages"). Then all faults heal, each page makes one
+ * more edit, and everything must settle.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

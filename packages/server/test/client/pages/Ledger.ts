@@ -1,4 +1,7 @@
-/** What the store has committed, and what the pages have done and shown. `check.ts` needs nothing else. */
+/**
+ * What the store has committed, and what the simulated browser clients ("pages") have done and shown. `check.ts` needs
+ * nothing else.
+ */
 import type { Edit, FunctionName, Payload, QueryName, Release, Row } from "./model.ts"
 
 export interface Moment {

@@ -1,5 +1,5 @@
 /**
- * A tab with the real atoms and the real client. It records each screen and each outcome.
+ * A simulated browser tab with the real atoms and the real client. It records each screen and each outcome.
  *
  * An optimistic update only appends the name of its call to a result. Weft can't look into an update, so the real rows and
  * these names decide what any other update would show.
@@ -58,7 +58,7 @@ export interface PageSetup {
   readonly isBalanced: boolean
   /** How far its clock is ahead. */
   readonly aheadMillis: number
-  /** Of each direction. */
+  /** The latency in each direction. */
   readonly latencyMillis: number
 }
 

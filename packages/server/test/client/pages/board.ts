@@ -1,4 +1,4 @@
-/** The application: a task board in two releases. `model.ts` says what it means. */
+/** The application: a task board in two releases. `model.ts` is its reference model. */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

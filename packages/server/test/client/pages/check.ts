@@ -1,7 +1,8 @@
 /**
- * The laws of a page. The main one: each screen is one version of the store, plus exactly the page's own later mutations,
- * in order, apart from results that are marked as not current. The checker knows nothing of frames or of numbers of calls.
- * It replays the commits on the model, and searches for a version that explains the screen.
+ * The invariants of a simulated browser client ("page"). The main one: each screen is one version of the store, plus
+ * exactly the page's own later mutations, in order, apart from results that are marked as not current. The checker
+ * knows nothing of frames or of numbers of calls. It replays the commits on the model, and searches for a version that
+ * explains the screen.
  */
 import { type Call, type Ledger, type Screen, type Shown, textOf, type Visit } from "./Ledger.ts"
 import { initialState, isMember, refusalOf, type Row, rowsOf, type State, stateAfter, updatedBy } from "./model.ts"
@@ -133,7 +134,7 @@ function* checkScreens(versions: Versions, visit: Visit): Generator<string> {
   }
 }
 
-/** Whether a call has a reason for its error. An outage or an overload is none. */
+/** Whether a call has a reason for its error. An outage or an overload does not count as one. */
 const isJustified = (ledger: Ledger, visit: Visit, { began, ended, name, outcome, payload }: Call): boolean => {
   if (outcome === "ServerDefect") return name === "crash"
   if (outcome === "SchemaMismatch") return ledger.releases.has("old") && (name === "pin" || "isPrivate" in payload)

@@ -95,7 +95,7 @@ const ofLinks = {
     during(lasts, replace(network.latencies, page.host.name, choose([400, 700, 1200])))
 } satisfies Record<string, Fault>
 
-/** In milliseconds. A page goes on without a query that takes more than a second. */
+/** In milliseconds. A page continues without a query that takes more than a second. */
 const delays = [30, 600, 1100, 2500]
 
 const ofLoad = {

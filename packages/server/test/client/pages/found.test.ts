@@ -1,4 +1,7 @@
-/** Shrunk histories in which the simulation has found a fault. They are too rare for its short form. */
+/**
+ * Regression tests: shrunk histories in which the simulation of browser clients ("pages") has found a bug. They are too
+ * rare for its short run. Each must satisfy all invariants of `check.ts`.
+ */
 import { expect, it } from "vitest"
 import type { FaultName } from "./faults.ts"
 import { play } from "./History.ts"
@@ -43,7 +46,7 @@ test(
 )
 
 test(
-  "a server whose reads lag does not refuse an edit for the lack of the edit before it",
+  "a server whose reads lag does not refuse an edit because it misses the previous edit",
   { storeFaultRate: 0, hasReplicas: true },
   {
     0: mutate("remove", "a"),

@@ -1,9 +1,9 @@
-/** What the functions and queries of the board mean, on plain values. It imports nothing of Weft. */
+/** The reference model of the functions and queries of `board.ts`, on plain values. It imports nothing of Weft. */
 
 export const users = ["ada", "bob"]
 export const teams = ["red", "blue"]
 
-/** A list loads so many rows at once. */
+/** A list loads this many rows at a time. */
 export const pageSize = 3
 
 export type Release = "old" | "new"

@@ -1,6 +1,7 @@
 /**
- * Random histories of up to three pages and two servers. `check.ts` has the laws. The short form plays 20,
- * `WEFT_SCALE=full` 10,000. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
+ * Random histories of up to three browser clients ("pages") and two servers, with faults. `check.ts` has the invariants
+ * ("laws"). The short form plays 20, `WEFT_SCALE=full` 10,000. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range
+ * of seeds.
  */
 import { expect, it } from "vitest"
 import { chooseSeed } from "@weft/domain/testing/Prng"
@@ -11,10 +12,10 @@ import { planOf, shrink } from "./plan.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 10_000 : 20))
 const first = chooseSeed()
-/** A run goes on after a violation, until so many histories have had one. */
+/** A run continues after a violation, until this many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 3)
 
-/** A run of so many histories would prove less than it seems to, if it lacked one of these events. */
+/** A run of at least this many histories must cover each event of `mustOccur`. */
 const coveringCount = 500
 const mustOccur = Object.entries({
   fault: [...faultNames, "for more than 30 s", "lost request", "lost response"],
@@ -54,7 +55,7 @@ it(
   }
 )
 
-it("a seed gives one history", async () => {
+it("the same seed always gives the same history", async () => {
   for (let seed = first; seed < first + Math.min(Math.ceil(count / 25), 40); seed++)
     expect((await play(planOf(seed))).log, `seed ${seed}`).toEqual((await play(planOf(seed))).log)
 })

@@ -78,7 +78,7 @@ const stepsOf = (prng: Prng, pages: Plan["pages"]): Plan["steps"] => {
     steps.push({ atMillis, page: pageOf(), kind: "fault", name: prng.pick(weighted), millis, choice: prng.below(60) })
     moments.push(atMillis, atMillis, atMillis + millis)
   }
-  // A page sends only so many mutations at once, and some histories must have more.
+  // A page limits its mutations in flight, and some histories must have more.
   for (let left = prng.chance(0.005) ? 300 : prng.between(6, 22); left > 0; left--) {
     const page = pageOf()
     const near = prng.pick(moments) + prng.pick([-1, 1, 1]) * Math.round(1500 ** prng.unit())

@@ -27,7 +27,9 @@ export interface Options {
   readonly users: ReadonlyArray<string>
   /** Commits that the store keeps for streams. */
   readonly recentCommits: number
-  /** The probability of each fault in a call to the store. `undefined`: the store answers at once, as a file does. */
+  /**
+   * The probability of each fault in a call to the store. `undefined`: the store responds immediately, as a file does.
+   */
   readonly faultRate: number | undefined
   /** Whether each server reads a far store from a replica, which can `lag`. */
   readonly hasReplicas?: boolean
@@ -96,7 +98,7 @@ export class Cluster {
     this.servers.set(name, { host, fiber })
   }
 
-  /** Ends a server at once. Its finalizers don't run. */
+  /** Kills a server immediately. Its finalizers don't run. */
   kill(name: string): void {
     const { host } = this.servers.get(name)!
     host.pause()

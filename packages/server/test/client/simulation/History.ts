@@ -1,6 +1,6 @@
 /**
- * One history: three users work while faults come and go. Then all faults heal, and the users must go on. At last their
- * tokens are revoked, and their streams must end. The seed decides all of it.
+ * One history: three users work while faults come and go. Then all faults heal, and the users must make progress.
+ * Finally their tokens are revoked, and their streams must end. The seed decides all of it.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -39,7 +39,7 @@ const stormMillis = 1500
 /** Longest wait for something that must happen after all faults have healed, in milliseconds. */
 const timeoutMillis = 40_000
 
-/** Some stores keep only so many commits for streams. */
+/** Some stores keep only this many commits for streams. */
 const shortLog = 32
 
 const unrelated = DCounter.make("unrelated")
@@ -64,7 +64,7 @@ class History implements Stage {
   /** The ids of the batches that clients have sent. */
   private readonly batches = new Set<string>()
 
-  /** Each history has only some kinds of work and of faults, so that these meet each other more often. */
+  /** Each history has only some kinds of work and of faults, so that these interact more often. */
   constructor(world: World) {
     const { prng } = (this.world = world)
     this.recentCommits = prng.pick([shortLog, 16_384, 16_384])
@@ -256,7 +256,7 @@ class History implements Stage {
     yield* this.expect(() => checkStreams(this.ledger, this.recentCommits))
   })
 
-  /** The store forgets the last change of each stream, while all are connected. They have missed nothing. */
+  /** The store truncates the last change of each stream, while all are connected. They have missed nothing. */
   private readonly reconnectInBusyStore = Effect.gen({ self: this }, function* () {
     const { streams } = this.ledger
     if (streams.length === 0) return

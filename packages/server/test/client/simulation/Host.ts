@@ -1,4 +1,4 @@
-/** A machine in simulated time. Its timers and tasks can stand still while those of the others go on. */
+/** A machine in simulated time. Its timers and tasks can stand still while those of the others continue. */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -17,7 +17,7 @@ export class Host {
   readonly name: string
   /** How far its wall clock is ahead, in milliseconds. */
   aheadMillis = 0
-  /** The time of the simulation at which it last went on after a stop. */
+  /** The time of the simulation at which it last resumed after a stop. */
   wokeMillis = Number.NEGATIVE_INFINITY
   isRunning = true
   private readonly sim: Sim
@@ -49,7 +49,7 @@ export class Host {
     return Effect.runForkWith(this.context)(Random.withSeed(Effect.andThen(Effect.yieldNow, program), this.seed))
   }
 
-  /** Stops the host, as SIGSTOP does: its monotonic clock goes on. Without `wake`, this is its death. */
+  /** Stops the host, as SIGSTOP does: its monotonic clock keeps running. Without `wake`, this is its death. */
   pause(): void {
     this.isRunning = false
   }

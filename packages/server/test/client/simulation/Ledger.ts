@@ -14,7 +14,7 @@ export interface Write extends Entry {
 export type Cell = "note" | "guarded" | "account" | "cells"
 
 export interface Call {
-  /** Calls with one idempotency key have the same. */
+  /** The same for all calls with one idempotency key. */
   readonly op: string
   /** Its client and its member. The calls of a pipeline must take effect in order. */
   readonly pipeline: string
@@ -41,7 +41,7 @@ export interface Hold {
   outcome?: "succeeded" | "failed"
 }
 
-/** What a client has got from a stream of changes. */
+/** What a client has received from a stream of changes. */
 export interface Following {
   readonly client: string
   readonly cell: Cell

@@ -22,7 +22,7 @@ type Segment = Buffer | "end" | "reset"
 /** Longest time of a message without a fault, in milliseconds. */
 const maxLatencyMillis = 3
 
-/** After a partition, TCP sends again within so many milliseconds. */
+/** After a partition, TCP sends again within this many milliseconds. */
 const maxBackoffMillis = 600
 
 /** The probabilities of faults, for each message. */
@@ -167,7 +167,7 @@ export class Network {
     for (const endpoint of this.#endpoints) if (endpoint.host === host && !endpoint.destroyed) this.#reset(endpoint)
   }
 
-  /** Does so only if one of them has lost a message, or still delays one. */
+  /** Resets a host's connections only if one of them has lost a message, or still delays one. */
   cutIfFaulty(host: Host): boolean {
     const isFaulty = ({ isLosing, outgoing }: Endpoint) =>
       isLosing || outgoing.some(({ dueMillis }) => dueMillis > this.#world.sim.elapsedMillis + maxLatencyMillis)

@@ -1,4 +1,4 @@
-/** A program that uses remote handles at random, and writes down all that it is told. */
+/** A simulated client that uses remote handles at random, and records all results in the `Ledger`. */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -105,7 +105,7 @@ export class User {
     }
   }
 
-  /** Starts so many calls of one operation that the later ones travel in batches. */
+  /** Starts enough calls of one operation that the later ones travel in batches. */
   crowd(): void {
     const { prng } = this.world
     const offers = this.activities.includes("queue") && prng.chance(0.2)
@@ -214,7 +214,7 @@ export class User {
     return prng.chance(0.5) ? poll : Effect.timeoutOption(poll, prng.between(1, 12))
   }
 
-  /** A holder may still run beside the next one only if it has stood still, or if the server has ended its session. */
+  /** A holder may overlap with the next holder only if its host was paused, or if the server has ended its session. */
   private mayOverlap(): boolean {
     const since = this.world.sim.elapsedMillis - leaseMillis
     return !this.host.isRunning || this.host.wokeMillis > since || this.permissionsMillis > since

@@ -10,7 +10,7 @@ export class World {
   readonly hosts: Array<Host> = []
   readonly log: Array<string> = []
   readonly counts = new Map<string, number>()
-  /** The promises that were broken. */
+  /** The guarantees that were violated. */
   readonly violations: Array<string> = []
   /** While this is set, nothing is lost, late or doubled. */
   isCalm = true

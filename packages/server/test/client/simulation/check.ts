@@ -1,4 +1,4 @@
-/** The promises of typed clients. Each function yields those that a history has broken. */
+/** The guarantees of typed clients. Each function yields those that a history has violated. */
 import type { Call, Cell, Following, Ledger, Write } from "./Ledger.ts"
 
 /** The caller does not know whether the call has taken effect. */

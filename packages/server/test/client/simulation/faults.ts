@@ -18,7 +18,7 @@ export interface Stage {
   readonly busy: Set<string>
   /** Who works under a lock or a lease now. */
   readonly running: ReadonlyMap<Hold, User>
-  /** Makes a store with a short log forget all that it has. */
+  /** Makes a store with a short log truncate all of it. */
   readonly forgetChanges: Effect.Effect<void, unknown, Store>
 }
 

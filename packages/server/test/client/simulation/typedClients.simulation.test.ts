@@ -1,7 +1,7 @@
 /**
  * Random histories of three typed clients and three servers, with faults of messages, processes, tokens and the store.
- * `check.ts` has the promises. The short form plays 20, `WEFT_SCALE=full` 20,000, and both go on until each kind of fault
- * and of outcome has occurred. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
+ * `check.ts` has the invariants. The short form plays 20, `WEFT_SCALE=full` 20,000, and both continue until each kind
+ * of fault and of outcome has occurred. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
  */
 import { expect, it } from "vitest"
 import { chooseSeed } from "@weft/domain/testing/Prng"
@@ -11,10 +11,10 @@ import { play } from "./History.ts"
 
 const givenCount = process.env["WEFT_HISTORIES"]
 const count = Number(givenCount ?? (isFullScale ? 20_000 : 20))
-/** Each kind must occur within so many histories. */
+/** Each kind must occur within this many histories. */
 const coveringCount = 300
 const first = chooseSeed()
-/** A run goes on after a violation, until so many histories have had one. */
+/** A run continues after a violation, until this many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 3)
 
 const kindsOf = (prefix: string, names: ReadonlyArray<string>) => names.map((name) => `${prefix}: ${name}`)
@@ -57,7 +57,7 @@ it(
   }
 )
 
-it("a seed gives one history", async () => {
+it("the same seed always gives the same history", async () => {
   for (let seed = first; seed < first + Math.min(Math.ceil(count / 10), 100); seed++)
     expect((await play(seed)).log, `seed ${seed}`).toEqual((await play(seed)).log)
 })

@@ -1,6 +1,6 @@
 /**
  * A client in the model checker's simulation of a tuple space. It adds, takes and reads tuples, as its script says. It
- * calls the same functions as a real client. Only the order of the calls is written here again, as in
+ * calls the same functions as a real client. Only the order of the calls is reimplemented here, after
  * `StoreTupleSpace.ts` and `blockingTakes.ts`.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -110,7 +110,7 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
   }
 }
 
-/** Runs an operation and sends its commit. If it writes nothing, it is complete at once. */
+/** Runs an operation and sends its commit. If it writes nothing, it is complete immediately. */
 export const send = (focus: ClientFocus, kind: CommitKind): State => {
   const { state } = focus
   const client = clientOf(focus)
@@ -178,7 +178,7 @@ const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
-/** If the tuple of an offer has gone, the client goes on waiting. */
+/** If the tuple of an offer has gone, the client continues to wait. */
 const onOfferTaken = (focus: ClientFocus, taken: Taken<Tuple> | "leased" | undefined): State => {
   if (typeof taken === "object") return onTuple(focus, taken)
   if (clientOf(focus).isClosing) return requeueAll(focus)

@@ -1,7 +1,7 @@
 /**
- * Simulates processes for the model checker of tuple spaces: how readers notice new tuples, and which taker is due which
- * tuple. A taker may look at the store at any time, which is more than a real one does. `waitingTakes.test.ts` checks
- * that the change feed leads to the same offers.
+ * Simulates processes for the model checker of tuple spaces: how readers notice new tuples, and which taker is owed
+ * which tuple. A taker may look at the store at any time, which is more than a real one does. `waitingTakes.test.ts`
+ * checks that the change feed leads to the same offers.
  */
 import type { KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -97,7 +97,7 @@ const seeNewTuples = (setup: SpaceSetup, state: State, p: number): State => {
   return next
 }
 
-/** Lets a waiting taker look at the store. Returns `undefined` if it is due no tuple. */
+/** Lets a waiting taker look at the store. Returns `undefined` if it is owed no tuple. */
 export const offerTuple = (setup: SpaceSetup, state: State, i: number): State | undefined => {
   const client = state.clients[i]!
   const { name, process, ticketKey } = client

@@ -108,7 +108,7 @@ const afterDeath = (state: State, i: number): State => {
 }
 
 /**
- * Checks an immediate take. It must not take a tuple that another client is due, nor skip an older one that nobody
+ * Checks an immediate take. It must not take a tuple that another client is owed, nor skip an older one that nobody
  * waits for. Only a passer-by may take a tuple that a ticket matches.
  */
 const findUnfairTake = (setup: SpaceSetup, state: State, client: Client, value: unknown): string | undefined => {

@@ -73,7 +73,7 @@ export const extensionTests = ({ test }: Helpers): void => {
       { maxDeliveries: 3, redeliverAfter: 0 }
     )
 
-    test("process lets its handler finish within its grace", (space) =>
+    test("process lets its handler finish within its grace period", (space) =>
       Effect.gen(function* () {
         const [started, gate] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
         yield* space.out(["done", 1])
@@ -154,7 +154,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
       }))
 
-    test("a tuple that expires at once reaches no waiting taker", (space) =>
+    test("a tuple that expires immediately reaches no waiting taker", (space) =>
       Effect.gen(function* () {
         const waiting = yield* Effect.forkChild(
           Effect.all([space.read(["done", any]), space.take(["done", any])], { concurrency: 2 })
@@ -168,7 +168,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         ])
       }))
 
-    test("notify reports every match after its start, also a tuple that is taken at once", (space) =>
+    test("notify reports every match after its start, also a tuple that is taken immediately", (space) =>
       Effect.gen(function* () {
         const notices: Array<unknown> = []
         const listen = Stream.runForEach(space.notify(["done", any]), (notice) =>
@@ -239,7 +239,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* withClockAhead(other.count(["done", any]), 3_600_001), 0)
       }))
 
-    test("collect is one step, even for a taker that gets a tuple by it and goes on at once", (space, other) =>
+    test("collect is atomic, even for a taker that it wakes and that continues immediately", (space, other) =>
       Effect.gen(function* () {
         yield* space.out(["done", 1])
         yield* space.out(["done", 2])
@@ -254,7 +254,7 @@ export const extensionTests = ({ test }: Helpers): void => {
   })
 
   describe("invalid input affects only its caller", () => {
-    test("a predicate that throws, an unknown one, a tuple of another shape", (space) =>
+    test("a throwing or unknown predicate, or a tuple of another shape, fails its own call", (space) =>
       Effect.gen(function* () {
         const good = yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 1)

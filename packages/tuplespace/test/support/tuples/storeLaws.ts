@@ -46,7 +46,7 @@ export const storeLaws = (backend: () => Layer.Layer<Backend, unknown>): void =>
     return Effect.provide(staysIdle("takers and readers", waiters), backend())
   })
 
-  it.live("a space can gain a predicate, while processes without it go on", () =>
+  it.live("a space can gain a predicate, while processes without it continue", () =>
     Effect.gen(function* () {
       yield* inProcess(older.out(["first", 7]))
       assert.deepStrictEqual(yield* inProcess(newer.readAll([any, where("odd")])), [["first", 7]])

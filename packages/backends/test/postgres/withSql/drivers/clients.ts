@@ -1,4 +1,4 @@
-/** The real SQL clients, each with its own words for what the tests do to the table `users`. */
+/** The real SQL clients, each with its own API for what the tests do to the table `users`. */
 import { Effect } from "effect"
 import { Pool } from "pg"
 import type { SqlCall } from "@weft/domain/DJobs"

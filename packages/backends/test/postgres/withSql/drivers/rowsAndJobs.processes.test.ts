@@ -1,4 +1,7 @@
-/** With each client, a job runs if and only if its row exists. Only the full size also kills processes. */
+/**
+ * With each SQL client of `clients.ts`, a job runs if and only if its row exists. Only the full size also kills
+ * processes.
+ */
 import { execFile } from "node:child_process"
 import { assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
@@ -38,7 +41,7 @@ const linesOfChild = (load: ClientLoad) =>
     )
   })
 
-/** Returns the last word that was said about each transaction. What a child has not begun runs here, too. */
+/** Returns the last reported state of each transaction. What a child has not begun runs here, too. */
 const runAll = Effect.fnUntraced(function* (load: ClientLoad) {
   const said = new Map<string, string>()
   const hear = (line: string) => {

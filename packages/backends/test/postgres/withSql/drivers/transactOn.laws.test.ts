@@ -1,4 +1,7 @@
-/** `PostgresTx.transactOn` with each real client: what commits, what runs again, and what is refused. */
+/**
+ * `PostgresTx.transactOn` with each real client: what commits, what runs again, and what is refused. "Both sides" are
+ * the SQL table and the store.
+ */
 import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Option, Schema, type Scope } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -94,7 +97,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("a branch is a savepoint for both sides, and the client's own works within a query", function* (t) {
+  test("a branch is a savepoint for both sides, and the client's own savepoint works within a query", function* (t) {
     const body = Effect.fnUntraced(function* (query: Query) {
       const dropped = (name: string) => Effect.andThen(t.write(query, name), t.send(query, "select 1 / 0"))
       yield* t.write(query, "a")
@@ -112,7 +115,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both("a", "b", "c"))
   })
 
-  test("no write stays if a query rolls the SQL back behind the store's back", function* (t) {
+  test("fails and writes nothing if a query rolls the SQL back by itself", function* (t) {
     for (const statement of ["rollback to own", "rollback", "rollback and chain"]) {
       const body = (query: Query) =>
         Effect.all([t.send(query, "savepoint own"), t.write(query, "a"), t.send(query, statement)])
@@ -123,7 +126,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("tells the true outcome if the connection is lost around the commit", function* (t) {
+  test("reports the true outcome if the connection is lost around the commit", function* (t) {
     for (const [fault, write] of [
       ["unanswered", t.write],
       ["unanswered", t.insert],
@@ -150,7 +153,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both("next"))
   })
 
-  test("a transaction is not taken for a client", function* (t) {
+  test("a driver can't be made of a transaction instead of a client", function* (t) {
     const error = yield* Effect.flip(t.transact((query) => query(async (tx) => t.client.driverOf(tx))))
     assert.include(error.message, "needs its own connection")
   })

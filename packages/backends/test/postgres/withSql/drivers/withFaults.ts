@@ -69,7 +69,7 @@ export const runWithFaults = (load: ClientLoad, say: (line: string) => void) =>
       if (fate === "terminated") await send(client, tx, "select pg_terminate_backend(pg_backend_pid())")
       else if (fate === "killed") kill()
       else if (fate === "killedInCommit") setTimeout(kill, 2)
-      // It meets the next commit, which may be that of another fiber.
+      // The fault hits the next commit, which may be that of another fiber.
       else if (fate !== "commit" && fate !== "savepoint") proxy.faults.push(fate)
     }
     const each = Effect.fnUntraced(function* ([name, fate]: Load["transactions"][number]) {

@@ -16,7 +16,7 @@ export interface RunOptions {
   /** Transactions of each client. */
   readonly transactions: number
   readonly attempts?: Workloads.Attempts | undefined
-  /** Runs beside the clients until they are done. */
+  /** Runs concurrently with the clients until they are done. */
   readonly beside?: ((recorder: History.Recorder, prng: Prng.Prng) => Effect.Effect<unknown, never, Store>) | undefined
   /** Faults that shall come while the clients run: not when the store is opened and filled, nor at the last reads. */
   readonly faults?: Faults | undefined

@@ -1,4 +1,7 @@
-/** The stores that these tests run on: in memory, directly and through an engine that sends batches. */
+/**
+ * The stores that these tests run on: in memory, either called synchronously ("in process") or asynchronously like a
+ * remote store ("by batches").
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Backend } from "../../../../src/backend/Backend.ts"

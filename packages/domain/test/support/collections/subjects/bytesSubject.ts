@@ -19,7 +19,7 @@ const writeAt = (m: Model, at: number, text: string): void => {
   m.text = m.text.slice(0, at) + text + m.text.slice(at + text.length)
 }
 
-/** Writes near the borders of blocks, because `DBytes` stores its contents in blocks. */
+/** Writes near block boundaries, because `DBytes` stores its contents in blocks. */
 export const bytesSubject: Subject<DBytes.DBytes, Model> = {
   name: "DBytes",
   make: () => DBytes.make("bytes"),

@@ -29,7 +29,7 @@ interface Model {
 type Jobs = DJobs.DJobs<number, number, Store>
 
 const ids = ["a", "b", "c", "d", "e", "f"]
-/** Pauses after failures, in milliseconds. Then the job is dead. */
+/** Backoffs after failures, in milliseconds. Then the job is dead. */
 const pauses = [5, 10]
 const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", "cancelled"] as const
 

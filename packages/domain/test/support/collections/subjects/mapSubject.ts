@@ -61,7 +61,7 @@ const drawRange = (random: Prng.Prng): DMap.Range<string> => ({
   ...(random.chance(0.4) ? { reverse: random.chance(0.5) } : {})
 })
 
-/** A time to live. If it is 0 or less, the item expires at once. */
+/** A time to live. If it is 0 or less, the item expires immediately. */
 const sometimesTimeToLive = (random: Prng.Prng): number | undefined =>
   random.chance(0.3) ? random.between(-5, 60) : undefined
 const expiryOf = (now: number, timeToLive: number | undefined) =>

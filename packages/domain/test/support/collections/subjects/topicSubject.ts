@@ -63,7 +63,7 @@ const publishStep = (topic: Topic, random: Prng.Prng): Step<Model> => {
   }
 }
 
-/** Steps that move a subscription. In a transaction they could not pass its own messages. */
+/** Steps that move a subscription. In a transaction they could not advance past that transaction's own messages. */
 const subscriptionStep = (topic: Topic, model: Model, random: Prng.Prng, now: number): Step<Model> => {
   const name = random.pick(names)
   const last = random.below(4)

@@ -1,6 +1,6 @@
 /**
- * A plain account of the jobs of one history: what the caller has asked for, and what handlers have done. It knows nothing
- * of cells or permits. At each start of a handler it checks that the job may start.
+ * A plain JavaScript model of the jobs of one history: what the caller has asked for, and what handlers have done. It
+ * knows nothing of cells or permits. At each start of a handler it checks that the job may start.
  */
 import type { Child, State } from "../../../../src/work/jobs/DJobs.ts"
 import type { Conditions } from "./Conditions.ts"
@@ -106,7 +106,7 @@ export class Reference {
     const earlier = starts.at(-this.conditions.maxStarts(2)) ?? -Infinity
     this.require(now - earlier >= rateMillis - slackMillis, job, "started beyond the rate limit")
     for (const child of job.children) {
-      // The retry of a dead child does not hold back a parent that has gone on without it.
+      // The retry of a dead child does not hold back a parent that has continued without it.
       const wasDead = child.wasRetried && child.failures >= 2
       const isDone = job.needsChildren ? child.hasSucceeded : wasDead || mayHaveEnded(child)
       this.require(isDone, job, `started before its child ${child.id}`)

@@ -17,7 +17,7 @@ const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 50
 const first = chooseSeed()
 /** Seeds that have found a fault which the short form misses. 1431: the clock goes back between a take and its start. */
 const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1431] : []
-/** A long run goes on after a fault, until so many histories have had one. */
+/** A long run continues after a fault, until this many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 20)
 
 it(

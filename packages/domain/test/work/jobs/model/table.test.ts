@@ -1,6 +1,6 @@
 /**
- * Compares a queue with `Table` after each of many random steps: values that share ids, with groups, flows and waiters.
- * The short form plays 25 histories, `WEFT_SCALE=full` 5,000.
+ * Compares a job queue with `Table`, its plain JavaScript model, after each of many random steps: values that share
+ * ids, with groups, flows and waiters. The short form plays 25 histories, `WEFT_SCALE=full` 5,000.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -133,7 +133,7 @@ class Steps {
     })
   }
 
-  /** Lets a handler put its job off, or end. */
+  /** Lets a handler postpone its job, or end. */
   private goOn() {
     if (this.running.length === 0) return Effect.void
     const running = this.random.pick(this.running)
@@ -211,7 +211,7 @@ class Steps {
 }
 
 it(
-  `jobs that share ids, groups and parents follow the table, in ${count} histories`,
+  `jobs that share ids, groups and parents match the model, in ${count} histories`,
   { timeout: 3_600_000 },
   async () => {
     for (let seed = chooseSeed(), left = count; left > 0; seed++, left--) {

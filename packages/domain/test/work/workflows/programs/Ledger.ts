@@ -1,4 +1,7 @@
-/** What programs and their operator have done. No fact comes from the journal. */
+/**
+ * The event log of a random workflow program (`Program.ts`): what it and the simulated operator have done. `laws.ts`
+ * checks this ledger. It is recorded independently of the workflow journal.
+ */
 import { Schema } from "effect"
 import * as DSet from "../../../../src/data/collections/DSet.ts"
 
@@ -7,7 +10,7 @@ export type What =
   | ("runs" | "differs")
   // A run comes to a node, or leaves it.
   | ("enters" | "returns" | "throws" | "stops")
-  // A run has got a lock.
+  // A run has acquired a lock.
   | "locks"
   // In a loop, a patched step runs or is skipped, and the sleep after it begins or ends. The value names the iteration.
   | ("mails" | "mailed" | "skips" | "sleeps" | "wakes")
@@ -15,7 +18,8 @@ export type What =
   | ("chargesOld" | "chargesNew")
   // A patched fallback runs. Code without or with that patch runs the step that follows.
   | ("fallsBack" | "shipsOld" | "shipsNew")
-  // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
+  // Work begins, takes effect, or hits its injected `Flaw`. A transaction that fails writes `leaks`, which must not be
+  // stored.
   | ("begins" | "does" | "fails" | "leaks")
   // The same for a transaction inside a step. The value is its name.
   | ("nestedDoes" | "nestedLeaks")
@@ -23,14 +27,15 @@ export type What =
   | "calls"
   // The operator has done something.
   | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
-  // The operator has ended an execution by force, with `forced` even unasked. Or a child has `kept` its payload.
+  // The operator has aborted an execution (`forced`: although no failure advised that). Or a child has `kept` its
+  // payload.
   | ("aborted" | "forced" | "kept")
   // The operator has seen an execution in a state. The value of `shows` is a `Report`.
   | ("halted" | "ended" | "shows" | "stalled" | "hangs" | "spins")
 
 export interface Fact {
   readonly what: What
-  /** Tells an execution from the earlier ones with its key. */
+  /** Distinguishes an execution from earlier ones with the same key. */
   readonly life: string
   readonly run?: string
   readonly node?: number
@@ -46,7 +51,7 @@ export interface Event extends Fact {
 /** How a process writes into the ledger. */
 export interface Writer {
   readonly now: () => number
-  /** Returns a word that no process has had before. */
+  /** Returns a string that is unique across all processes. */
   readonly unique: () => string
   readonly note: (fact: Fact) => void
 }

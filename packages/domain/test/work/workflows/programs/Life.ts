@@ -1,4 +1,7 @@
-/** What the ledger says about one execution. */
+/**
+ * Queries on the events of one life in the ledger (`Ledger.ts`). A life is one incarnation of an execution: a child
+ * that starts again with the same key begins a new life.
+ */
 import type { Start } from "./interpret.ts"
 import type { Event, What } from "./Ledger.ts"
 import { is, isWork, type Kind, type Node, ownNodes } from "./Program.ts"
@@ -34,7 +37,7 @@ export class Life {
   private constructor(start: Start, events: ReadonlyArray<Event>, all: ReadonlyArray<Life>) {
     this.start = start
     const own = events.filter(({ life }) => life === start.life)
-    // A child that keeps its payload keeps its life, so an earlier end was none.
+    // A child that keeps its payload continues its life, so an earlier end does not count.
     const kept = own.findLast(({ what }) => what === "kept")?.at ?? 0
     this.events = own.filter(({ at, what }) => what !== "ended" || at > kept)
     this.visits = visitsOf(start.program)
@@ -87,7 +90,10 @@ export class Life {
     return this.sofar.flatMap((life) => life.all(what, visit))
   }
 
-  /** When the compensations around a node have begun in any life: its own, and those around its execution in the parents. */
+  /**
+   * The start times, in any life, of the compensations around a node, including those around its execution in the
+   * parents.
+   */
   undoingsOf({ attempt, node }: Visit): ReadonlyArray<number> {
     const lives = this.allLives.filter(({ start }) => start.place === this.start.place)
     const around = this.visits.filter(

@@ -1,4 +1,7 @@
-/** Starts a program, sends its signals and data, and resumes or interrupts what has failed, until all its executions have ended. */
+/**
+ * Simulates the human operator of a random workflow program (`Program.ts`). It starts the program, sends its signals
+ * and data, and resumes or interrupts what has failed, until all its executions have ended.
+ */
 import { Effect, Layer } from "effect"
 import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import { DurableDeferred } from "effect/workflow"
@@ -33,7 +36,7 @@ const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
 
 const foundOf = ({ halts }: Address) => (halts ? halting! : undoing!)
 
-/** After so many resumes, the operator gives an execution up and interrupts it. */
+/** After this many resumes, the operator gives up and interrupts the execution. */
 const maxResumes = 2
 
 export class Operator {
@@ -120,7 +123,7 @@ export class Operator {
     })
   }
 
-  /** Looks after each execution once. Returns whether all have ended. */
+  /** Checks each execution once, and acts on its state. Returns whether all have ended. */
   tend() {
     return Effect.gen({ self: this }, function* () {
       const found = yield* this.executions()
@@ -141,7 +144,9 @@ export class Operator {
     })
   }
 
-  /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
+  /**
+   * Follows the advice in a failure's message, and names the step that failed last. No finalizer undoes another step.
+   */
   private repair(start: Start, id: string, failure: string, steps: ReadonlyArray<string> = []) {
     return Effect.gen({ self: this }, function* () {
       const { life } = start
@@ -179,7 +184,7 @@ export class Operator {
     })
   }
 
-  /** Notes the executions that have not ended. */
+  /** Records the executions that have not ended. */
   giveUp() {
     return Effect.map(this.executions(), (found) => {
       for (const it of found) {

@@ -1,17 +1,20 @@
-/** Workflow programs, and what happens to them, as data. Times are milliseconds. */
+/**
+ * The input of the randomized workflow tests, as data. A program is a tree of nodes, such as steps, sleeps and races. A
+ * scenario adds incidents to it, such as kills, outages and deploys. Times are milliseconds.
+ */
 import type { SessionEdge } from "../../../support/sessionEdges.ts"
 
-/** How a step goes wrong. Without `until` and `attempts`, it always does. */
+/** A failure that is injected into a step. Without `until` and `attempts`, the step always fails. */
 export interface Flaw {
-  /** `outage`: a store is away. `interrupt`: the step joins a fiber that was interrupted. */
+  /** `outage`: a store is unavailable. `interrupt`: the step joins a fiber that was interrupted. */
   readonly kind: "error" | "defect" | "outage" | "interrupt"
-  /** The flaw ends so long after the start of the program. */
+  /** The flaw ends this long after the start of the program. */
   readonly until?: number
-  /** Only the first so many attempts have the flaw. */
+  /** The number of initial attempts that have the flaw. */
   readonly attempts?: number
 }
 
-/** These do something in the world. `data` is a transaction that waits for data, and `asking` a step that awaits a signal. */
+/** These have side effects. `data` is a transaction that waits for data, and `asking` a step that awaits a signal. */
 const workKinds = ["step", "transaction", "data", "asking", "item"] as const
 
 export type Kind =
@@ -42,9 +45,9 @@ export interface Node {
   readonly parts: ReadonlyArray<Node>
   /** The length of a step, a sleep, a limit or a backoff. */
   readonly millis?: number
-  /** When the signal or the data comes, after the start of its execution. Default: at once. */
+  /** When the signal or the data comes, after the start of its execution. Default: immediately. */
   readonly comes?: number | "never"
-  /** The function first waits so long in memory, as for a promise. */
+  /** The workflow body first waits this long in memory, as for a promise. */
   readonly pause?: number
   readonly flaw?: Flaw
   readonly concurrency?: number
@@ -73,14 +76,14 @@ export interface Change {
 }
 
 /**
- * Happens `delay` after the workers have made so many `commits`. A `stop` is a deploy with enough grace for any step. A
- * `patch` changes each loop of sleeps. It is deployed, rolled back, and deployed again. `force` ends the innermost
- * execution without its compensations.
+ * Happens `delay` after the workers have made this many `commits`. A `stop` is a deploy whose grace period outlasts any
+ * step. A `patch` changes each loop of sleeps. It is deployed, rolled back, and deployed again. `force` ends the
+ * innermost execution without its compensations.
  */
 export interface Incident {
   readonly kind: "kill" | "outage" | "interrupt" | "force" | "resume" | "deploy" | "stop" | "patch"
   readonly commits: number
-  /** Puts the incident off until a commit at this edge. With `isLost`, that commit never reaches the store. */
+  /** Delays the incident until a commit at this edge. With `isLost`, that commit never reaches the store. */
   readonly edge?: SessionEdge
   readonly isLost?: true
   readonly delay?: number
@@ -99,9 +102,12 @@ export interface Scenario {
   readonly halts?: true
   readonly twoWorkers?: true
   readonly hasUnequalLoad?: true
-  /** Leases and the grace of a stop are short, and reports are off. Otherwise all has the defaults that users get. */
+  /**
+   * Leases and the grace period of a stop are short, and reports are off. Otherwise all has the defaults that users
+   * get.
+   */
   readonly hurries?: true
-  /** The longest way to the store, or back. Default: 1. */
+  /** The maximum one-way latency to the store. Default: 1. */
   readonly latency?: number
   /** The program starts a second time with the same key, after its executions have expired. */
   readonly expires?: true
@@ -111,7 +117,7 @@ export interface Scenario {
   readonly corrects?: true
   /** The first workers have the patch already. */
   readonly startsPatched?: true
-  /** The deploy of a patch cuts off steps, and nothing else does. */
+  /** Only the deploy of a patch interrupts steps. */
   readonly cutsOff?: true
 }
 

@@ -1,6 +1,7 @@
 /**
- * Each plain step calls a bank when it begins, with its idempotency key and the amount of its payload. These laws say what
- * must become of such a call. `cutOffs.ts` has the scenarios that put them to the test most often.
+ * Invariants for the external side effects of random workflow programs. Each non-transactional step calls a fake bank
+ * when it begins, with its idempotency key and the amount of its payload. These laws say how such a call must be
+ * finished, compensated or reported. `cutOffs.ts` generates scenarios that stress them.
  */
 import type { Event } from "./Ledger.ts"
 import type { Life, Visit } from "./Life.ts"
@@ -40,7 +41,7 @@ export const bankLaws: Record<string, (life: Life, noticeMillis: number) => Iter
     if (life.has("forced")) return
     for (const { node } of unfinished(life)) {
       const bodies = compensatedAround(life, node)
-      // A signal may never come, and a race inside `withCompensation` is the program's own way to cut a step off.
+      // A signal may never come, and a race inside `withCompensation` is the program's own way to interrupt a step.
       const mayBeCutOff = is(node, "asking") || bodies.flatMap(ownNodes).some((it) => isRace(it) && contains(it, node))
       if (bodies.length > 0 && !mayBeCutOff) yield nameOf(node)
     }

@@ -1,4 +1,7 @@
-/** Scenarios in which a payload or the code is corrected under a journal, and their laws. */
+/**
+ * Extends random workflow scenarios (`Program.ts`): the payload or the code changes after an execution has stored
+ * steps. Also has the invariants for these cases.
+ */
 import { Prng } from "../../../../testing/Prng.ts"
 import type { Event } from "./Ledger.ts"
 import type { Life } from "./Life.ts"
@@ -9,7 +12,7 @@ const startingWith = (kind: Node["kind"], millis: number, rest: Node): Node => {
   return { kind: "sequence", id: last + 2, parts: [{ kind, id: last + 1, parts: [], millis }, rest] }
 }
 
-/** Has a generator of its own, so that the other scenarios keep their seeds. */
+/** Uses its own random generator, so that known seeds still give the same scenarios. */
 export const withCorrection = (scenario: Scenario): Scenario => {
   const random = new Prng(scenario.seed + 2).fork()
   const { halts: _, ...undoing } = scenario
@@ -50,7 +53,7 @@ export const corrections: Record<string, (life: Life) => Iterable<string>> = {
   }
 }
 
-/** Holds if nothing but orderly stops cuts off a step. */
+/** This law applies only if steps are interrupted by graceful stops alone. */
 export const replacedSteps = (events: ReadonlyArray<Event>) =>
   events
     .filter(({ what }) => what === "chargesNew")

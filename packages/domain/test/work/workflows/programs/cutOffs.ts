@@ -1,4 +1,7 @@
-/** Small scenarios in which something ends a step that has called the bank, and the step's execution may start again. */
+/**
+ * Generates small workflow scenarios that interrupt a step after its external call (`bank.ts`). The step's execution
+ * may then start again.
+ */
 import type { Prng } from "../../../../testing/Prng.ts"
 import type { Incident, Kind, Node, Scenario } from "./Program.ts"
 
@@ -26,7 +29,7 @@ class CutOffs {
   private slowStep(compensates: number): Node {
     const random = this.random
     if (random.chance(0.2)) return this.undone(this.node("asking", [], { comes: 6_000 }), compensates)
-    // A worker renews its lease for the whole of a sleep of up to an hour, which makes that one costly.
+    // A worker renews its lease for the whole of a sleep of up to an hour, which makes such a sleep costly to simulate.
     const long = random.chance(0.03) ? hour : random.pick([minute, minute + 1, hour + 1, hour + 1])
     const isLong = random.chance(0.5) && long <= this.maxMillis
     const step = this.node("step", [], {
@@ -38,7 +41,7 @@ class CutOffs {
     return this.undone(retries ? this.node("retry", [step], random.chance(0.5) && { millis: 200 }) : step, compensates)
   }
 
-  /** A slow step with a deadline, beside a failure, or alone, so that only an incident ends it. */
+  /** A slow step with a deadline, concurrent with a failure, or alone, so that only an incident ends it. */
   program(compensates: number, isAlone: boolean): Node {
     const random = this.random
     const [step, millis] = [this.slowStep(compensates), random.pick([200, 1_200])]

@@ -1,4 +1,7 @@
-/** Small programs in which the generator has found rare faults. An incident is tried after each of the first commits. */
+/**
+ * Regression tests for rare bugs that random workflow programs (`Program.ts`) have found. Each program must satisfy
+ * `laws.ts`. Its incident, such as a deploy or an interrupt, is injected after each of the first 14 commits in turn.
+ */
 import { assert, it } from "vitest"
 import { judge } from "./judge.ts"
 import { type Incident, type Kind, type Node, print, type Scenario } from "./Program.ts"
@@ -23,7 +26,7 @@ it(
 )
 
 it(
-  "an item is undone although a deploy has stopped its worker",
+  "a DurableQueue item is compensated although a deploy has stopped its worker",
   keepsLaws(
     node(
       "all",
@@ -37,7 +40,7 @@ it(
 )
 
 it(
-  "a replay gets its interrupt before the steps of its finalizers",
+  "a replay delivers the interrupt before it runs the steps of finalizers",
   keepsLaws(
     node(
       "ensuring",

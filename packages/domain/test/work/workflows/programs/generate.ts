@@ -1,4 +1,4 @@
-/** Makes a random scenario from a seed. */
+/** Generates a random workflow scenario (`Program.ts`) from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
 import { withCorrection } from "./corrections.ts"
 import { cutOffScenario } from "./cutOffs.ts"
@@ -34,7 +34,7 @@ const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
 
 class Programs {
   private readonly random: Prng
-  /** Each program uses only some kinds, so that these meet each other often. */
+  /** Each program uses only some kinds, so that these interact often. */
   private readonly leaves: ReadonlyArray<Kind>
   private readonly branches: ReadonlyArray<Kind>
   private readonly mistakes: ReadonlyArray<Kind>
@@ -48,7 +48,7 @@ class Programs {
     this.mistakes = mistakes.filter(() => random.chance(0.06))
   }
 
-  /** A wait after the rest causes a replay, and a failure shows what is undone. */
+  /** A final wait causes a replay, and a final failure shows what is compensated. */
   program(size: number, nesting: Nesting = {}): Node {
     const random = this.random
     const parts = random.chance(0.3) ? [this.tree(1, nesting)] : []
@@ -69,7 +69,7 @@ class Programs {
     return random.chance(0.2) ? this.node("wrap", [child, this.node("step")]) : child
   }
 
-  /** Together, these steps take longer than the grace of a worker. */
+  /** Together, these steps take longer than the grace period of a worker. */
   afterSlowSteps(rest: Node): Node {
     return this.node("sequence", [...[2_500, 2_500].map((millis) => this.node("step", [], { millis })), rest])
   }
@@ -217,7 +217,7 @@ const withPatch = (random: Prng, programs: Programs, scenario: Scenario): Scenar
     : { ...scenario, program, incidents: [...scenario.incidents, { ...patch, isRolling: true }], twoWorkers: true }
 }
 
-/** Lets the workers rest. An incident comes when they begin to, when their sessions close, or when they wake. */
+/** Lets the workers park. An incident comes when they begin to park, when their sessions close, or when they wake. */
 const withRest = (random: Prng, programs: Programs, scenario: Scenario): Scenario => {
   const millis = random.between(30_000, 100_000)
   const edge = random.pick([random.between(30_000, 85_000), millis - 1_000, millis, millis])

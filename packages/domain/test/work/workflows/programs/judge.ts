@@ -1,4 +1,4 @@
-/** Finds the faults of a scenario, and describes the smallest scenario that has the same. */
+/** Runs a workflow scenario and returns its violations of `laws.ts`. Shrinks a failing scenario for the report. */
 import { replacedSteps } from "./corrections.ts"
 import { type Fault, faultsOf } from "./laws.ts"
 import { printEvents } from "./Ledger.ts"

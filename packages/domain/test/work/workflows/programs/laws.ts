@@ -1,4 +1,7 @@
-/** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
+/**
+ * Checks the laws of workflows (docs/guide/workflows.md) against the events that a random program has recorded
+ * (`Ledger.ts`). Each law is a generator that yields its violations in one incarnation of an execution (`Life.ts`).
+ */
 import { bankLaws } from "./bank.ts"
 import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
@@ -7,7 +10,7 @@ import { nestingLaws } from "./nestedSteps.ts"
 import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
 import { loadLaws } from "./unequalLoad.ts"
 
-/** `noticeMillis` is the time within which a worker hears of any commit. With kills or outages it is `Infinity`. */
+/** `noticeMillis` is the time within which a worker learns of any commit. With kills or outages it is `Infinity`. */
 type Law = (life: Life, noticeMillis: number) => Iterable<string>
 
 const named = ({ attempt, node }: Visit) => `${nameOf(node)}${attempt === undefined ? "" : ` in attempt ${attempt}`}`
@@ -29,7 +32,7 @@ const hasSucceeded = (life: Life, visit: Visit): boolean => {
   return false
 }
 
-/** A run may see an outcome and die. The outcome counts once that run has gone on to work that has taken effect. */
+/** A run may see an outcome and die. The outcome counts once that run has continued to work that has taken effect. */
 const hasCounted = (life: Life, { at, run }: Event): boolean =>
   life
     .all("enters")
@@ -40,7 +43,7 @@ const hasCounted = (life: Life, { at, run }: Event): boolean =>
         life.all("does").some((it) => it.run === run && it.node === next.node && it.attempt === next.attempt)
     )
 
-/** Whether the message of a halt lists the work that has made an error among those that only `--step` repeats. */
+/** Whether a halt's message lists the work that caused an error as work that only `--step` repeats. */
 const offersSource = (life: Life, halt: string, error: string): boolean => {
   const id = life.all("fails").find(({ value }) => value!.endsWith(error))?.node
   const node = ownNodes(life.start.program).find((it) => it.id === id)
@@ -194,14 +197,14 @@ const repairs: Record<string, Law> = {
   }
 }
 
-/** Holds if workers at most stop, and their grace is longer than any step. */
+/** Applies only if workers stop gracefully, with a grace period longer than any step. */
 const stops: Record<string, Law> = {
   *"no stop and no short pause repeats a step or an item"(life) {
     const breaksRun = allNodes(life.start.program).some(
       ({ flaw, kind }) => kind === "lock" || flaw?.kind === "outage" || flaw?.kind === "interrupt"
     )
     if (breaksRun || life.has("resuming") || life.has("kept")) return
-    // A stop does not wait for a stored sleep, and no grace is as long as a minute.
+    // A stop does not wait for a stored sleep, and no grace period is as long as a minute.
     const isShort = ({ node }: Visit) => node.naps !== "stored" && (node.millis ?? 0) < 60_000
     for (const visit of each(life, "step", "item").filter(isShort))
       if (life.all("begins", visit).length > 1) yield named(visit)
@@ -250,7 +253,7 @@ const owners: Record<string, Law> = {
 const beginsAfter = (life: Life, work: Visit, millis: number) =>
   life.has("begins", work) && life.first("begins", work) > millis
 
-/** A step that asks has begun before its signal. */
+/** A step that awaits a signal has begun before that signal arrives. */
 const workAfter = (life: Life, millis: number) =>
   life
     .workIn(whole(life))
@@ -311,7 +314,7 @@ const waits: Record<string, Law> = {
   }
 }
 
-/** A process knows the store's time only so well. */
+/** The tolerance for a process's estimate of the store's time. */
 const clockErrorMillis = 100
 
 const ends: Record<string, Law> = {
@@ -338,7 +341,7 @@ const ends: Record<string, Law> = {
 const isCompensated = (life: Life, id: number | undefined) =>
   each(life, "compensate").some(({ node }) => ownNodes(node.parts[0]!).some((it) => it.id === id))
 
-/** New code may do work to which the old code never comes. After the rollback, the execution must then stall. */
+/** New code may do work that the old code never reaches. After the rollback, the execution must then stall. */
 const mayStall = (life: Life) =>
   life.all("stalled").some(({ value }) => /must undo|a different result/.test(value!)) &&
   // A child that starts again still owes the added step of an earlier life.
@@ -375,7 +378,7 @@ export const faultsOf = (
     ...loadLaws,
     ...ends
   }
-  // An end by force undoes nothing, and does not wait for the steps in flight.
+  // An abort compensates nothing, and does not wait for the steps in flight.
   const isForced = events.some(({ what }) => what === "forced")
   return [
     ...Object.entries({ ...bankLaws, ...(!isForced && unforced) }).flatMap(([law, check]) =>

@@ -1,4 +1,7 @@
-/** Adds steps inside steps to a scenario, runs them, and checks that they keep their transactions and their names. */
+/**
+ * Adds nested steps to a random workflow scenario (`Program.ts`), runs them, and checks that they keep their
+ * transactions and their names.
+ */
 import { Effect, Schema } from "effect"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import { Activity, DurableClock, DurableDeferred } from "effect/workflow"
@@ -15,7 +18,7 @@ const drawSteps = (random: Prng, depth: number): ReadonlyArray<NestedStep> =>
     nested: depth > 1 && random.chance(0.3) ? drawSteps(random, depth - 1) : []
   }))
 
-/** A slow step gets none, because it would then outlast the grace of a stop. */
+/** A slow step gets none, because it would then outlast the grace period of a stop. */
 const nestIn = (random: Prng, node: Node): Node => {
   const isEligible = is(node, "step", "transaction", "data") && node.flaw === undefined && (node.millis ?? 0) < 2_000
   const parts = node.parts.map((part) => nestIn(random, part))

@@ -1,6 +1,7 @@
 /**
- * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry, removals, deploys and
- * rollbacks. The short form plays 70, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * Random workflow programs (`Program.ts`) must satisfy the invariants in `laws.ts` under kills, outages, interrupts,
+ * resumes, expiry, removals, deploys and rollbacks. The default run has 70 programs, `WEFT_SCALE=full` 20,000.
+ * `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { assert, it } from "vitest"
 import { chooseSeed } from "../../../../testing/Prng.ts"
@@ -12,19 +13,19 @@ import { simulate } from "./simulate.ts"
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 70))
 const first = chooseSeed()
 /**
- * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
- * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
- * 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a compensation around the
- * start of a child has undone its steps. 123: a step with a compensation is cut off while it waits for a signal. 729, 913:
- * a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step. 1000095: after a rollback, a
- * step that the newer code had not reached ran during the undoing.
+ * Seeds that have found bugs. 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code
+ * decides a race. 293026612: an outage cuts off a step before it asks for its signal. 6251: data comes for a step while
+ * an interrupt waits for another. 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a
+ * compensation around the start of a child has undone its steps. 123: a step with a compensation is cut off while it
+ * waits for a signal. 729, 913: a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step.
+ * 1000095: after a rollback, a step that the newer code had not reached ran during the undoing.
  */
 const knownSeeds =
   process.env["WEFT_HISTORIES"] === undefined
     ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913, 1000095]
     : []
 
-it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
+it(`${count} random programs satisfy all invariants`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
     const [fault] = await judge(generate(seed))
     const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
@@ -32,7 +33,7 @@ it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () =>
   }
 })
 
-it("a seed gives the same ledger each time", async () => {
+it("a seed gives the same events each time", async () => {
   for (let seed = first; seed < first + Math.min(count, 5); seed++)
     assert.deepStrictEqual(await simulate(generate(seed)), await simulate(generate(seed)), `WEFT_SEED=${seed}`)
 })

@@ -1,4 +1,4 @@
-/** Makes a scenario that has a fault smaller. */
+/** Shrinks a failing workflow scenario to a smaller one that still fails. */
 import { is, type Node, type Scenario } from "./Program.ts"
 
 /** Returns a copy without each of these fields that it has. */
@@ -37,7 +37,7 @@ function* smallerScenarios(scenario: Scenario): Generator<Scenario> {
   yield* withoutOne(scenario, "expires", "removes", "twoWorkers", "halts", "latency")
   for (const program of smallerNodes(scenario.program)) {
     if (waitsForEver(program) || hasHopelessCleanup(program)) continue
-    // A smaller program makes fewer commits before it comes to the same place.
+    // A smaller program makes fewer commits before it reaches the same point.
     for (const fewer of incidents.length > 0 ? [0, 1, 3] : [0])
       yield {
         ...scenario,

@@ -1,6 +1,7 @@
 /**
- * Workers of unequal load. The program first sleeps with a long journal, so its run stays in the only worker. A slow
- * execution then takes that worker's only slot, and a second worker starts.
+ * Extends a random workflow scenario (`Program.ts`) to check that a due run continues promptly although its worker is
+ * full. The program first sleeps with a long journal, so its run stays in the only worker. A slow execution then takes
+ * that worker's only slot, and a second worker starts.
  */
 import { Effect } from "effect"
 import { Activity, DurableClock } from "effect/workflow"
