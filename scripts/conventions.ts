@@ -31,7 +31,7 @@ const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
   "contentsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
-  "quietUntilMillis atExit knownKept rotas outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients"
+  "quietUntilMillis atExit knownKept rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 
@@ -64,7 +64,7 @@ const hidesMembers = [
   // Node adds properties of its own to a stream.
   /server\/(src\/serve\/net\/CountedStream|test\/client\/simulation\/Network)\.ts$/,
   // These test what Weft does with such members of the user's classes.
-  /\/(immutableStates|unchanged)\.test\.ts$/
+  /\/(immutableStates|structuralSharing)\.test\.ts$/
 ]
 
 const rules: ReadonlyArray<Rule> = [

@@ -1,6 +1,6 @@
 /**
  * A flash sale: 600 customers pay into one account at once, and 100 more each second. Requests arrive by the clock, whether
- * or not earlier ones have ended. So a system that jams falls further behind, and the p99 shows that.
+ * or not earlier ones have ended. So a congested system falls further behind, and the p99 shows that.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

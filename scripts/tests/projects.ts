@@ -63,9 +63,7 @@ export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
  * results of the same operations, with the same kinds of Schema.
  */
 export const leftToAll = [
-  "packages/domain/test/data/collections/longPrograms.simulation.test.ts",
   "packages/domain/test/data/collections/schemaKinds.test.ts",
-  "packages/domain/test/stm/verify/opacity.simulation.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",
   "test/engine/lostUpdates.integration.test.ts",
   "test/linear/law.simulation.test.ts",

@@ -74,40 +74,37 @@ const sumOfAccounts = Stream.runFold(
 const timeout = isFullScale ? 1_800_000 : 900_000
 
 onRedis("weft backup and weft restore", ({ address }) => {
-  it(
-    "preserve every cell from a file to Redis, to three Raft servers, and to a file again",
-    { timeout },
-    () =>
-      run(
-        Effect.gen(function* () {
-          const here = yield* directory
-          // Its process dies while it holds locks, a queue item, a tuple and a job.
-          spawnSync(process.execPath, [
-            ...script("../../packages/server/test/sampleStore.ts"),
-            "file",
-            "",
-            join(here, "first")
-          ])
-          const first = `file:${join(here, "first")}`
-          yield* on(first, finishMigration)
-          yield* weft("backup", join(here, "held"), "--store", first)
-          yield* weft("restore", join(here, "held"), "--store", first, "--replace")
-          const cells = yield* on(first, allCells)
-          expect(cells.length).toBeGreaterThan(50)
-          const stores = [first, address(), yield* threeServers, `file:${join(here, "last")}`]
-          for (const [i, to] of stores.slice(1).entries()) {
-            const file = join(here, `${i}.backup`)
-            const { checksum } = yield* weft("backup", file, "--store", stores[i]!)
-            expect(yield* weft("restore", file, "--store", to)).toMatchObject({ checksum, records: cells.length })
-            expect(yield* on(to, allCells)).toEqual(cells)
-          }
-          for (const store of stores.slice(1)) {
-            yield* on(store, Effect.scoped(checkSample))
-            // This process no longer has the migration.
-            expect(yield* on(store, names.get(1))).toEqual(Option.some({ first: "Ada", last: "Lovelace" }))
-          }
-        })
-      )
+  it("preserve every cell from a file to Redis, to three Raft servers, and to a file again", { timeout }, () =>
+    run(
+      Effect.gen(function* () {
+        const here = yield* directory
+        // Its process dies while it holds locks, a queue item, a tuple and a job.
+        spawnSync(process.execPath, [
+          ...script("../../packages/server/test/sampleStore.ts"),
+          "file",
+          "",
+          join(here, "first")
+        ])
+        const first = `file:${join(here, "first")}`
+        yield* on(first, finishMigration)
+        yield* weft("backup", join(here, "held"), "--store", first)
+        yield* weft("restore", join(here, "held"), "--store", first, "--replace")
+        const cells = yield* on(first, allCells)
+        expect(cells.length).toBeGreaterThan(50)
+        const stores = [first, address(), yield* threeServers, `file:${join(here, "last")}`]
+        for (const [i, to] of stores.slice(1).entries()) {
+          const file = join(here, `${i}.backup`)
+          const { checksum } = yield* weft("backup", file, "--store", stores[i]!)
+          expect(yield* weft("restore", file, "--store", to)).toMatchObject({ checksum, records: cells.length })
+          expect(yield* on(to, allCells)).toEqual(cells)
+        }
+        for (const store of stores.slice(1)) {
+          yield* on(store, Effect.scoped(checkSample))
+          // This process no longer has the migration.
+          expect(yield* on(store, names.get(1))).toEqual(Option.some({ first: "Ada", last: "Lovelace" }))
+        }
+      })
+    )
   )
 
   for (const kind of ["a file", "Redis"]) {

@@ -27,9 +27,9 @@ type Program = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 const reverse = (text: string) => text.split("").toReversed().join("")
 const textBy = (getter: SchemaGetter.Getter<string, string>): Text =>
   Schema.NonEmptyString.pipe(Schema.decodeTo(Schema.String, { decode: getter, encode: getter }))
-const Waiting = textBy(SchemaGetter.transformEffect((text) => Effect.promise(async () => reverse(text))))
-const Immediate = textBy(SchemaGetter.transform(reverse))
-const Card = Schema.Struct({ text: Waiting })
+const Asynchronous = textBy(SchemaGetter.transformEffect((text) => Effect.promise(async () => reverse(text))))
+const Synchronous = textBy(SchemaGetter.transform(reverse))
+const Card = Schema.Struct({ text: Asynchronous })
 const [key, card] = [Schema.Int, { text: "abc" }]
 
 const inStore = (program: () => Program) =>
@@ -104,8 +104,8 @@ const refused: Readonly<Record<string, (text: Text) => Program>> = {
 }
 
 it.each(Object.entries(refused))("%s must be synchronous, and the error's advice works", async (_, use) => {
-  await expect(inStore(() => use(Waiting))).rejects.toThrow("must be synchronous")
-  for (const cure of [Immediate, Schema.toEncoded(Waiting)]) await inStore(() => use(cure))
+  await expect(inStore(() => use(Asynchronous))).rejects.toThrow("must be synchronous")
+  for (const cure of [Synchronous, Schema.toEncoded(Asynchronous)]) await inStore(() => use(cure))
 })
 
 const test = (name: string, body: () => Effect.fn.Return<void, unknown, Store | Scope.Scope>) =>
@@ -113,14 +113,14 @@ const test = (name: string, body: () => Effect.fn.Return<void, unknown, Store | 
 
 test("stored values can get an index, also with a migration, once their Schema is synchronous", function* () {
   yield* stored
-  expect((yield* reasonOf(indexed(Waiting).by.all.get(0))).message).toContain("must be synchronous")
-  expect(yield* indexed(Immediate).by.all.get(0)).toEqual([[1, card]])
+  expect((yield* reasonOf(indexed(Asynchronous).by.all.get(0))).message).toContain("must be synchronous")
+  expect(yield* indexed(Synchronous).by.all.get(0)).toEqual([[1, card]])
   const migrated = (text: Text) => {
     const migrations = [Migrations.migration(Schema.Struct({ text }), () => 7)]
     return DMap.indexed("cards", { key, value: key, indexes, migrations }).get(1)
   }
-  expect((yield* reasonOf(migrated(Waiting))).message).toContain("must be synchronous")
-  expect(yield* migrated(Immediate)).toEqual(Option.some(7))
+  expect((yield* reasonOf(migrated(Asynchronous))).message).toContain("must be synchronous")
+  expect(yield* migrated(Synchronous)).toEqual(Option.some(7))
 })
 
 test("a job's error with an asynchronous Schema is stored only as text, and says so", function* () {
@@ -191,13 +191,13 @@ test("a query's list with an asynchronous Schema is streamed in chunks", functio
 test("a call works, and a client tells a wrong payload from a result that it can't read", function* () {
   const apiOf = (success: Text) => ({
     echo: ServerFunction.make("echo", {
-      payload: { value: Waiting },
+      payload: { value: Asynchronous },
       success,
       run: ({ value }) => Effect.succeed(value)
     })
   })
-  const call = (value: string, success = Waiting) =>
-    asClient(apiOf(Waiting), ({ echo }) => echo({ value }), apiOf(success))
+  const call = (value: string, success = Asynchronous) =>
+    asClient(apiOf(Asynchronous), ({ echo }) => echo({ value }), apiOf(success))
   expect(yield* call("abc")).toBe("abc")
   expect((yield* reasonOf(call(""))).message).toMatch(/was not sent.*length/)
   const Unreadable = textBy(SchemaGetter.forbidden(() => "unreadable"))

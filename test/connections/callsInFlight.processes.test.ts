@@ -21,7 +21,7 @@ import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
 /** The link between a process and its store, with delays and cuts. Each connection keeps the order of its bytes. */
-class Line {
+class Link {
   /** All that the process has sent, as latin1. */
   sent = ""
   /** How long the next bytes travel, in milliseconds. */
@@ -63,10 +63,10 @@ class Line {
  * Starts a process with a link of its own. `onOverlap` is called for each batch that is sent while another is in
  * flight.
  */
-const openProcess = Effect.fnUntraced(function* (url: string, onOverlap: (line: Line) => void = () => {}) {
+const openProcess = Effect.fnUntraced(function* (url: string, onOverlap: (line: Link) => void = () => {}) {
   const address = new URL(url)
   const port = Number(address.port)
-  const line = new Line()
+  const line = new Link()
   const proxy = net.createServer({ noDelay: true }, (client) => line.connect(client, port))
   yield* Effect.acquireRelease(
     Effect.callback<void>((resume) => void proxy.listen(0, "127.0.0.1", () => resume(Effect.void))),
@@ -121,7 +121,7 @@ const register = (address: Effect.Effect<string, unknown, Scope.Scope>): void =>
       const prng = Prng.make(seed)
       const url = yield* address
       let [overlaps, cuts, added] = [0, 0, 0]
-      const cutSometimes = (line: Line): void => {
+      const cutSometimes = (line: Link): void => {
         if (++overlaps % 25 > 0) return
         cuts++
         setTimeout(() => line.cut(), prng.below(4))

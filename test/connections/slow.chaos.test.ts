@@ -114,7 +114,7 @@ const waitingForStandby = "select pid from pg_stat_activity where wait_event = '
 
 const onPostgres = (isPooled: boolean) => () => {
   const start = Effect.gen(function* () {
-    const server: PostgresServer = yield* Postgres.serverOf()
+    const server: PostgresServer = yield* Postgres.startServer()
     const entry: Server = isPooled ? yield* Postgres.scoped(() => startPgBouncer(server)) : server
     return { server, entry }
   })

@@ -115,14 +115,14 @@ export const stores: ReadonlyArray<Target<Store>> = [
     purposes: ["calls", "pushes"],
     // A notification that comes during a ping is sent in the middle of its response. Its type and length mark it.
     push: /A\0\0\0/,
-    start: Effect.map(Postgres.serverOf(), alone)
+    start: Effect.map(Postgres.startServer(), alone)
   },
   {
     ...local,
     name: "PgBouncer",
     lacking: withoutPgBouncer(),
     purposes: ["calls"],
-    start: Postgres.serverOf().pipe(
+    start: Postgres.startServer().pipe(
       Effect.flatMap((behind) => Postgres.scoped(() => startPgBouncer(behind))),
       Effect.map(alone)
     )

@@ -48,13 +48,13 @@ const run = async (...args: ReadonlyArray<string>) => {
 }
 
 /** The digest of an undisturbed run on a file. */
-let quiet: Promise<string> | undefined
+let expectedDigest: Promise<string> | undefined
 
 const compare = async (store: string): Promise<void> => {
-  quiet ??= run("--store", `file:${join(directory, "quiet.weft")}`).then(({ digest }) => digest)
+  expectedDigest ??= run("--store", `file:${join(directory, "quiet.weft")}`).then(({ digest }) => digest)
   const work = ["--processes", String(processes), "--workers", "2"]
   const killed = await run("--store", store, ...work, "--seed", String(seed), "--kill", "--kills", String(kills))
-  assert.deepStrictEqual([killed.kills, killed.digest], [kills, await quiet])
+  assert.deepStrictEqual([killed.kills, killed.digest], [kills, await expectedDigest])
 }
 
 const name = `${processes} processes give the digest of an undisturbed run on a file, with ${kills} killed (seed ${seed})`

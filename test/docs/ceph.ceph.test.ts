@@ -11,12 +11,12 @@ import { machine } from "../../packages/server/test/support/machine.ts"
 import { followSteps, sectionOf } from "../../packages/server/test/support/runBook.ts"
 
 /** For calls that must fail, which would otherwise wait long. */
-const hasty = "responseTimeout=1s&retries=0"
+const failFast = "responseTimeout=1s&retries=0"
 
 const open = (url: string) =>
   Effect.map(Layer.build(Backends.layer(url)), (context) => new Client(Context.get(context, Backend)))
 
-const persistently = Effect.retry({ schedule: Schedule.spaced(100), times: 100 })
+const withRetries = Effect.retry({ schedule: Schedule.spaced(100), times: 100 })
 
 /** The administrator of a new cluster, who has created the pool and the user. */
 const administrator = Effect.gen(function* () {
@@ -58,9 +58,9 @@ const capabilitiesAreLeast = Effect.fnUntraced(function* ({ cluster, url }: Admi
   const writeWith = Effect.fnUntraced(function* (user: string, caps: ReadonlyArray<string>) {
     const command = { prefix: "auth get-or-create", entity: `client.${user}`, caps }
     const [{ key }] = JSON.parse(yield* Effect.promise(() => cluster.ask(command)))
-    yield* write(`ceph://${user}:${key}@${cluster.monitors}/shop?${hasty}`)
+    yield* write(`ceph://${user}:${key}@${cluster.monitors}/shop?${failFast}`)
   })
-  yield* persistently(writeWith("all", ["mon", mon!, "osd", osd!]))
+  yield* withRetries(writeWith("all", ["mon", mon!, "osd", osd!]))
   const [, permissions] = /allow (\w+)/.exec(osd!)!
   const fewer = [
     ...mon!.split(", ").map((grant, _, all) => ["mon", all.filter((other) => other !== grant).join(), "osd", osd!]),
@@ -103,9 +103,9 @@ const poolIsCopied = Effect.fnUntraced(function* ({ follow, url }: Administrator
 
 const accessIsRevoked = Effect.fnUntraced(function* ({ admin, cluster, follow, url }: Administrator) {
   const [deleteKey, blocklist] = section("Revoke access").split(/^2\. /m)
-  const client = yield* persistently(open(`${url}?${hasty}`))
+  const client = yield* withRetries(open(`${url}?${failFast}`))
   yield* follow(deleteKey!)
-  yield* persistently(client.set("a", "without a key"))
+  yield* withRetries(client.set("a", "without a key"))
   const sessions: ReadonlyArray<{ entity_name: string; socket_addr: { nonce: number } }> = JSON.parse(
     (yield* admin.run("ceph tell mon.a sessions")).output
   )

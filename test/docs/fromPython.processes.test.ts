@@ -291,7 +291,7 @@ describe("PySyncObj", () => {
       commands: { inc: { success: Schema.Int, since } },
       apply: { inc: (self) => ++self.state }
     })
-  const alone = () => ({
+  const singleNode = () => ({
     id: "a",
     members: { a: "a" },
     transport: new LocalNetwork(),
@@ -319,7 +319,7 @@ describe("PySyncObj", () => {
         commands: { inc: { success: Schema.Int, since: 1 } },
         apply: { inc: (self) => (self.state += self.version) }
       })
-      const { id, members, storage, transport } = alone()
+      const { id, members, storage, transport } = singleNode()
       const { node, objects } = yield* Replicated.make({ id, members, transport, storage, objects: { counter } })
       yield* Stream.runHead(Stream.filter(node.events, ({ _tag }) => _tag === "Ready"))
       yield* node.switchVersion(1)
@@ -344,9 +344,9 @@ describe("PySyncObj", () => {
       "self_code_version"
     ],
     function* () {
-      const [first, objects] = [alone(), { counter: Counter(0) }]
+      const [first, objects] = [singleNode(), { counter: Counter(0) }]
       const { node } = yield* Replicated.make({ ...first, objects })
-      const { members: _, ...second } = { ...alone(), id: "o", transport: first.transport }
+      const { members: _, ...second } = { ...singleNode(), id: "o", transport: first.transport }
       const readOnly = yield* Replicated.make({ ...second, objects, join: ["a"], observer: true })
       equal(yield* readOnly.objects.counter.inc(), 1)
       const { configuration, connected, hasQuorum, id, leader, peers, role, ...numbers } = yield* node.status
@@ -360,7 +360,7 @@ describe("PySyncObj", () => {
   )
 
   translates(["counter.inc(), which"], function* () {
-    const { objects } = yield* Replicated.make({ ...alone(), objects: { counter: Counter(0) } })
+    const { objects } = yield* Replicated.make({ ...singleNode(), objects: { counter: Counter(0) } })
     // The fiber that calls it ends immediately, as the handler of a request does.
     yield* Fiber.join(yield* Effect.forkChild(Effect.forkDetach(objects.counter.inc())))
     yield* Stream.runHead(Stream.filter(objects.counter.changes, (count) => count === 1))
@@ -371,7 +371,7 @@ describe("PySyncObj", () => {
     const { Int } = Schema
     const all = { counter: Objects.counter, dict: dict(Int, Int), list: list(Int), set: set(Int), queue: queue(Int) }
     const { objects } = yield* Replicated.make({
-      ...alone(),
+      ...singleNode(),
       objects: { ...all, sorted: priorityQueue(Int), locks: Locks.table }
     })
     yield* Effect.all([objects.dict.set({ key: 1, value: 2 }), objects.list.append(3), objects.set.add(4)])
@@ -392,7 +392,11 @@ describe("PySyncObj", () => {
     ["QUEUE_FULL", "MISSING_LEADER", "REQUEST_DENIED", "commandsQueueSize", "commandsWaitLeader"],
     function* () {
       const refusalOf = Effect.fnUntraced(function* (options: Partial<Replicated.MakeOptions<{}>>, since = 0) {
-        const { objects } = yield* Replicated.make({ ...alone(), ...options, objects: { counter: Counter(since) } })
+        const { objects } = yield* Replicated.make({
+          ...singleNode(),
+          ...options,
+          objects: { counter: Counter(since) }
+        })
         const { reason } = yield* Effect.flip(objects.counter.inc())
         return reason._tag === "Refused" && reason.because
       })
@@ -403,7 +407,7 @@ describe("PySyncObj", () => {
   )
 
   translates(["LEADER_CHANGED"], function* () {
-    const { node, objects } = yield* Replicated.make({ ...alone(), objects: { counter: Counter(0) } })
+    const { node, objects } = yield* Replicated.make({ ...singleNode(), objects: { counter: Counter(0) } })
     yield* objects.counter.inc()
     const { propose } = node.driver
     node.driver.propose = (...request) => {
@@ -415,9 +419,9 @@ describe("PySyncObj", () => {
 
   translates(["addNodeToCluster"], function* () {
     // With short ticks, a stall of the process would depose the leader during the change.
-    const options = { ...alone(), tickInterval: 100, objects: { counter: Counter(0) } }
+    const options = { ...singleNode(), tickInterval: 100, objects: { counter: Counter(0) } }
     const { node } = yield* Replicated.make(options)
-    const { members: _, ...rest } = { ...options, storage: alone().storage }
+    const { members: _, ...rest } = { ...options, storage: singleNode().storage }
     yield* Replicated.make({ ...rest, id: "b", join: ["a"] })
     const voters = Effect.map(node.status, ({ configuration }) => configuration.configuration.voters)
     while ((yield* voters).length < 2) yield* Effect.sleep(5)
@@ -426,7 +430,7 @@ describe("PySyncObj", () => {
 
   translates(["autoTick"], function* () {
     const { node, objects } = yield* Replicated.make({
-      ...alone(),
+      ...singleNode(),
       tickInterval: 5,
       stepped: true,
       objects: { counter: Counter(0) }
@@ -465,7 +469,7 @@ describe("PySyncObj", () => {
       const sizes = { maxAppendBytes: 65_536, snapshotBytes: 1e6, snapshotChunkBytes: 4096, snapshotEntries: 1000 }
       const limits = { ...sizes, electionTicks: 12, heartbeatTicks: 2 }
       const storage = SqliteLogStorage.layer({ path: join(directory, "journal") })
-      const start = Replicated.make({ ...alone(), limits, storage, objects: { counter } })
+      const start = Replicated.make({ ...singleNode(), limits, storage, objects: { counter } })
       const { node, objects } = yield* start
       yield* Effect.andThen(objects.counter.inc(), node.compact)
       while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)

@@ -1,3 +1,4 @@
+/** Runs the shared tests of the transaction engine on Redis. */
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { suite } from "./suite.ts"
 

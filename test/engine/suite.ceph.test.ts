@@ -1,3 +1,4 @@
+/** Runs the shared tests of the transaction engine on Ceph. */
 import { suiteCluster } from "../../packages/backends/test/services/ceph.ts"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { suite } from "./suite.ts"

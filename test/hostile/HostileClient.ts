@@ -49,19 +49,19 @@ const template = JSON.stringify(toData(["a", 1]))
 const words = ["a", sharedName, "mine", "minds", "/mine", "/minds", "/", "", "weft.rights", "\ud800"]
 
 /** How a client reaches the server. */
-export interface Way {
+export interface Transport {
   readonly format: Layer.Layer<RpcSerialization>
   readonly open: () => Duplex
   readonly token?: Redacted.Redacted
 }
 
-export const byTcp = (port: number, token: Redacted.Redacted): Way => ({
+export const byTcp = (port: number, token: Redacted.Redacted): Transport => ({
   format: layerSerialization,
   open: () => net.connect(port, "127.0.0.1").setNoDelay(),
   token
 })
 
-export const byWebSocket = (port: number, cookie: string): Way => ({
+export const byWebSocket = (port: number, cookie: string): Transport => ({
   format: layerJsonLines,
   open: () => createWebSocketStream(new WebSocket(`ws://127.0.0.1:${port}`, { headers: { cookie } }))
 })
@@ -100,7 +100,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   served: object,
   prng: Prng,
   raw: RawRequests,
-  { format }: Way
+  { format }: Transport
 ) {
   const { codecFor } = yield* Effect.provide(RpcSerialization, format)
   const { group, served: members } = planOf(served)
@@ -221,11 +221,11 @@ export class HostileClient {
   private link: { readonly socket: Duplex; readonly send: (message: object) => void } | undefined
   private ids = 0
 
-  private readonly way: Way
+  private readonly way: Transport
   private readonly forbidden: RegExp
 
   /** `forbidden` finds what this client must never receive. */
-  constructor(way: Way, prng: Prng, forbidden = new RegExp(canary)) {
+  constructor(way: Transport, prng: Prng, forbidden = new RegExp(canary)) {
     this.way = way
     this.prng = prng
     this.forbidden = forbidden

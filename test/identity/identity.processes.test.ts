@@ -14,7 +14,13 @@ import { identityOf, maxPastEpochs } from "@weft/domain/core/StoreIdentity"
 import { findStore } from "@weft/domain/internal"
 import * as Move from "@weft/domain/Move"
 import { keysOf } from "../../packages/backends/src/internal/redis/keys.ts"
-import { ask, networkTo, scoped, serverOf, untilRow } from "../../packages/backends/test/postgres/operations/support.ts"
+import {
+  ask,
+  networkTo,
+  scoped,
+  startServer,
+  untilRow
+} from "../../packages/backends/test/postgres/operations/support.ts"
 import * as Redis from "../../packages/backends/test/redis/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -175,7 +181,7 @@ withPostgres("PostgreSQL", () => {
 
   it.live("a clone of a stopped server is noticed, although it is in the same epoch and has more commits", () =>
     Effect.gen(function* () {
-      const original = yield* serverOf()
+      const original = yield* startServer()
       const network = yield* networkTo(original)
       const { run, warnings } = yield* processOn(Sites.postgresAt(network.port))
       yield* Effect.promise(() => original.stop())
@@ -191,7 +197,7 @@ withPostgres("PostgreSQL", () => {
 
   it.live("a process that reaches a clone ends all its connections to the original", () =>
     Effect.gen(function* () {
-      const original = yield* serverOf()
+      const original = yield* startServer()
       const network = yield* networkTo(original)
       const { run, warnings } = yield* processOn(Sites.postgresAt(network.port))
       yield* Effect.forkScoped(run(Stream.runDrain(Store.changes())))

@@ -82,7 +82,7 @@ const addressOf = Effect.fnUntraced(function* (first: number, openAt: (port: num
 })
 
 export const postgresAt = (port: number) =>
-  Layer.suspend(() => PostgresBackend.layer(Postgres.apart(`postgres://weft@127.0.0.1:${port}/weft`)))
+  Layer.suspend(() => PostgresBackend.layer(Postgres.isolated(`postgres://weft@127.0.0.1:${port}/weft`)))
 
 export const cloneOfPostgres = (server: PostgresServer) =>
   Effect.tap(
@@ -91,12 +91,12 @@ export const cloneOfPostgres = (server: PostgresServer) =>
   )
 
 export const postgres = Effect.gen(function* () {
-  const server = yield* Postgres.serverOf()
+  const server = yield* Postgres.startServer()
   const { at, open } = yield* addressOf(server.port, postgresAt)
   return {
     open,
     original: at(server),
-    fresh: Effect.map(Postgres.serverOf(), at),
+    fresh: Effect.map(Postgres.startServer(), at),
     copy: Effect.map(cloneOfPostgres(server), at),
     empty: Postgres.ask(server, "truncate weft.stores, weft.cells, weft.log, weft.clients, weft.crash_sentinels"),
     stop: Effect.promise(() => server.crash())

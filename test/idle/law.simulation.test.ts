@@ -36,7 +36,7 @@ const keepsItsPosition = "It keeps its place among the waiters, which the sessio
 const isPolling = "The row itself reads again and again."
 
 /** The rows that never become idle, with the reason. */
-const awake: Record<string, string> = {
+const neverIdle: Record<string, string> = {
   "TupleSpace.take": keepsItsPosition,
   "TupleSpace.process": keepsItsPosition,
   "TupleSpace.takeLeased": keepsItsPosition,
@@ -73,7 +73,7 @@ const idleTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string
 })
 
 const idle = Record.mapKeys(
-  Record.filter(table, (_, name) => !(name in awake)),
+  Record.filter(table, (_, name) => !(name in neverIdle)),
   (name) => name.replaceAll(/\W+/g, "_")
 )
 

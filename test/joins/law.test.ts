@@ -25,7 +25,7 @@ const forms: Record<string, (call: Step) => Step> = {
 }
 
 /** Leaves out versions, stamps and times, which depend on the number of commits. */
-const shown = (value: unknown) =>
+const normalized = (value: unknown) =>
   JSON.stringify(value, (key, each: unknown) => (/^(version|position)$|Millis$/.test(key) ? undefined : each))
 
 const dataOf = (server: Service) =>
@@ -33,7 +33,7 @@ const dataOf = (server: Service) =>
     ranges[0]!.flatMap(({ cell, key }) => (isSystemKey(key) ? [] : [[key, cell.version]]))
   )
 
-const endOf = (body: Step) => Effect.map(Effect.exit(Tx.transact(body)), String)
+const exitTextOf = (body: Step) => Effect.map(Effect.exit(Tx.transact(body)), String)
 
 describe.each([
   ["in memory", (server: Service) => server],
@@ -68,12 +68,12 @@ describe.each([
       const before = yield* data
       for (const [name, form] of Object.entries(forms)) {
         const rolledBack = fill.pipe(Effect.andThen(form(row.call(handle))), Effect.flatMap(Effect.fail))
-        expect(shown(yield* Effect.flip(Tx.transact(rolledBack))), name).toBe(shown(expected[0]))
+        expect(normalized(yield* Effect.flip(Tx.transact(rolledBack))), name).toBe(normalized(expected[0]))
         expect(yield* data, name).toEqual(before)
       }
       const inAllForms = Object.values(forms).reduce((call, form) => form(call), row.call(handle))
-      expect(shown([yield* Tx.transact(Effect.andThen(fill, inAllForms)), yield* row.read(handle)])).toBe(
-        shown(expected)
+      expect(normalized([yield* Tx.transact(Effect.andThen(fill, inAllForms)), yield* row.read(handle)])).toBe(
+        normalized(expected)
       )
     })
   }
@@ -85,10 +85,10 @@ describe.each([
       await run(row, function* (handle) {
         const body = form(row.call(handle))
         if (name === "timeout" || name === "race")
-          return expect(yield* endOf(body), name).toMatch(/WaitInRace.*the option `timeout`/)
+          return expect(yield* exitTextOf(body), name).toMatch(/WaitInRace.*the option `timeout`/)
         const waiter = yield* Effect.forkChild(Tx.transact(body))
         yield* Effect.delay(row.fill(handle), "1 second")
-        expect(shown([yield* Fiber.join(waiter), yield* row.read(handle)]), name).toBe(shown(expected))
+        expect(normalized([yield* Fiber.join(waiter), yield* row.read(handle)]), name).toBe(normalized(expected))
       })
   }
 
@@ -97,7 +97,7 @@ describe.each([
       yield* row.fill(handle)
       const before = yield* data
       for (const [name, form] of Object.entries(forms)) {
-        const end = yield* endOf(Effect.andThen(row.fill(handle), form(row.call(handle))))
+        const end = yield* exitTextOf(Effect.andThen(row.fill(handle), form(row.call(handle))))
         expect(end, name).toMatch(/can't run inside a transaction\. Nothing was written\. .*\boutside\b/)
         expect(yield* data, name).toEqual(before)
       }

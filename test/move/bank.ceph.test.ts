@@ -1,3 +1,4 @@
+/** Moves a store to Ceph while processes transfer money (`bank.ts`). */
 import { it } from "@effect/vitest"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { movesTo, timeout } from "./bank.ts"

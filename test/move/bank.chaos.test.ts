@@ -7,7 +7,7 @@ import { Effect } from "effect"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { threeServers } from "../../packages/server/test/support/serveProcess.ts"
-import { checkBooks, goOn, killedMove, move, movesTo, on, openBank, redisCluster, timeout } from "./bank.ts"
+import { checkBooks, awaitProgress, killedMove, move, movesTo, on, openBank, redisCluster, timeout } from "./bank.ts"
 
 withRedis("a bank moves", () =>
   onPostgres("from a file to PostgreSQL and to a Redis Cluster", ({ address }) =>
@@ -21,7 +21,7 @@ withRedis("a bank moves", () =>
           for (const phase of ["check", "copy", "compare", "follow", "fence"] as const)
             yield* killedMove(file, postgres, phase)
           yield* move(file, postgres)
-          yield* goOn(members)
+          yield* awaitProgress(members)
 
           // Not on the file, where a paused process may hold SQLite's write lock.
           const [paused, ...others] = members
@@ -29,7 +29,7 @@ withRedis("a bank moves", () =>
           announce(redis)
           yield* killedMove(postgres, redis, "handOver")
           yield* move(postgres, redis)
-          yield* goOn(others)
+          yield* awaitProgress(others)
           paused!.child.kill("SIGCONT")
           yield* on(redis)(checkBooks(members))
         }).pipe(Effect.scoped),

@@ -66,7 +66,7 @@ type Member = Effect.Success<ReturnType<typeof startMember>>
 const kindsOfWork = ["transfers", "workflows", "holds", "reads", "messages", "live"] as const
 
 /** Waits until each process has done each kind of work twice more. The first may have ended before this call. */
-export const goOn = (members: ReadonlyArray<Member>) =>
+export const awaitProgress = (members: ReadonlyArray<Member>) =>
   Effect.forEach(
     members,
     ({ state }) =>
@@ -78,7 +78,7 @@ export const goOn = (members: ReadonlyArray<Member>) =>
 
 /** Stops the work, and checks that the store has each acknowledged piece of it exactly once. */
 export const checkBooks = Effect.fnUntraced(function* (members: ReadonlyArray<Member>) {
-  yield* goOn(members)
+  yield* awaitProgress(members)
   for (const { child } of members) child.send("stop")
   const states = Effect.forEach(members, ({ state }) => state)
   const ends = yield* until(states, (all) => all.every(({ hasStopped }) => hasStopped))
@@ -108,7 +108,7 @@ export const openBank = Effect.gen(function* () {
   const members = yield* Effect.forEach(["a", "b", "c", "d"], (name) =>
     startMember(name, acknowledged, { WEFT_STORE: file, WEFT_NEXT_STORE_FILE: next })
   )
-  yield* goOn(members)
+  yield* awaitProgress(members)
   return { file, members, announce: (address: string) => appendFileSync(next, `${address}\n`) }
 })
 

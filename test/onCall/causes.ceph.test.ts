@@ -204,8 +204,8 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
     const outageLog = () => logs.filter((line) => line.startsWith("Calls to the store"))
     return Effect.gen(function* () {
-      const hasty = () => `${address()}&responseTimeout=1s`
-      const run = yield* open(hasty())
+      const failFastAddress = () => `${address()}&responseTimeout=1s`
+      const run = yield* open(failFastAddress())
       yield* run(Effect.all([notes.set("a", "x".repeat(1_000_000)), inbox.offer("item")]))
       yield* setFull(true)
       const full = /pool .* is full or at its quota/
@@ -214,7 +214,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       const take = yield* Effect.forkChild(run(inbox.take))
       yield* until(() => outageLog().length > 0, eventually)
       for (let i = 0; i < 3; i++) {
-        yield* fails(open(hasty()), { _tag: "Unavailable" }, full)
+        yield* fails(open(failFastAddress()), { _tag: "Unavailable" }, full)
         expect(yield* run(notes.has("a"))).toBe(true)
       }
       expect(outageLog()).toEqual([expect.stringMatching(full)])

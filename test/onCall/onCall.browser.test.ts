@@ -82,7 +82,7 @@ const fits = `document.documentElement.scrollWidth <= innerWidth &&
   [...document.querySelectorAll("button, nav a")].every((each) => each.getBoundingClientRect().right <= innerWidth)`
 
 /** Checks that a view fits a phone and a desktop. */
-const look = async (tab: Tab, name: string) => {
+const checkLayout = async (tab: Tab, name: string) => {
   const folder = process.env["WEFT_SCREENSHOTS"]
   for (const [device, viewport] of Object.entries({ phone: { width: 390, height: 844 }, desktop })) {
     await tab.setViewportSize(viewport)
@@ -139,7 +139,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
       // After a few conflicts the processes take turns, so only one of the two transactions may ever have conflicts.
       const loser = row(/^(sell|restock) \d+ \d+ %/).first()
       await Promise.all([loser.waitFor(), see("DCounter")])
-      await look(tab, "hot-key")
+      await checkLayout(tab, "hot-key")
     })
 
     await task("compares the transactions", async () => {
@@ -147,10 +147,10 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
       // The table of waits for a turn may have rows with these names, too.
       const withLink = { has: tab.getByRole("link") }
       await Promise.all([/^sell /, /^restock /].map((name) => row(name).filter(withLink).waitFor()))
-      await look(tab, "transactions")
+      await checkLayout(tab, "transactions")
       await follow("sell")
       await see("Round trips / call")
-      await look(tab, "transaction")
+      await checkLayout(tab, "transaction")
     })
     await service.runPromise(isOpen.set(false))
     await until(
@@ -166,7 +166,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
       await see("Failures of refunds started at or before")
       await follow(/^day$/)
       await see(`Failures of refunds started at ${new Date(night).toISOString().slice(0, 16).replace("T", " ")}`)
-      await look(tab, "night")
+      await checkLayout(tab, "night")
     })
 
     await task("frees a stuck lock", async () => {
@@ -176,7 +176,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
         .waitFor()
       expect(await service.runPromise(exported.get)).toBe(0)
       await press("End session")
-      await look(tab, "lock")
+      await checkLayout(tab, "lock")
       await press("Yes")
       await see("Nobody holds a lock")
     })
@@ -186,7 +186,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
       await follow(/refunds: .*fail/)
       await see(`${failingRefunds} delayed (retry) jobs`)
       await see(whyRefundsFail)
-      await look(tab, "failing")
+      await checkLayout(tab, "failing")
       await service.runPromise(isProviderUp.set(true))
       await press("Retry all")
       await press("Yes")

@@ -25,7 +25,7 @@ const visits = DCounter.make("visits")
 
 const problemsOf = (store: string) => Effect.promise(() => runWeft({})("problems", "--store", store))
 
-const isAProblem = Effect.fnUntraced(function* (
+const expectReported = Effect.fnUntraced(function* (
   address: string,
   cause: string,
   setRefusal: (isOn: boolean) => Effect.Effect<unknown>
@@ -113,7 +113,9 @@ withRedis("a Redis near its maxmemory", () => {
 withRedis("a Redis that refuses writes", () => {
   it.live("is full", () =>
     Effect.flatMap(Redis.serverOf(), (server) =>
-      isAProblem(server.url, "out of memory", (isOn) => Redis.ask(server, "CONFIG", "SET", "maxmemory", Number(isOn)))
+      expectReported(server.url, "out of memory", (isOn) =>
+        Redis.ask(server, "CONFIG", "SET", "maxmemory", Number(isOn))
+      )
     )
   )
 
@@ -124,7 +126,7 @@ withRedis("a Redis that refuses writes", () => {
       mkdirSync(`${server.directory}/dump.rdb`)
       yield* Redis.ask(server, "BGSAVE")
       yield* until(Effect.map(Redis.ask(server, "INFO"), (info) => info.includes("rdb_last_bgsave_status:err")))
-      yield* isAProblem(server.url, "MISCONF", (isOn) =>
+      yield* expectReported(server.url, "MISCONF", (isOn) =>
         Redis.ask(server, "CONFIG", "SET", "save", isOn ? "3600 1" : "")
       )
     })
@@ -140,14 +142,14 @@ withPostgres("a PostgreSQL that refuses writes", () => {
     ])
 
   it.live("is reported if it has turned read-only", () =>
-    Effect.flatMap(Postgres.serverOf(), (server) =>
-      isAProblem(`${server.url}?outageTimeout=500ms`, "is read-only", (isOn) => setReadOnly(server, isOn))
+    Effect.flatMap(Postgres.startServer(), (server) =>
+      expectReported(`${server.url}?outageTimeout=500ms`, "is read-only", (isOn) => setReadOnly(server, isOn))
     )
   )
 
   it.live("gets each commit only once after the first has failed, so that no read waits behind retries", () =>
     Effect.gen(function* () {
-      const server = yield* Postgres.serverOf()
+      const server = yield* Postgres.startServer()
       const store = yield* Layer.build(Store.layer(Backends.layer(server.url), { reportInterval: 0 }))
       const add = Effect.provide(visits.add(1), store)
       yield* add

@@ -35,7 +35,7 @@ const served = Record.mapKeys(
 const remote: Record<string, unknown> = Collections.remote<{}>(served)
 
 /** Long enough for the longest backoff, and for the log of an outage's end. */
-const calm = Effect.sleep("4 seconds")
+const settle = Effect.sleep("4 seconds")
 
 /** Returns the tag of an error or of its reason. Effect's interfaces wrap the error of their store. */
 const nameOf = (error: unknown): string => {
@@ -173,7 +173,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
         // A server sends a commit again for 5 seconds, before it says `CommitUnknown`.
         const longer = Effect.sleep(fault.outcome === undefined ? 0 : "4 seconds")
         const outage = <R>(during: Effect.Effect<unknown, unknown, R>) =>
-          Effect.andThen(stage.outage(fault, Effect.andThen(during, longer)), calm)
+          Effect.andThen(stage.outage(fault, Effect.andThen(during, longer)), settle)
         yield* outage(
           Effect.andThen(
             start(({ mustWaitFirst }) => !mustWaitFirst),
@@ -185,7 +185,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
         yield* outage(produce(2))
         yield* produce(3)
         expect(unlike(/^123 waits$/)).toEqual({})
-        if (isRemote) return expect(unsentWaits(stage.sent)).toEqual([])
+        if (isRemote) return expect(untestedWaits(stage.sent)).toEqual([])
         // The server has a log, too.
         if (way !== "locally") return
         // A workflow that stalls logs the failure of its job.
@@ -207,7 +207,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     law(
       `outlives a store that ${name} for longer than a lease and a call's timeout`,
       function* (stage, { produce, start, unlike }) {
-        yield* Effect.all([start(), calm, produce(1)])
+        yield* Effect.all([start(), settle, produce(1)])
         yield* stage.outage(fault, Effect.andThen(produce(2), Effect.sleep("32 seconds")))
         yield* Effect.all([Effect.sleep("15 seconds"), produce(3)])
         const {
@@ -243,7 +243,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
         )
 
   law("continues after a reset, unless what it waits for is gone", function* (_, { other, produce, start, unlike }) {
-    yield* Effect.all([start(), calm, produce(1), other.run(Migrations.reset()), calm, produce(2), produce(3)])
+    yield* Effect.all([start(), settle, produce(1), other.run(Migrations.reset()), settle, produce(2), produce(3)])
     // The reset has made room for one more offer.
     expect(unlike(/^123 waits$/)).toEqual({
       ...removed(isRemote),
@@ -253,12 +253,12 @@ describe.each(ways)("each wait and stream, %s", (way) => {
   })
 
   law("continues after a drop, or fails with a typed error", function* (_, { other, produce, start, unlike }) {
-    yield* Effect.all([start(), calm, produce(1)])
+    yield* Effect.all([start(), settle, produce(1)])
     const dropAll = Effect.flatMap(
       Catalog.list,
       Effect.forEach(({ name }) => (name.startsWith("weft.") ? Effect.void : Migrations.drop(name)))
     )
-    yield* Effect.all([other.run(dropAll), calm, produce(2), produce(3)])
+    yield* Effect.all([other.run(dropAll), settle, produce(2), produce(3)])
     expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...removed(isRemote), ...(!isRemote && layers) })
   })
 
@@ -266,15 +266,15 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     law(
       `fails with Closed if its store or client closes ${when}`,
       function* (stage, { process, produce, start, unlike }) {
-        yield* Effect.all([start(), calm, produce(1)])
-        yield* stage.outage(fault, Effect.all([calm, process.close, calm]))
+        yield* Effect.all([start(), settle, produce(1)])
+        yield* stage.outage(fault, Effect.all([settle, process.close, settle]))
         expect(unlike(/^1 Closed$/)).toEqual(isRemote ? { "Held.upgrade": "1 LockLost" } : layers)
       }
     )
 })
 
 /** Returns the operations of the RPC tables that wait or stream, and that no member of their kind was sent. */
-const unsentWaits = (sent: ReadonlySet<string>): ReadonlyArray<string> => {
+const untestedWaits = (sent: ReadonlySet<string>): ReadonlyArray<string> => {
   const all = planOf(served).served.flatMap(([tag, member]) =>
     Object.entries(member.table)
       // The chunked variant of a read only splits its result.

@@ -14,7 +14,7 @@ import { throughFault, throughLoss } from "@weft/domain/test/readers/reports"
 import { playRounds } from "@weft/domain/test/readers/rounds"
 import { World } from "@weft/domain/test/readers/World"
 import { until } from "@weft/domain/test/until"
-import { apart, networkTo, scoped, serverOf } from "../../packages/backends/test/postgres/operations/support.ts"
+import { isolated, networkTo, scoped, startServer } from "../../packages/backends/test/postgres/operations/support.ts"
 import { PromptNetwork, quick } from "../../packages/backends/test/raft/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -52,27 +52,25 @@ withRedis("Redis", () => {
 })
 
 withPostgres("PostgreSQL", () => {
-  it.live(
-    "readers keep their snapshots through a restart, and stay consistent when a lagging standby takes over",
-    () =>
-      Effect.gen(function* () {
-        const primary = yield* serverOf()
-        const network = yield* networkTo(primary)
-        const world = yield* World.make(
-          { backend: Layer.suspend(() => PostgresBackend.layer(apart(network.url))) },
-          subjects
-        )
-        assert.deepStrictEqual(yield* throughFault(world, { fault: Effect.promise(() => primary.restart()) }), [])
-        const standby = yield* scoped(() => primary.standby())
-        const promote = Effect.promise(async () => {
-          await primary.crash()
-          await standby.start()
-          await standby.promote()
-          network.target = standby
-        })
-        const detach = Effect.promise(() => standby.stop())
-        assert.deepStrictEqual(yield* throughLoss(world, detach, promote), ["readOnly"])
+  it.live("readers keep their snapshots through a restart, and stay consistent when a lagging standby takes over", () =>
+    Effect.gen(function* () {
+      const primary = yield* startServer()
+      const network = yield* networkTo(primary)
+      const world = yield* World.make(
+        { backend: Layer.suspend(() => PostgresBackend.layer(isolated(network.url))) },
+        subjects
+      )
+      assert.deepStrictEqual(yield* throughFault(world, { fault: Effect.promise(() => primary.restart()) }), [])
+      const standby = yield* scoped(() => primary.standby())
+      const promote = Effect.promise(async () => {
+        await primary.crash()
+        await standby.start()
+        await standby.promote()
+        network.target = standby
       })
+      const detach = Effect.promise(() => standby.stop())
+      assert.deepStrictEqual(yield* throughLoss(world, detach, promote), ["readOnly"])
+    })
   )
 })
 

@@ -11,7 +11,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as ReaderSuite from "@weft/domain/test/ReaderSuite"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { memoryDirectory } from "../../packages/backends/test/file/support.ts"
-import { apart } from "../../packages/backends/test/postgres/operations/support.ts"
+import { isolated } from "../../packages/backends/test/postgres/operations/support.ts"
 import { steady } from "../../packages/backends/test/raft/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -47,7 +47,7 @@ onPostgres("on PostgreSQL", ({ fresh }) =>
   ReaderSuite.suite("one server", {
     store: (limits) =>
       Effect.map(Effect.sync(fresh), ({ schema, url }) =>
-        Layer.suspend(() => PostgresBackend.layer(apart(url, { schema, limits })))
+        Layer.suspend(() => PostgresBackend.layer(isolated(url, { schema, limits })))
       )
   })
 )

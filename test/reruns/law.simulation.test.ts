@@ -63,18 +63,18 @@ const check = async (race: Race, forms: ReadonlyArray<Form>, seed: number): Prom
       if (isDeepStrictEqual(trace, (serial[order] ??= await run(race, order)).trace)) return true
     return false
   }
-  let hasLost = false
+  let hadConflict = false
   for (const schema of schemasOf(race.subject)) {
     for (const form of forms) {
       const found = await run(race, form, schemas[schema])
-      hasLost ||= found.hasLost
+      hadConflict ||= found.hasLost
       if (await isSerial(found)) continue
       const what = `${race.calls} × ${race.operation.name} ${form} against ${race.rival.name}, with ${schema}`
       const before = race.before.map(({ name }) => name).join(", ")
       expect(found.trace, `WEFT_SEED=${seed}. ${what}, after ${before}`).toEqual(serial[0]!.trace)
     }
   }
-  return hasLost
+  return hadConflict
 }
 
 for (const subject of [...collections, ...work]) {

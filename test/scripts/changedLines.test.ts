@@ -1,3 +1,4 @@
+/** Tests how `test:mutate` and `test:changed` find the changed lines and their tests. */
 import { expect, it } from "vitest"
 import { changedLines, nearestTests } from "../../scripts/tests/changedLines.ts"
 

@@ -13,7 +13,7 @@ import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "@weft/domain/test/until"
 import { generousMillis } from "@weft/domain/test/timeouts"
-import { networkTo, scoped, serverOf } from "../../packages/backends/test/postgres/operations/support.ts"
+import { networkTo, scoped, startServer } from "../../packages/backends/test/postgres/operations/support.ts"
 import { ask, follow, serverOf as redisServerOf } from "../../packages/backends/test/redis/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -84,12 +84,12 @@ const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<u
   assert(verdict.ok, Serializability.format(history, verdict))
 })
 
-const law = `each process gets turns, and the history is strictly serializable (WEFT_SEED=${seed})`
+const title = `each process gets turns, and the history is strictly serializable (WEFT_SEED=${seed})`
 
 withPostgres("PostgreSQL", () =>
-  it.live(law, () =>
+  it.live(title, () =>
     Effect.gen(function* () {
-      const primary = yield* serverOf()
+      const primary = yield* startServer()
       const network = yield* networkTo(primary)
       // The standby is a copy of the primary, so it must begin after the store has.
       const failOver = Effect.flatMap(
@@ -107,7 +107,7 @@ withPostgres("PostgreSQL", () =>
 )
 
 withRedis("Redis", () => {
-  it.live(law, () =>
+  it.live(title, () =>
     Effect.gen(function* () {
       const [primary, replica] = [yield* redisServerOf(), yield* redisServerOf()]
       let target = primary
@@ -125,7 +125,7 @@ withRedis("Redis", () => {
     })
   )
 
-  it.live(`in a cluster, ${law}`, () =>
+  it.live(`in a cluster, ${title}`, () =>
     Effect.gen(function* () {
       const cluster = yield* scoped(() => startCluster(3, 0, { "cluster-node-timeout": generousMillis }))
       const cut = Effect.forEach(cluster.nodes, (node) => ask(node, "CLIENT", "KILL", "TYPE", "pubsub"))
@@ -135,7 +135,7 @@ withRedis("Redis", () => {
 })
 
 describe("a server", () =>
-  it.live(law, () =>
+  it.live(title, () =>
     Effect.gen(function* () {
       const server = yield* serve({})
       const { cut, port } = yield* proxy(() => server)

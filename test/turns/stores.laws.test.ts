@@ -12,7 +12,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { shared } from "@weft/domain/core/SystemKeys"
 import { BackendSuite } from "@weft/domain/testing"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import { apart } from "../../packages/backends/test/postgres/operations/support.ts"
+import { isolated } from "../../packages/backends/test/postgres/operations/support.ts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { permissions } from "../../packages/server/src/auth/Permissions.ts"
@@ -76,7 +76,7 @@ const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns 
 const postgresLocation = ({ fresh }: OnPostgres) =>
   Effect.sync((): Open => {
     const { schema, url } = fresh()
-    return () => PostgresBackend.layer(apart(url, { schema }))
+    return () => PostgresBackend.layer(isolated(url, { schema }))
   })
 
 onPostgres("PostgreSQL", (on) => register(postgresLocation(on)))

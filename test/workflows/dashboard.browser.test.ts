@@ -90,7 +90,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the vi
           const page = yield* Layer.build(served({ token: Redacted.make("on call") }, backend))
           const { address } = Context.get(page, HttpServer)
           const url = `http://127.0.0.1:${"port" in address ? address.port : 0}/`
-          yield* Effect.promise(() => onCall(url, () => void (bank.isMended = true)))
+          yield* Effect.promise(() => onCall(url, () => void (bank.isFixed = true)))
           expect(yield* steps("large")).toEqual(["release 1", "reserve 1"])
         })
       )

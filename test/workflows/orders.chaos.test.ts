@@ -121,7 +121,7 @@ const checkOrders = Effect.gen(function* () {
 })
 
 /** Kills a process within a step. Returns the milliseconds until another one has ended that step. */
-const timeToGoOn = Effect.fnUntraced(function* (running: Workers) {
+const takeoverMillis = Effect.fnUntraced(function* (running: Workers) {
   const find = () => running.all.findIndex(({ said }) => said.includes("hangs"))
   yield* Effect.all([
     running.ready,
@@ -155,7 +155,7 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
     yield* underFaults(running, outage)
     yield* checkOrders
     if (isFullScale)
-      console.log(`A survivor went on after ${yield* timeToGoOn(running)} ms. A lease is ${leaseMillis} ms.`)
+      console.log(`A survivor went on after ${yield* takeoverMillis(running)} ms. A lease is ${leaseMillis} ms.`)
     yield* Effect.all([killAll, commits.clear, inStock.clear])
     yield* Layer.build(Layer.fresh(Layer.provide(workers, WeftWorkflow.layer({ keep: 100 }))))
     // The key of each cell of an execution has its id.

@@ -30,7 +30,7 @@ const entriesUpTo = (count: number) => Array.makeBy(count, (n) => [n, n] as cons
 const cellsWith = (world: World, text: string) => world.cells().filter((cell) => cell.includes(text))
 
 /** A process of another application, which knows none of the collections. */
-const stranger = (world: World) => world.once(() => Lock.write("/other").withLock(Effect.void))
+const runOtherApp = (world: World) => world.once(() => Lock.write("/other").withLock(Effect.void))
 
 /** Also returns how long the work took, in whole seconds. */
 const timed = <A, E>({ sim }: World, work: Effect.Effect<A, E>) => {
@@ -77,7 +77,7 @@ describe("a dead holder", () => {
     yield* world.skip(11_000)
     for (let second = 0; second < 10; second++) {
       expect(cellsWith(world, '"lock"')).not.toEqual([])
-      const closes = Effect.replicateEffect(stranger(world), 3, { concurrency: 3 })
+      const closes = Effect.replicateEffect(runOtherApp(world), 3, { concurrency: 3 })
       expect((yield* timed(world, closes))[1]).toBe(1)
     }
     expect(cellsWith(world, '"lock"')).toEqual([])
@@ -106,9 +106,9 @@ describe("expired data", () => {
       yield* world.once(({ die }) => Effect.andThen(run("subject", identity), die))
       const own = () => cellsWith(world, "subject").filter((cell) => !/"(due|session)"/.test(cell))
       const alive = own()
-      yield* Effect.andThen(world.skip(1.5 * dayMillis), stranger(world))
+      yield* Effect.andThen(world.skip(1.5 * dayMillis), runOtherApp(world))
       expect(own()).toEqual(alive)
-      yield* Effect.andThen(world.skip(60 * dayMillis), stranger(world))
+      yield* Effect.andThen(world.skip(60 * dayMillis), runOtherApp(world))
       expect(cellsWith(world, "subject"), cellsWith(world, "subject").join("\n")).toHaveLength(emptyCells)
     })
   }
@@ -126,9 +126,9 @@ describe("expired data", () => {
   scenario("is removed in bounded steps with its index cells, and live entries are preserved", function* (world) {
     const map = DMap.indexed("map", { key, value, indexes: { same: { key, of: (n) => [n] } } })
     yield* world.once(() => Effect.andThen(map.setMany(entriesUpTo(600), { timeToLive: "1 hour" }), map.set(300, 7)))
-    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    yield* Effect.andThen(world.skip(dayMillis), runOtherApp(world))
     expect(cellsWith(world, '("map", true')).toHaveLength(600 - 256)
-    yield* Effect.replicateEffect(stranger(world), 4)
+    yield* Effect.replicateEffect(runOtherApp(world), 4)
     expect(cellsWith(world, '("map", null, ').filter((cell) => /null, \d+n/.test(cell))).toHaveLength(1)
     expect(yield* world.once(() => Effect.all([map.size, map.entries()]))).toEqual([1, [[300, 7]]])
   })
@@ -139,7 +139,7 @@ describe("expired data", () => {
     yield* world.once(() => map.setMany(entriesUpTo(2)))
     expect(yield* count).toBe(2)
     yield* world.once(() => codes.set(0, 0))
-    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    yield* Effect.andThen(world.skip(dayMillis), runOtherApp(world))
     expect(cellsWith(world, '("codes", true')).toHaveLength(1)
     expect(cellsWith(world, '"totalShare"')).toHaveLength(1)
     expect(yield* count).toBe(1)
@@ -154,7 +154,7 @@ describe("expired data", () => {
   scenario("of a dropped map does not affect a queue that reuses its name", function* (world) {
     const queue = DQueue.make("codes", { value })
     yield* world.once(() => Effect.all([codes.set(1, 1), Migrations.drop(codes), queue.offer(1, { delay: 1 })]))
-    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    yield* Effect.andThen(world.skip(dayMillis), runOtherApp(world))
     expect(yield* world.once(() => queue.poll)).toEqual(Option.some(1))
   })
 
@@ -172,7 +172,7 @@ describe("expired data", () => {
       )
     }
     for (const left of [2, 0]) {
-      yield* Effect.andThen(world.skip(70 * dayMillis), stranger(world))
+      yield* Effect.andThen(world.skip(70 * dayMillis), runOtherApp(world))
       expect(cellsWith(world, 'false, "completed"')).toHaveLength(left)
     }
   })
@@ -184,7 +184,7 @@ describe("expired data", () => {
     yield* Effect.delay(world.skip(3 * dayMillis), "1 second")
     yield* world.once(() => Effect.delay(jobs.add(1), "5 seconds"))
     yield* Fiber.join(waiting)
-    yield* Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+    yield* Effect.andThen(world.skip(3 * dayMillis), runOtherApp(world))
     expect(cellsWith(world, 'false, "completed"')).toEqual([])
   })
 
@@ -194,7 +194,7 @@ describe("expired data", () => {
     "with its flow": Effect.asVoid(jobs.cancelAll({ flow: "a" }))
   })) {
     scenario(`includes a job that is cancelled ${how}, days after the last worker`, function* (world) {
-      const later = Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+      const later = Effect.andThen(world.skip(3 * dayMillis), runOtherApp(world))
       yield* world.once(() => Effect.all([jobs.add(1), jobs.process(() => Effect.void)]))
       yield* later
       yield* world.once(() => Effect.andThen(jobs.add(2, { id: "a" }), cancel))
@@ -206,7 +206,7 @@ describe("expired data", () => {
 
   scenario("includes no term of a living leader, and the next term has a higher number", function* (world) {
     const election = Coordination.election("leader")
-    const later = Effect.andThen(world.skip(60 * dayMillis), stranger(world))
+    const later = Effect.andThen(world.skip(60 * dayMillis), runOtherApp(world))
     const first = yield* world.once(() =>
       election.lead(() => Effect.andThen(Effect.delay(later, 100), election.leader))
     )

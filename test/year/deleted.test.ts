@@ -27,7 +27,7 @@ const customers = (count: number) => Array.makeBy(count, (id) => [id, `${id}@exa
 const cellsWith = (world: World, text: string) => world.cells().filter((cell) => cell.includes(text))
 
 /** Lets time pass. Then a process of another application, which knows none of the collections, runs for a moment. */
-const strangerAfter = (world: World, millis: number) =>
+const otherAppAfter = (world: World, millis: number) =>
   Effect.andThen(
     world.skip(millis),
     world.once(() => Lock.write("/other").withLock(Effect.sleep("1 second")))
@@ -38,7 +38,7 @@ scenario("no kind keeps a deleted key or value, although its process is killed i
   const all = deletions.filter(({ kind }) => kind !== "workflow")
   for (const [i, { run }] of all.entries()) yield* world.once(({ die }) => Effect.andThen(run(`secret${i}.`), die))
   expect(world.tracesOf("secret")).not.toEqual([])
-  yield* Effect.replicateEffect(strangerAfter(world, 5 * dayMillis), 3)
+  yield* Effect.replicateEffect(otherAppAfter(world, 5 * dayMillis), 3)
   expect(world.tracesOf("secret")).toEqual([])
   expect(world.cells().filter((cell) => /"(due|search|totalCheck)"/.test(cell))).toEqual([])
 })
@@ -151,12 +151,12 @@ scenario("a duplicate is still flagged after another is removed, or its take is 
 scenario("one search removes the index cells that an old release has orphaned, and no others", function* (world) {
   yield* world.once(() => indexed.setMany(customers(300)))
   yield* world.once(({ die }) => Effect.andThen(old.removeRange({ from: 2 }), die))
-  yield* Effect.replicateEffect(strangerAfter(world, 2 * dayMillis), 3)
+  yield* Effect.replicateEffect(otherAppAfter(world, 2 * dayMillis), 3)
   expect(cellsWith(world, "@example.org")).toHaveLength(2)
   expect(cellsWith(world, '"due"')).toEqual([])
   // The reminder of the total comes first, and must not make the cleanup forget the search.
   yield* world.once(() => Effect.all([orders.totals.sales.get(""), orders.set(0, "other"), orders.remove(1)]))
-  yield* Effect.andThen(strangerAfter(world, 180_000), strangerAfter(world, 2 * dayMillis))
+  yield* Effect.andThen(otherAppAfter(world, 180_000), otherAppAfter(world, 2 * dayMillis))
   expect(cellsWith(world, "1@example.org")).toEqual([])
   expect(yield* world.once(() => indexed.by.customer.keys())).toEqual([0])
 })
@@ -186,7 +186,7 @@ scenario("an entry's index cells are removed, even if the deleting release can't
   yield* world.once(() => after.set(2, { customer: "ada", state: "paid" }))
   yield* world.once(({ die }) => Effect.andThen(before.removeMany([2]), die))
   expect(world.tracesOf("ada")).not.toEqual([])
-  yield* Effect.replicateEffect(strangerAfter(world, 2 * dayMillis), 3)
+  yield* Effect.replicateEffect(otherAppAfter(world, 2 * dayMillis), 3)
   expect(world.tracesOf("ada")).toEqual([])
 })
 

@@ -1,3 +1,4 @@
+/** Tests how the demo finds and reads the files that it indexes. */
 import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"

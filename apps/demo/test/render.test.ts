@@ -1,3 +1,4 @@
+/** Tests how the demo draws its progress, in a terminal and in a log. */
 import { assert, describe, it } from "@effect/vitest"
 import { excerpt, render, MAX_SHOWN_LENGTH } from "../src/SearchResult.ts"
 import { bar, line, view, type Progress } from "../src/Progress.ts"

@@ -1,3 +1,4 @@
+/** Tests how the demo splits a text into words. */
 import { assert, describe, it } from "@effect/vitest"
 import { fold, linesOf, searched, MAX_WORD_LENGTH, wordsOf } from "../src/Words.ts"
 

@@ -50,7 +50,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
   const limits = { ...(yield* DefaultLimits), ...ownLimits }
   const store = yield* open({ ...options, limits }, yield* MayCreate)
-  yield* Effect.tryPromise({ try: () => keepToOwnStore(store, { ...options, limits }), catch: asStoreError })
+  yield* Effect.tryPromise({ try: () => rejectOtherStores(store, { ...options, limits }), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   const { pool } = store.cluster
   return Backend.of({
@@ -102,7 +102,7 @@ const identityIn = async (store: CephStore): Promise<string> => {
  * Makes the store refuse another store that later appears under its name. The cells of that other store must not get
  * into this process's `LocalState`. So a second, temporary `CephStore` reads its identity.
  */
-const keepToOwnStore = async (store: CephStore, options: Resolved): Promise<void> => {
+const rejectOtherStores = async (store: CephStore, options: Resolved): Promise<void> => {
   const identity = await identityIn(store)
   store.logReader.requireOwnStore = async () => {
     const found = await connect(options, false)

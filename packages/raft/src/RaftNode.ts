@@ -56,7 +56,7 @@ import { type NodeStatus, nodeStatus } from "./node/NodeStatus.ts"
 import { PeerFinder } from "./node/PeerFinder.ts"
 import { scrub } from "./node/scrub.ts"
 import { Stepper } from "./node/Stepper.ts"
-import { stopInOrder } from "./node/stopping.ts"
+import { stopGracefully } from "./node/stopping.ts"
 import { warningFor } from "./node/warnings.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
 import type { Connections, Transport } from "./Transport.ts"
@@ -364,7 +364,7 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
     Effect.sync(() => setInterval(tick, tickMillis)),
     (timer) => Effect.sync(() => clearInterval(timer))
   )
-  return { connections, limitWatch, net: leaderClock.around(connections), storage }
+  return { connections, limitWatch, net: leaderClock.wrapNet(connections), storage }
 })
 
 /** Joins the cluster, or announces a new address. A node that was removed does not return by itself. */
@@ -381,13 +381,13 @@ const becomeMember = (
     const request = { _tag: "Join", id, address, observer, wasMember } as const
     return inRealTime(join(driver, connections, replaces === undefined ? request : { ...request, replaces }, finder))
   }
-  const isInPlace = addresses[id] === address
+  const hasSameAddress = addresses[id] === address
   // A founder without data does not simply ask to join, because its cluster may be new. It waits until it finds a
   // running cluster that expects it. That happens if its disk was lost, or if the cluster was recovered.
-  if (seeds === undefined && lineage === undefined && (isInPlace || recoverTo > 0))
+  if (seeds === undefined && lineage === undefined && (hasSameAddress || recoverTo > 0))
     return Effect.andThen(Deferred.await(finder.expected), () => ask(false))
   const isPromotionDue = isFounder(id, members) && learners.includes(id)
-  if (seeds === undefined && isInPlace && !isPromotionDue) return Effect.void
+  if (seeds === undefined && hasSameAddress && !isPromotionDue) return Effect.void
   // A node that is not in its own configuration was removed, and must not join again. The exception is a node that is
   // still joining, and lacks the entry that made it a member. Such a node has `recoverTo` set.
   if (recoverTo === 0 && !membersOf(configuration.configuration).includes(id)) return Effect.void
@@ -416,16 +416,16 @@ const meetOthers = Effect.fnUntraced(function* (
   { stop, warn }: Record<"stop" | "warn", (why: string) => void>
 ) {
   // A reason to stop that `PeerFinder` has found while the node is still starting.
-  let early: string | undefined
+  let earlyRefusal: string | undefined
   const refuse = (why: string): void => {
-    if (running.driver === undefined) return void (early ??= why)
+    if (running.driver === undefined) return void (earlyRefusal ??= why)
     if (driver.ended) return
     driver.end()
     stop(why)
   }
   const finder = new PeerFinder(driver, connections, { founderWaitMillis, members, seeds, warn, refuse })
   running.finder = finder
-  const refusal = (yield* inRealTime(finder.start())) ?? early
+  const refusal = (yield* inRealTime(finder.start())) ?? earlyRefusal
   if (refusal !== undefined) return yield* startError(id, refusal)
   running.driver = driver
   finder.connect()
@@ -477,7 +477,7 @@ const open = Effect.fnUntraced(function* (
     }
   }
   const stop = Effect.fnUntraced(function* (driver: Driver) {
-    const save = yield* stopInOrder(driver, connections, { ...times, machine, warn })
+    const save = yield* stopGracefully(driver, connections, { ...times, machine, warn })
     events.end()
     // A node that has failed saves nothing.
     if (yield* Deferred.succeed(stopped, undefined)) running.beforeClose = save

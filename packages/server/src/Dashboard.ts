@@ -31,7 +31,7 @@ import { OwnHandles } from "./admin/maps.ts"
 import { dashboardFiles } from "./admin/dashboardFiles.ts"
 import type { Identity } from "./auth/Authenticator.ts"
 import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
-import { duplicateProblem, refuseFor } from "./auth/safety.ts"
+import { duplicateProblem, failIfProblem } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -137,7 +137,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
   return HttpRouter.use(
     Effect.fnUntraced(function* (router) {
       const { token, users } = options
-      yield* refuseFor(duplicateProblem({ token, users }))
+      yield* failIfProblem(duplicateProblem({ token, users }))
       const updates = options.updates?.pipe(
         Stream.map((update) => ({ token: update.token, users: users && update.users })),
         Stream.filter((update) => update.token !== undefined || update.users !== undefined)

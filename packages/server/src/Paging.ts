@@ -15,7 +15,7 @@
  * their results change.
  */
 import * as Schema from "effect/Schema"
-import { withUnchangedRows } from "./client/live/unchanged.ts"
+import { withUnchangedRows } from "./client/live/structuralSharing.ts"
 
 /** The part of a range that one page covers. Pass it to `page` of a map or an index. */
 export interface Span {

@@ -39,7 +39,7 @@ import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import {
-  alreadyEnded,
+  leaseEndedError,
   checkDeclaration,
   exitWithinGrace,
   failIfInterruptedByItself,
@@ -218,7 +218,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         return Effect.void
       }
       const done = outsideOnly(() =>
-        isOver ? Effect.fail(alreadyEnded(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
+        isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
       return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
     })

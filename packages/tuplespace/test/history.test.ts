@@ -1,3 +1,4 @@
+/** How tuple spaces react when their store loses commits. */
 import { describe } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"

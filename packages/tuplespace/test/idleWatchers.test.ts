@@ -1,3 +1,4 @@
+/** A tuple space follows its store's changes only while something waits. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"

@@ -23,7 +23,7 @@ const cells = makeCells()
 const sessionOf = (id: string) => ({ id, existsKey: existsKey(id) })
 
 /** A space in a model store. `commit` applies an operation, and `dryRun` only returns its result. */
-class Town {
+class ModelSpace {
   store = new ModelStore()
   readonly templates: Templates
 
@@ -32,7 +32,7 @@ class Town {
     this.commit((tx) => sessionOps.open(tx, "p"))
   }
 
-  look<A>(operation: (tx: TxView) => A): A {
+  dryRun<A>(operation: (tx: TxView) => A): A {
     return runOperation(this.store, (tx) => operation(tx)).value!
   }
 
@@ -52,20 +52,20 @@ class Town {
 
   /** Returns the nonce of the first waiting take that matches a tuple. */
   first(tuple: Tuple): string | undefined {
-    return this.look((tx) => cells.firstWaiter(tx, tuple, this.templates, new Set())?.content.nonce)
+    return this.dryRun((tx) => cells.firstWaiter(tx, tuple, this.templates, new Set())?.content.nonce)
   }
 }
 
 describe("known flaws of tuple space designs", () => {
   it("an out conflicts neither with another out nor with a take that begins to wait", () => {
-    const town = new Town()
-    const { request } = runOperation(town.store, (tx) => cells.addTuple(tx, ["job", 1], undefined))
+    const model = new ModelSpace()
+    const { request } = runOperation(model.store, (tx) => cells.addTuple(tx, ["job", 1], undefined))
     const changes = [
-      runOperation(town.store, (tx) => cells.addTuple(tx, ["job", 2], undefined)),
-      runOperation(town.store, (tx) =>
+      runOperation(model.store, (tx) => cells.addTuple(tx, ["job", 2], undefined)),
+      runOperation(model.store, (tx) =>
         cells.addTicket(tx, sessionOf("p"), compile([any, any], {}), ticketContent("p", "a", [any, any]))
       )
-    ].map((other) => applyRequest(town.store, { request: other.request, isStale: false })!.changes)
+    ].map((other) => applyRequest(model.store, { request: other.request, isStale: false })!.changes)
     for (const each of changes) {
       assert.isAbove(each.length, 0)
       assert.isFalse(markStale({ request, isStale: false }, each).isStale)
@@ -102,15 +102,15 @@ describe("known flaws of tuple space designs", () => {
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
   it("a take whose session has ended gets no tuple, although it was offered one", () => {
-    const town = new Town()
-    town.wait("a", [any, any])
-    town.out("job", 1)
-    const keyBelow = (prefix: string) => town.store.cells.find(({ key }) => key.startsWith(prefix))!.key
+    const model = new ModelSpace()
+    model.wait("a", [any, any])
+    model.out("job", 1)
+    const keyBelow = (prefix: string) => model.store.cells.find(({ key }) => key.startsWith(prefix))!.key
     const keys = { ticketKey: keyBelow(cells.keys.tickets), cleanupKey: keyBelow(takesPrefix("p")) }
     const redeem = (tx: TxView) => cells.redeem(tx, keys, compile([any, any], {}), keyBelow(cells.keys.tuples))
-    assert.deepStrictEqual(town.look(redeem)?.tuple, ["job", 1])
-    town.commit((tx) => cells.settle(tx, keys.cleanupKey, { error: "died" }))
-    assert.isUndefined(town.look(redeem))
+    assert.deepStrictEqual(model.dryRun(redeem)?.tuple, ["job", 1])
+    model.commit((tx) => cells.settle(tx, keys.cleanupKey, { error: "died" }))
+    assert.isUndefined(model.dryRun(redeem))
   })
 
   it("a predicate that throws matches nothing, blocks no later taker, and fails its own take", () => {
@@ -119,39 +119,39 @@ describe("known flaws of tuple space designs", () => {
         throw new Error("boom")
       }
     }
-    const town = new Town(predicates)
-    town.wait("thrower", [any, where("boom")], predicates)
-    town.wait("next", [any, any])
-    town.templates.add("thrower", compile([any, where("boom")], predicates))
-    assert.strictEqual(town.first(["job", 1]), "next")
+    const model = new ModelSpace(predicates)
+    model.wait("thrower", [any, where("boom")], predicates)
+    model.wait("next", [any, any])
+    model.templates.add("thrower", compile([any, where("boom")], predicates))
+    assert.strictEqual(model.first(["job", 1]), "next")
     assert.deepStrictEqual(
-      town.templates.takeFailures().map(([nonce]) => nonce),
+      model.templates.takeFailures().map(([nonce]) => nonce),
       ["thrower"]
     )
   })
 
   it("other processes skip a ticket whose template only its own process can match", () => {
-    const town = new Town()
+    const model = new ModelSpace()
     const own = [any, is(Schema.Number.check(Schema.isLessThan(10)))]
-    town.wait("private", own)
-    town.wait("next", [any, any])
-    assert.strictEqual(town.first(["job", 1]), "next")
-    town.templates.add("private", compile(own, {}))
-    assert.strictEqual(town.first(["job", 1]), "private")
+    model.wait("private", own)
+    model.wait("next", [any, any])
+    assert.strictEqual(model.first(["job", 1]), "next")
+    model.templates.add("private", compile(own, {}))
+    assert.strictEqual(model.first(["job", 1]), "private")
   })
 
   it("an indexed search does not read the tuples that differ in one of the template's literals", () => {
-    const town = new Town()
+    const model = new ModelSpace()
     const template = compile(["job", 7], {})
-    town.commit((tx) => cells.register(tx, template))
-    town.commit((tx) => cells.build(tx, template))
+    model.commit((tx) => cells.register(tx, template))
+    model.commit((tx) => cells.build(tx, template))
     for (let i = 100; i < 400; i++) {
-      town.out("job", i)
-      town.out(`other ${i}`, 7)
+      model.out("job", i)
+      model.out(`other ${i}`, 7)
     }
-    town.out("job", 7)
-    const { request, value } = runOperation(town.store, (tx) => {
-      const found = cells.oldestUnawaited(tx, template, town.templates, "removeExpired")!
+    model.out("job", 7)
+    const { request, value } = runOperation(model.store, (tx) => {
+      const found = cells.oldestUnawaited(tx, template, model.templates, "removeExpired")!
       return cells.take(tx, found).tuple
     })
     assert.deepStrictEqual(value, ["job", 7])
@@ -160,41 +160,41 @@ describe("known flaws of tuple space designs", () => {
   })
 
   it("a tuple that is requeued during an index build is indexed, even behind the build's position", () => {
-    const town = new Town()
-    town.out("job", 1)
-    town.out("job", 2)
+    const model = new ModelSpace()
+    model.out("job", 1)
+    model.out("job", 2)
     const all = compile([any, any], {})
-    const found = town.look((tx) => cells.oldestUnawaited(tx, all, town.templates, "skipExpired"))!
-    const taken = town.look((tx) => cells.take(tx, found))
-    town.commit((tx) => cells.take(tx, found))
+    const found = model.dryRun((tx) => cells.oldestUnawaited(tx, all, model.templates, "skipExpired"))!
+    const taken = model.dryRun((tx) => cells.take(tx, found))
+    model.commit((tx) => cells.take(tx, found))
     const jobs = compile(["job", any], {})
-    town.commit((tx) => cells.register(tx, jobs))
+    model.commit((tx) => cells.register(tx, jobs))
     let built: BuildProgress | undefined
     const build = (): void => {
       const at = built
-      built = town.look((tx) => cells.build(tx, jobs, at, 1))
-      town.commit((tx) => cells.build(tx, jobs, at, 1))
+      built = model.dryRun((tx) => cells.build(tx, jobs, at, 1))
+      model.commit((tx) => cells.build(tx, jobs, at, 1))
     }
     build()
-    town.commit((tx) => cells.requeue(tx, taken))
+    model.commit((tx) => cells.requeue(tx, taken))
     for (build(); built !== undefined;) build()
-    assert.isTrue(town.look((tx) => cells.isReady(tx, jobs)))
-    const ids = town.look((tx) => [...cells.matches(tx, jobs)].map(({ tuple }) => tuple[1]))
+    assert.isTrue(model.dryRun((tx) => cells.isReady(tx, jobs)))
+    const ids = model.dryRun((tx) => [...cells.matches(tx, jobs)].map(({ tuple }) => tuple[1]))
     assert.deepStrictEqual(ids, [1, 2])
   })
 
   it("a tuple that is owed to a waiting taker can still be read, but not taken by others", () => {
-    const town = new Town()
-    town.wait("a", [any, any])
-    town.out("job", 1)
+    const model = new ModelSpace()
+    model.wait("a", [any, any])
+    model.out("job", 1)
     const template = compile([any, any], {})
     assert.strictEqual(
-      town.look((tx) => [...cells.matches(tx, template)].length),
+      model.dryRun((tx) => [...cells.matches(tx, template)].length),
       1
     )
-    assert.isUndefined(town.look((tx) => cells.oldestUnawaited(tx, template, town.templates, "skipExpired")))
+    assert.isUndefined(model.dryRun((tx) => cells.oldestUnawaited(tx, template, model.templates, "skipExpired")))
     assert.deepStrictEqual(
-      town.look((tx) => cells.allUnawaited(tx, template, town.templates, "skipExpired")),
+      model.dryRun((tx) => cells.allUnawaited(tx, template, model.templates, "skipExpired")),
       []
     )
   })

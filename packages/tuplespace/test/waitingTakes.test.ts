@@ -94,7 +94,7 @@ class Process {
     this.takes.remove(nonce)
   }
 
-  hear(): boolean {
+  applyNextChange(): boolean {
     const [before, after] = [this.store[this.position]!, this.store[this.position + 1]]
     if (after === undefined) return false
     this.position++
@@ -120,9 +120,9 @@ class Process {
   }
 
   look(): boolean {
-    if (this.isLooking || !this.takes.isLookDue) return false
+    if (this.isLooking || !this.takes.needsLookup) return false
     this.isLooking = true
-    const [look, version] = [this.takes.beginLook(2), this.store.length - 1]
+    const [look, version] = [this.takes.beginLookup(2), this.store.length - 1]
     const { tickets, tuples } = this.store[version]!
     const pairs = plan<FoundTicket, Found<Tuple>>(
       {
@@ -133,7 +133,7 @@ class Process {
     ).map((pair) => ({ ...pair, offer: { tupleKey: pair.tuple.key, tupleCell: undefined, ticketCell: undefined } }))
     this.pending.push(() => {
       this.lookedAt = version
-      this.takes.endLook(look, pairs)
+      this.takes.endLookup(look, pairs)
       ;[this.lookedAt, this.isLooking] = [undefined, false]
       this.takes.decide()
     })
@@ -176,11 +176,11 @@ const runHistory = (random: Prng.Prng): void => {
       store.push({ ...now, tuples: [...now.tuples, { stamp, key: `t${stamp}`, value, tuple }] })
     } else if (roll < 18 && process.waiting.size > 0) process.end(pick([...process.waiting.keys()]))
     else if (roll === 18) process.skipGap()
-    else if (roll < 70) process.hear()
+    else if (roll < 70) process.applyNextChange()
     else if (roll < 85) process.look()
     else deliver(process)
   }
-  while (processes.some((process) => process.hear() || process.look() || deliver(process)));
+  while (processes.some((process) => process.applyNextChange() || process.look() || deliver(process)));
   expect(dueIn(store.at(-1)!).size).toBe(0)
 }
 
@@ -194,11 +194,11 @@ it("a take gets the second tuple if the first comes and goes during its look", (
   })
   process.wait(["a"])
   deliver()
-  process.hear()
+  process.applyNextChange()
   expect(process.look()).toBe(true)
   for (const tuples of [[first!], [first!, second!], [second!]]) {
     store.push({ ...store.at(-1)!, tuples })
-    process.hear()
+    process.applyNextChange()
   }
   while (process.pending.length > 0) deliver()
   expect(store.at(-1)).toEqual({ tickets: [], tuples: [] })

@@ -1,3 +1,4 @@
+/** Tests how a failed plan of the simulation is shrunk to a small one. */
 import { expect, it } from "vitest"
 import { drawPlan } from "./drawPlan.ts"
 import { operationsOf, type Plan } from "./Plan.ts"

@@ -14,7 +14,7 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { SpaceKeys, stampOf } from "../../../packages/tuplespace/src/internal/SpaceKeys.ts"
 
 /** A sorted set of stamps. */
-class Line {
+class StampSet {
   readonly stamps: Array<Key> = []
 
   add(stamp: Key): void {
@@ -50,9 +50,9 @@ export class Audit {
   readonly wrong: Array<string> = []
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   private readonly keys: SpaceKeys
-  private readonly tuples = new Line()
-  private readonly delayed = new Line()
-  private readonly tickets = new Line()
+  private readonly tuples = new StampSet()
+  private readonly delayed = new StampSet()
+  private readonly tickets = new StampSet()
   private readonly inFlight = new Set<Key>()
   private readonly seen = new Set<Key>()
   /** How often a tuple has become free: it came back, or its taker left or took a younger one. */

@@ -56,7 +56,7 @@ const seasonTuples = 100
 const leanSeasons = 0.8
 
 /** In a lean phase, the producer waits for a long wait queue. It gives up after this many polls, 1 ms apart. */
-const maxLineLooks = 30
+const maxQueuePolls = 30
 
 class Crew {
   readonly workers: Array<ChildProcess> = []
@@ -171,7 +171,7 @@ const run = (options: Options, file: string) =>
     for (let out = 0; out < tuples && !isBroken();) {
       const backlog = audit.present.tuples + out - audit.counts.out
       const isTooEarly = isLean
-        ? backlog > 0 || (audit.present.tickets < line && looks < maxLineLooks)
+        ? backlog > 0 || (audit.present.tickets < line && looks < maxQueuePolls)
         : backlog > maxBacklog
       if (isTooEarly) {
         looks++

@@ -203,9 +203,13 @@ onCeph("cells in several objects", ({ fresh }) => {
   it.live("a process that was paused after its split does not remove cells that the shard has received since", () =>
     Effect.gen(function* () {
       const options = fresh()
-      const sleeper = yield* smallShards(options)
-      const paused = yield* pause(sleeper.store, "read", () => sleeper.store.localState.head.shards.length === 2)
-      yield* sleeper.commit(sets(0, 12))
+      const pausedProcess = yield* smallShards(options)
+      const paused = yield* pause(
+        pausedProcess.store,
+        "read",
+        () => pausedProcess.store.localState.head.shards.length === 2
+      )
+      yield* pausedProcess.commit(sets(0, 12))
       yield* paused.begun
       const other = yield* smallShards(options)
       yield* other.commit([{ _tag: "DeleteRange", start: "k", end: "l" }])
@@ -226,10 +230,10 @@ onCeph("cells in several objects", ({ fresh }) => {
       const beforeSplit = yield* pause(splitter.store, "read", () => splitter.store.localState.head.flushedTo > 0)
       yield* splitter.commit(sets(0, 12))
       yield* beforeSplit.begun
-      const sleeper = yield* smallShards(options)
-      const { seq } = sleeper.store.localState
-      const beforeFlush = yield* pause(sleeper.store, "read", () => sleeper.store.localState.seq > seq)
-      yield* sleeper.commit(sets(11, 12, "old"))
+      const pausedProcess = yield* smallShards(options)
+      const { seq } = pausedProcess.store.localState
+      const beforeFlush = yield* pause(pausedProcess.store, "read", () => pausedProcess.store.localState.seq > seq)
+      yield* pausedProcess.commit(sets(11, 12, "old"))
       yield* beforeFlush.begun
       yield* beforeSplit.end
       assert.lengthOf(splitter.store.localState.head.shards, 2)
@@ -269,11 +273,11 @@ onCeph("cells in several objects", ({ fresh }) => {
     Effect.gen(function* () {
       const options = fresh()
       const splitter = yield* pausedInSplit(options)
-      const sleeper = yield* smallShards(options)
-      yield* sleeper.commit(deleteUpperHalf)
-      yield* idle(sleeper.store)
-      const paused = yield* pause(sleeper.store, "write", () => true)
-      yield* sleeper.commit(sets(11, 12, "old"))
+      const pausedProcess = yield* smallShards(options)
+      yield* pausedProcess.commit(deleteUpperHalf)
+      yield* idle(pausedProcess.store)
+      const paused = yield* pause(pausedProcess.store, "write", () => true)
+      yield* pausedProcess.commit(sets(11, 12, "old"))
       yield* paused.begun
       yield* splitter.resume
       assert.lengthOf(splitter.store.localState.head.shards, 2)
@@ -292,10 +296,10 @@ onCeph("cells in several objects", ({ fresh }) => {
       yield* other.commit(sets(0, 12))
       yield* idle(other.store)
       const { object } = other.store.localState.head.shards[1]!
-      const sleeper = yield* smallShards(options)
-      const { seq } = sleeper.store.localState
-      const paused = yield* pause(sleeper.store, "read", () => sleeper.store.localState.seq > seq)
-      yield* sleeper.commit(sets(11, 12, "old"))
+      const pausedProcess = yield* smallShards(options)
+      const { seq } = pausedProcess.store.localState
+      const paused = yield* pause(pausedProcess.store, "read", () => pausedProcess.store.localState.seq > seq)
+      yield* pausedProcess.commit(sets(11, 12, "old"))
       yield* paused.begun
       yield* other.commit(deleteUpperHalf)
       yield* idle(other.store)

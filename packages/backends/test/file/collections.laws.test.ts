@@ -1,3 +1,4 @@
+/** Runs the collection suite on a file store with a write-ahead log. */
 import { collectionSuite } from "./lawSuites.ts"
 
 collectionSuite("wal")

@@ -1,3 +1,4 @@
+/** Concurrent consumers of a queue share commits on a file store. */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

@@ -154,7 +154,7 @@ describe("the read cache of a store", () => {
   )
 
   /** A body that reads `mine`, then `look`; in between a commit sets both to `value`. */
-  const neverMeet = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: Look) => {
+  const testOneSnapshot = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: Look) => {
     for (const who of ["another process", "this one"] as const) {
       onTwo(`a body never sees ${what} of two versions when ${who} commits in between`, (first, second) =>
         Effect.gen(function* () {
@@ -178,8 +178,8 @@ describe("the read cache of a store", () => {
   }
 
   const size = Effect.map(shelf.keys(), (keys) => keys.length)
-  neverMeet("a cell and a range", 2, Effect.andThen(mine.set(2), shelf.set("b", 1)), size)
-  neverMeet("cells", 7, Effect.andThen(mine.set(7), other.set(7)), other.get)
+  testOneSnapshot("a cell and a range", 2, Effect.andThen(mine.set(2), shelf.set("b", 1)), size)
+  testOneSnapshot("cells", 7, Effect.andThen(mine.set(7), other.set(7)), other.get)
 })
 
 it.live("a read that loads its block needs no second check, and a cached one still sees another process", () =>

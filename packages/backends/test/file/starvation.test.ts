@@ -13,7 +13,7 @@ const cells = Array.from({ length: 5 }, (_, i) => DRef.make(`cell/${i}`, { value
 const sum = DRef.make("sum", { value: Schema.Int, initial: 0 })
 
 /** The long body waits five times this long, in milliseconds. That is more than a time slice. */
-const restMillis = 10
+const sleepMillis = 10
 
 /**
  * The long body gives up after this many attempts. It needs six, and on a busy machine a few more, because each stall
@@ -35,7 +35,7 @@ const long = (countCommits: () => number) =>
       let total = 0
       for (const cell of cells) {
         total += yield* cell.get
-        yield* Effect.sleep(restMillis)
+        yield* Effect.sleep(sleepMillis)
       }
       // However slow the machine is, the first attempt conflicts. Otherwise the test would prove nothing.
       const before = countCommits()

@@ -23,7 +23,7 @@ const open = (file: string, walPages: number): FileStore =>
   })
 
 /** Commits until the write-ahead log is shorter than before, or gives up after this many commits. */
-const isCutWithin = (store: FileStore, commits: number): boolean => {
+const isTruncatedWithin = (store: FileStore, commits: number): boolean => {
   const { request } = client(undefined as never)
   let longest = 0
   for (let i = 0; i < commits; i++) {
@@ -81,9 +81,9 @@ describe("the write-ahead log", () => {
         const store = open(path.join(directory, "desk.weft"), 10)
         const reader = new DatabaseSync(store.database.path)
         reader.exec("BEGIN; SELECT count(*) FROM batches")
-        assert.isFalse(isCutWithin(store, 300))
+        assert.isFalse(isTruncatedWithin(store, 300))
         reader.close()
-        assert.isTrue(isCutWithin(store, 300))
+        assert.isTrue(isTruncatedWithin(store, 300))
         store.close()
       })
     )
@@ -95,7 +95,7 @@ describe("the write-ahead log", () => {
         const store = open(path.join(yield* memoryDirectory, "desk.weft"), 10)
         const worker = new Worker(overlappingReaders, { eval: true, workerData: store.database.path })
         yield* Effect.promise(() => new Promise((go) => worker.once("message", go)))
-        const isCut = isCutWithin(store, 20_000)
+        const isCut = isTruncatedWithin(store, 20_000)
         yield* Effect.promise(() => worker.terminate())
         store.close()
         assert.isTrue(isCut)

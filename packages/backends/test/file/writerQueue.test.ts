@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Prng } from "@weft/domain/testing/Prng"
 import {
   waiterTimeoutMillis,
-  forgottenSlices,
+  maxWaitSlices,
   holderTimeoutMillis,
   queueEntries,
   WriterQueue,
@@ -163,7 +163,7 @@ describe("the writer queue", () => {
     waiter.kill()
     const diedAt = simulation.now
     const left = simulation.processes.filter((one) => one !== holder && one !== waiter)
-    simulation.run(2 * (forgottenSlices + 2) * (sliceMillis + 4))
+    simulation.run(2 * (maxWaitSlices + 2) * (sliceMillis + 4))
     for (const one of left) assert.isBelow(one.longestPause(diedAt - 50), holderTimeoutMillis + 3 * sliceMillis)
     const calmAt = simulation.now
     simulation.run(1000)

@@ -10,7 +10,7 @@ import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { textOf, value } from "../file/support.ts"
 import { onPostgres, withPostgres } from "../services/onPostgres.ts"
-import { apart, ask, open, serverOf } from "./operations/support.ts"
+import { isolated, ask, open, startServer } from "./operations/support.ts"
 
 /** Text that can't be compressed. */
 const noise = (seed: number, length: number): string =>
@@ -21,7 +21,7 @@ const statistics = { shared_preload_libraries: "pg_stat_statements", "pg_stat_st
 /** A server, and a function that sums up the statements that an effect has caused, also those within functions. */
 const counting = Effect.gen(function* () {
   // After a checkpoint, the first change of each page would write all of it.
-  const server = yield* serverOf({ ...statistics, autovacuum: "off", full_page_writes: "off" })
+  const server = yield* startServer({ ...statistics, autovacuum: "off", full_page_writes: "off" })
   yield* ask(server, "create extension pg_stat_statements")
   const costOf = Effect.fnUntraced(function* <E, R>(effect: Effect.Effect<unknown, E, R>) {
     yield* ask(server, "select pg_stat_statements_reset()")
@@ -62,7 +62,9 @@ withPostgres("the cost of calls on PostgreSQL", () => {
       ] as const) {
         const stores = yield* Effect.forEach([1, 2], () =>
           Layer.build(
-            longLeaseStore(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportInterval: 0 })
+            longLeaseStore(PostgresBackend.layer(isolated(server.url, { namespace: `${bytes}` })), {
+              reportInterval: 0
+            })
           )
         )
         // A job with a given id has a further cell.

@@ -21,7 +21,7 @@ import * as PostgresTx from "../../src/PostgresTx.ts"
 import { value } from "../file/support.ts"
 import type { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
-import { ask, networkTo, open, scoped, serverOf } from "./operations/support.ts"
+import { ask, networkTo, open, scoped, startServer } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
 import { bothLayers, clientLayer, locationAt } from "./withSql/support.ts"
 
@@ -403,7 +403,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   it.live("commits nothing that has read a lost value, also after a restore that has begun no epoch", () =>
     Effect.gen(function* () {
       const probe = probed()
-      const original = yield* serverOf()
+      const original = yield* startServer()
       const network = yield* networkTo(original)
       const client = yield* probe.open(network.url)
       yield* Effect.promise(() => original.stop())

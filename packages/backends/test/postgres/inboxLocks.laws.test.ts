@@ -14,7 +14,7 @@ import { onPostgres } from "../services/onPostgres.ts"
 import { connect, withoutPostgres } from "../services/postgres.ts"
 import { withoutSlowDisk } from "../services/slowDisk.ts"
 import { session, testOn, type Tools, workerOf } from "./inboxTools.ts"
-import { apart, serverOf } from "./operations/support.ts"
+import { isolated, startServer } from "./operations/support.ts"
 import { storeLayer } from "./withSql/support.ts"
 
 const sleepers = `from pg_locks where locktype = 'advisory' and mode = 'ShareLock' and classid = ${locks.sleepers}`
@@ -37,7 +37,7 @@ const setUp = Effect.fnUntraced(function* ({ add, location: { namespace, url }, 
     untilAsleep: (count: number) => until(sql(`select ${sleepers}`), (rows) => rows.length === count),
     /** Watches the inbox from a process of its own. */
     watch: Effect.gen(function* () {
-      const { inbox } = yield* PostgresBackend.make(apart(url, { namespace }))
+      const { inbox } = yield* PostgresBackend.make(isolated(url, { namespace }))
       const scope = yield* Scope.fork(yield* Effect.scope)
       const relay = { wakes: 0, isBusy: false, stop: Scope.close(scope, Exit.void) }
       yield* Scope.provide(inbox!.watch("mails", { wake: () => relay.wakes++, isBusy: () => relay.isBusy }), scope)
@@ -95,7 +95,7 @@ onPostgres("add_job", (on) => {
 describeUnless(withoutPostgres() ?? withoutSlowDisk(), "add_job on a slow disk", () => {
   it.live("concurrent calls share syncs while a worker runs", () =>
     Effect.gen(function* () {
-      const { disk, url } = yield* serverOf({}, 1)
+      const { disk, url } = yield* startServer({}, 1)
       const [clients, each] = [8, 10]
       const sessions = yield* Effect.replicateEffect(session(url), clients)
       const add = "select weft.add_job('mails', '1')"

@@ -31,25 +31,23 @@ const follow = Effect.fnUntraced(function* (client: Client, starts: ReadonlyArra
 const maps = (length: number) => Array.from({ length }, (_, i) => encode([`map ${i}`]))
 
 onPostgres("notifications", ({ fresh, url }) => {
-  it.live(
-    "a stream is notified of commits on its channels without a poll, also on channels followed later",
-    () =>
-      Effect.gen(function* () {
-        const options = { ...fresh(), namespace }
-        const writer = new Client(yield* PostgresBackend.make(options))
-        const reader = yield* PostgresBackend.make({ ...options, pollInterval: 3_600_000 })
-        for (const start of [mails, users]) {
-          const ranges = [{ start, end: prefixEnd(start) }]
-          const commits = yield* reader.changes({ from: yield* writer.version, ranges, values: false }).pipe(
-            Stream.filter((change) => change._tag !== "Progress"),
-            Stream.toQueue({ capacity: "unbounded" })
-          )
-          for (let i = 0; i < 5; i++) {
-            yield* writer.set(start, `${i}`)
-            assert.include(yield* Queue.take(commits), { version: yield* writer.version })
-          }
+  it.live("a stream is notified of commits on its channels without a poll, also on channels followed later", () =>
+    Effect.gen(function* () {
+      const options = { ...fresh(), namespace }
+      const writer = new Client(yield* PostgresBackend.make(options))
+      const reader = yield* PostgresBackend.make({ ...options, pollInterval: 3_600_000 })
+      for (const start of [mails, users]) {
+        const ranges = [{ start, end: prefixEnd(start) }]
+        const commits = yield* reader.changes({ from: yield* writer.version, ranges, values: false }).pipe(
+          Stream.filter((change) => change._tag !== "Progress"),
+          Stream.toQueue({ capacity: "unbounded" })
+        )
+        for (let i = 0; i < 5; i++) {
+          yield* writer.set(start, `${i}`)
+          assert.include(yield* Queue.take(commits), { version: yield* writer.version })
         }
-      })
+      }
+    })
   )
 
   it.live("the poll tells a store that only waits that the server's clock has jumped", () =>

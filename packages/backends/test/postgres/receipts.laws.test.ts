@@ -19,7 +19,7 @@ import {
   ask,
   open,
   requireStandby,
-  serverOf,
+  startServer,
   untilCommitsWait,
   untilRow,
   waitingForStandby
@@ -165,7 +165,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
 describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different processes", () => {
   it.live("wait for their standby concurrently, and are neither visible nor acknowledged until then", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf({ synchronous_commit: "on" })
+      const server = yield* startServer({ synchronous_commit: "on" })
       const clients = yield* Effect.replicateEffect(open(server.url), 4)
       const before = yield* clients[0]!.version
       yield* ask(server, neverAlone("weft"))
@@ -182,7 +182,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
 
   it.live("don't use up the sessions of the server with their copies while the standby is away", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
       yield* ask(server, neverAlone("weft"))
       yield* untilCommitsWait(server)
@@ -194,7 +194,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
 
   it.live("are unknown, and not refused, if their receipt can't notify", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open(server.url, { outageTimeout: 0, limits: { recentCommits: 2 } })
       yield* ask(server, neverAlone("weft"))
       // A transaction that notifies blocks all others that notify.
@@ -209,7 +209,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
 
   it.live("don't keep the session of a new listener while the standby is away", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open(server.url)
       const from = yield* client.version
       yield* untilCommitsWait(server)
@@ -226,7 +226,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
 
   it.live("share their syncs", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf({}, 1)
+      const server = yield* startServer({}, 1)
       const disk = server.disk!
       const clients = yield* Effect.replicateEffect(open(server.url), 12)
       const round = Effect.forEach(clients, (client, i) => client.set(`${i}`, "new"), { concurrency: "unbounded" })

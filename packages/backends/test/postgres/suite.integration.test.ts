@@ -21,8 +21,8 @@ const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBacke
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollInterval: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))
       // Simulates a crash, which empties this unlogged table. The store then begins a new epoch.
-      const loseSentinels = Effect.promise(() => server().ask("delete from weft.crash_sentinels"))
-      return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(loseSentinels, layer())) }
+      const simulateCrash = Effect.promise(() => server().ask("delete from weft.crash_sentinels"))
+      return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(simulateCrash, layer())) }
     }
   })
 

@@ -36,7 +36,7 @@ const start = Effect.fnUntraced(function* (options: RaftBackend.Options) {
 type Node = Effect.Success<ReturnType<typeof start>>
 
 /** The disks and the network of three nodes. `given` replaces some of their options. */
-const site = Effect.fnUntraced(function* (given: (id: string) => Options = () => ({})) {
+const makeSite = Effect.fnUntraced(function* (given: (id: string) => Options = () => ({})) {
   const directory = yield* memoryDirectory
   const transport = new LocalNetwork()
   const log = (id: string) => path.join(directory, `${id}.raft`)
@@ -73,7 +73,7 @@ const untilComplete = (node: Node["node"]) =>
 describe("a node whose log is", () => {
   it.live("of another cluster is refused, the others report it, and both clusters keep their data", () =>
     Effect.gen(function* () {
-      const [staging, production] = yield* Effect.all([site(), site()])
+      const [staging, production] = yield* Effect.all([makeSite(), makeSite()])
       const identities = yield* Effect.all([staging.fill("staging"), production.fill("production")], { concurrency: 2 })
       assert.notStrictEqual(identities[0], identities[1])
       const [a] = yield* production.startAll(["a", "b"])
@@ -89,7 +89,7 @@ describe("a node whose log is", () => {
 
   it.live("from when it ran alone is refused, and keeps its data", () =>
     Effect.gen(function* () {
-      const { refusal, startAll } = yield* site()
+      const { refusal, startAll } = yield* makeSite()
       const alone = startAll(["c"], { members: { c: "c" } })
       yield* Effect.scoped(Effect.flatMap(alone, ([c]) => c!.set("alone")))
       const [a, b] = yield* startAll(["a", "b"], { founding: "majority" })
@@ -106,7 +106,7 @@ describe("a node whose log is", () => {
 describe("a lost disk", () => {
   it.live("is refilled by the other nodes, and its node votes only then", () =>
     Effect.gen(function* () {
-      const { fill, lose, refusal, startAll } = yield* site()
+      const { fill, lose, refusal, startAll } = yield* makeSite()
       const identity = yield* fill("kept")
       lose("c")
       // The empty node may have acknowledged a commit that only the third one has now.
@@ -127,7 +127,7 @@ describe("a lost disk", () => {
   it.live.each(["members", "join"] as const)("of the only founder is filled by the others, with %s", (how) =>
     Effect.gen(function* () {
       const at = yield* addresses
-      const { fill, lose, optionsOf, startAll } = yield* site((id) =>
+      const { fill, lose, optionsOf, startAll } = yield* makeSite((id) =>
         id === "a" ? { members: { a: at.a }, tcp: {} } : { join: [at.a], tcp: { listen: at[id as "b"] } }
       )
       yield* fill("kept")
@@ -143,7 +143,7 @@ describe("a lost disk", () => {
 describe("a lost majority", () => {
   it.live("does not start an empty store while the surviving node is down", () =>
     Effect.gen(function* () {
-      const { fill, lose, refusal } = yield* site()
+      const { fill, lose, refusal } = yield* makeSite()
       yield* fill("kept")
       lose("b", "c")
       const briefly = { leaderWaitTimeout: 1500, openTimeout: 1 }
@@ -154,7 +154,7 @@ describe("a lost majority", () => {
 
   it.live("makes opening fail with advice to recover, once the empty nodes meet the survivor", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf } = yield* site()
+      const { fill, lose, optionsOf } = yield* makeSite()
       yield* fill("kept")
       lose("b", "c")
       const starts = ["b", "c", "a"].map((id) => start(optionsOf(id)))
@@ -165,7 +165,7 @@ describe("a lost majority", () => {
 
   it.live("is recovered in a new epoch, also after the empty nodes have founded a new cluster", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf, refusal, startAll } = yield* site()
+      const { fill, lose, optionsOf, refusal, startAll } = yield* makeSite()
       const before = yield* fill("kept")
       lose("b", "c")
       yield* Effect.gen(function* () {
@@ -192,7 +192,7 @@ describe("a lost majority", () => {
 
   it.live("a log from before the recovery is neither started nor recovered", () =>
     Effect.gen(function* () {
-      const { fill, optionsOf, refusal, startAll } = yield* site()
+      const { fill, optionsOf, refusal, startAll } = yield* makeSite()
       yield* fill("kept")
       yield* RaftBackend.recover(optionsOf("a"))
       yield* startAll(["a"])
@@ -203,7 +203,7 @@ describe("a lost majority", () => {
 
   it.live("recovery refuses a cluster that works, a running node and a missing log", () =>
     Effect.gen(function* () {
-      const { fill, optionsOf, startAll } = yield* site()
+      const { fill, optionsOf, startAll } = yield* makeSite()
       const refusal = (id: string) => Effect.map(Effect.flip(RaftBackend.recover(optionsOf(id))), String)
       assert.include(yield* refusal("c"), "has no log")
       const identity = yield* fill("kept")
@@ -222,7 +222,7 @@ const addresses = Effect.all({ a: address, b: address, c: address })
 it.live.each(["members", "join"] as const)("nodes meet again when all addresses change, by %s", (how) =>
   Effect.gen(function* () {
     const [before, after] = yield* Effect.all([addresses, addresses])
-    const { fill, optionsOf } = yield* site(() => ({ members: before, tcp: {} }))
+    const { fill, optionsOf } = yield* makeSite(() => ({ members: before, tcp: {} }))
     yield* fill("kept")
     const moved = ([id, listen]: [string, string]) => {
       const { members: _, ...options } = optionsOf(id, { tcp: { listen } })

@@ -31,7 +31,7 @@ const [setUser = [], setClusterUser = [], setPushes = []] = docs
 const grants = (words: ReadonlyArray<string>) => words.filter((word) => word.startsWith("+"))
 const asUser = (url: string) => `${url.replace("//", "//weft:secret@")}?keyPrefix=shop:`
 
-const writesAndHears = Effect.fnUntraced(function* (client: Client) {
+const writeAndAwaitChange = Effect.fnUntraced(function* (client: Client) {
   const heard = yield* Effect.forkChild(nextChange(client, yield* client.version), { startImmediately: true })
   yield* client.get("a")
   yield* client.set("a", "1")
@@ -62,7 +62,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       const server = yield* serverOf()
       const url = asUser(server.url)
       yield* ask(server, ...setUser)
-      yield* Effect.scoped(Effect.flatMap(open({ url }), writesAndHears))
+      yield* Effect.scoped(Effect.flatMap(open({ url }), writeAndAwaitChange))
       for (const grant of grants(setUser)) {
         yield* ask(server, "ACL", "SETUSER", "weft", grant.replace("+", "-"))
         const { message } = yield* Effect.flip(open({ url }))
@@ -108,7 +108,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       assert.strictEqual(yield* Fiber.join(taker), "item")
 
       yield* ask(server, "ACL", "SETUSER", "weft", "+xread")
-      yield* writesAndHears(client)
+      yield* writeAndAwaitChange(client)
       yield* ask(server, "ACL", "SETUSER", "weft", "resetpass", ">changed")
       yield* ask(server, "CLIENT", "KILL", "USER", "weft")
       assert.match((yield* Effect.flip(client.get("a"))).message, /^Denied: .*WRONGPASS/)
@@ -123,13 +123,13 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       const untilInfo = (line: string) =>
         Effect.promise(() => until(line, async () => (await server.ask("INFO")).includes(line) || undefined))
       yield* Effect.forkScoped(Stream.runDrain(client.store.changes({ from: yield* client.version, values: false })))
-      yield* writesAndHears(client)
+      yield* writeAndAwaitChange(client)
       yield* untilInfo("pubsub_channels:2")
       yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
       yield* untilInfo("pubsub_channels:2")
       yield* ask(server, "ACL", "SETUSER", "weft", "resetchannels")
       yield* untilInfo("blocked_clients:1")
-      yield* writesAndHears(client)
+      yield* writeAndAwaitChange(client)
     })
   )
 
@@ -162,7 +162,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
         Effect.promise(() => client.connect()),
         () => Effect.sync(() => client.destroy())
       )
-      yield* Effect.scoped(Effect.flatMap(open({ client }), writesAndHears))
+      yield* Effect.scoped(Effect.flatMap(open({ client }), writeAndAwaitChange))
       assert.strictEqual(yield* Effect.promise(() => client.exists(keysOf("default")[0]!)), 1)
       assert.strictEqual(yield* (yield* open({ url: asUser(`${server.url}/2`) })).get("a"), "1")
     })
@@ -178,13 +178,13 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       yield* ask(node, ...setUser)
       assert.match((yield* Effect.flip(open({ url: asUser(cluster.url) }))).message, /^Denied: .*\+cluster\|slots/)
       yield* ask(node, ...setClusterUser)
-      yield* Effect.flatMap(open({ url: asUser(cluster.url) }), writesAndHears)
+      yield* Effect.flatMap(open({ url: asUser(cluster.url) }), writeAndAwaitChange)
       const defaults = { username: "weft", password: "secret" }
       const own = yield* open({
         client: createCluster({ rootNodes: [{ url: node.url }], defaults, keyPrefix: "shop:" })
       })
       assert.strictEqual(yield* own.get("a"), "1")
-      yield* writesAndHears(own)
+      yield* writeAndAwaitChange(own)
     })
   )
 

@@ -12,7 +12,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "../services/kit.ts"
 import { withRedis } from "../services/onRedis.ts"
 import { type RedisServer, repairLog } from "../services/redis.ts"
-import { losesNoTrust, open, serverOf } from "./support.ts"
+import { assertLossDetectedAt, open, serverOf } from "./support.ts"
 import { underTrouble } from "./transfers.ts"
 
 const durable = { appendonly: "yes", appendfsync: "always" }
@@ -85,7 +85,7 @@ const register = (): void => {
               repairLog(server)
               await server.start()
             })
-            yield* Effect.scoped(losesNoTrust(client, { url: server.url }, "a", lost))
+            yield* Effect.scoped(assertLossDetectedAt(client, { url: server.url }, "a", lost))
           }
         })
         // The commits that were cut from the file exist nowhere else. Weft can only report their loss.

@@ -11,7 +11,7 @@ import { clusterHashes, keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { type RedisCluster, type RedisServer, startCluster, withoutRedis } from "../services/redis.ts"
 import { value } from "../file/support.ts"
-import { ask, losesNoTrust, nextChange, open, serverOf } from "./support.ts"
+import { ask, assertLossDetectedAt, nextChange, open, serverOf } from "./support.ts"
 import { underTrouble, workers } from "./transfers.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
@@ -123,7 +123,7 @@ describeUnless(without, "a Redis Cluster", () => {
         const before = yield* client.version
         // The replica may lack the last commit of each worker: replication is asynchronous.
         yield* underTrouble({ redis, mayLose: workers }, () => replace)
-        yield* losesNoTrust(client, redis, "before", before)
+        yield* assertLossDetectedAt(client, redis, "before", before)
       }).pipe(Effect.scoped)
   )
 

@@ -6,7 +6,7 @@ import { textOf } from "../file/support.ts"
 import { type Client, open } from "./support.ts"
 
 /** Returns the cached value of a key, or `unknown` if it is not cached. */
-const told = ({ store: { readCache } }: Client, key: string): string | undefined => {
+const cached = ({ store: { readCache } }: Client, key: string): string | undefined => {
   const cell = readCache!.version() >= 0 ? readCache!.cell(key) : "unknown"
   return cell === "unknown" ? cell : textOf(cell?.value)
 }
@@ -22,9 +22,9 @@ onRedis("cells in memory", ({ fresh }) => {
       Effect.gen(function* () {
         const [one] = yield* two
         yield* one.set("a", "1")
-        assert.strictEqual(told(one, "a"), "1")
+        assert.strictEqual(cached(one, "a"), "1")
         yield* one.commit({ _tag: "Delete", key: "a" })
-        assert.isUndefined(told(one, "a"))
+        assert.isUndefined(cached(one, "a"))
       })
     )
   )
@@ -39,12 +39,12 @@ onRedis("cells in memory", ({ fresh }) => {
         yield* other.set("a", "2")
         // No read in between, from which it would learn.
         yield* one.store.commit([one.request(base, [{ _tag: "Delete", key: "b" }])])
-        assert.strictEqual(told(one, "a"), "unknown")
-        assert.strictEqual(told(one, "c"), "3")
+        assert.strictEqual(cached(one, "a"), "unknown")
+        assert.strictEqual(cached(one, "c"), "3")
         yield* one.version
-        assert.strictEqual(told(one, "a"), "unknown")
+        assert.strictEqual(cached(one, "a"), "unknown")
         assert.strictEqual(yield* one.get("a"), "2")
-        assert.strictEqual(told(one, "a"), "2")
+        assert.strictEqual(cached(one, "a"), "2")
       })
     )
   )

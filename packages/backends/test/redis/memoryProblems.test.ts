@@ -1,3 +1,4 @@
+/** Which problems a Redis store reports about its server's memory. */
 import { expect, it } from "vitest"
 import { memoryProblems } from "../../src/internal/redis/memoryProblems.ts"
 

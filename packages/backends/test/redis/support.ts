@@ -81,7 +81,7 @@ export const nextChange = ({ store }: Client, from: Version.Version): Effect.Eff
  * Asserts what must hold after commits were lost: a client that has seen the lost version `lost` of a key cannot commit
  * on it, though others have written meanwhile. The store has a new epoch, and streams have a gap.
  */
-export const distrustsLost = Effect.fnUntraced(function* (
+export const assertLossDetected = Effect.fnUntraced(function* (
   client: Client,
   newcomer: Client,
   key: string,
@@ -106,8 +106,12 @@ export const distrustsLost = Effect.fnUntraced(function* (
 })
 
 /** Like `assertLossDetected`, with a second client that opens the store only now. */
-export const losesNoTrust = (client: Client, options: RedisBackend.Options, key: string, lost: Version.Version) =>
-  Effect.flatMap(open(options), (newcomer) => distrustsLost(client, newcomer, key, lost))
+export const assertLossDetectedAt = (
+  client: Client,
+  options: RedisBackend.Options,
+  key: string,
+  lost: Version.Version
+) => Effect.flatMap(open(options), (newcomer) => assertLossDetected(client, newcomer, key, lost))
 
 const untilScopeCloses = (start: () => Promise<RedisServer>) =>
   Effect.acquireRelease(Effect.promise(start), (server) =>

@@ -43,7 +43,7 @@ const usedBytes = () => {
   return heapUsed + arrayBuffers
 }
 
-const hears = Effect.fnUntraced(function* (client: Client) {
+const assertStreamsCommit = Effect.fnUntraced(function* (client: Client) {
   const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
   yield* client.set("a", "1")
   assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
@@ -54,7 +54,7 @@ const following = Effect.fnUntraced(function* (client: Client) {
   return yield* Stream.toQueue(client.store.changes({ from: yield* client.version, values: false }), { capacity: 100 })
 })
 
-const sharePoll = Effect.fnUntraced(function* (url: string, nodes: ReadonlyArray<RedisServer>) {
+const assertSharedPoll = Effect.fnUntraced(function* (url: string, nodes: ReadonlyArray<RedisServer>) {
   const total = (name: string) => Effect.promise(() => Promise.all(nodes.map((node) => statOf(node, name))).then(sum))
   const clients = yield* Effect.forEach(numbers(12), (n) =>
     open({ url, namespace: `polled ${n}`, responseTimeout: generousMillis })
@@ -92,7 +92,7 @@ withRedis("a Redis Cluster of three", () => {
   )
 
   it.live("tenants that wait share one poll on each node, which finds a commit that was not pushed", () =>
-    sharePoll(cluster.url, cluster.nodes)
+    assertSharedPoll(cluster.url, cluster.nodes)
   )
 
   it.live(
@@ -217,14 +217,14 @@ withRedis("a Redis Cluster of three", () => {
       for (const node of [to, from]) yield* ask(node, "CLUSTER", "SETSLOT", slot, "NODE", toId)
       yield* subscribed(to)
       assert.strictEqual((yield* Queue.take(changes))._tag, "Gap")
-      yield* hears(client)
+      yield* assertStreamsCommit(client)
     })
   )
 })
 
 withRedis("stores that share a server", () => {
   it.live("waiting stores share one poll, which finds a commit that was not pushed", () =>
-    Effect.flatMap(serverOf(), (server) => sharePoll(server.url, [server]))
+    Effect.flatMap(serverOf(), (server) => assertSharedPoll(server.url, [server]))
   )
 
   it.live("a store that is corrupt, denied, closed or sent garbage does not affect the others", () =>

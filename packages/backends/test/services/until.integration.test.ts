@@ -1,3 +1,4 @@
+/** `until` does not wait forever for a test server that has died. */
 import { rmSync } from "node:fs"
 import { expect, it, onTestFinished } from "vitest"
 import { Running, temporaryDirectory, until } from "./kit.ts"

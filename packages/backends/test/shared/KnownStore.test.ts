@@ -27,7 +27,7 @@ const restored = (upTo: number) => ({
 /** What a server responds, as far as it differs from `home`, and the step that must follow. */
 type Exchange = readonly [Partial<Opened>, string]
 
-const inWords = (known: KnownStore, step: ReturnType<KnownStore["next"]>): string => {
+const describeStep = (known: KnownStore, step: ReturnType<KnownStore["next"]>): string => {
   if (step === undefined) return `accept ${known.location.loss?.kind ?? "same"}`
   if (StoreError.is(step)) return step.reason._tag
   return step.above === known.version ? `new epoch at ${step.location}` : `open ${step.location}`
@@ -37,7 +37,7 @@ const play = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Ope
   let asked = first
   for (const [found, expected] of exchanges) {
     const step = known.next(asked ?? known.opening(), { ...home, ...found })
-    expect(inWords(known, step)).toBe(expected)
+    expect(describeStep(known, step)).toBe(expected)
     asked = StoreError.is(step) ? undefined : step
   }
 }

@@ -31,7 +31,7 @@ const rowOf = (writer: LogWriter, { commits, outcomes }: Batch): string => {
 const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 
 /** Returns the batch with all values as bytes, as after reading them. */
-const made = (batch: Batch): Batch => ({
+const withByteValues = (batch: Batch): Batch => ({
   ...batch,
   commits: batch.commits.map((commit) => ({
     ...commit,
@@ -99,8 +99,8 @@ it("a value gives the same row as text or as bytes, and is read back", () => {
     }))
     const batch: Batch = { commits, outcomes: [] }
     const row = rowOf(writer, batch)
-    expect(rowOf(writer, made(batch)) === row, replay).toBe(true)
-    expect(rowOf(writer, made(decodeBatch(Buffer.from(row, "hex")))) === row, replay).toBe(true)
+    expect(rowOf(writer, withByteValues(batch)) === row, replay).toBe(true)
+    expect(rowOf(writer, withByteValues(decodeBatch(Buffer.from(row, "hex")))) === row, replay).toBe(true)
   }
 })
 

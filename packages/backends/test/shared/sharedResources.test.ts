@@ -1,3 +1,4 @@
+/** `SharedResources` lets stores share a connection or client, and closes it after its last user. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Latch, Redacted, Scope } from "effect"
 import { SharedResources } from "../../src/internal/shared/SharedResources.ts"

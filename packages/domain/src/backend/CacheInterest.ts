@@ -66,7 +66,7 @@ const commitBytes = 16
 
 const allKeys: ReadonlyArray<Channel> = [everything]
 
-interface Used {
+interface TrackedChannel {
   readonly channel: Channel
   /** This channel, and all wider ones that contain its keys. */
   readonly within: ReadonlyArray<Channel>
@@ -82,19 +82,19 @@ interface Used {
 /** Which channels the calls ask for. It follows from the credits, and is cached, because most calls don't change it. */
 interface Selection {
   /** The channels that have credit. */
-  readonly heard: ReadonlyArray<Used>
+  readonly heard: ReadonlyArray<TrackedChannel>
   /**
    * The channels that a call lists, which leaves out those within another listed one. `unheard` are the channels that
    * no listed one contains.
    */
   readonly named: ReadonlyArray<Channel>
-  readonly unheard: ReadonlyArray<Used>
+  readonly unheard: ReadonlyArray<TrackedChannel>
   /** The heard channels that have credit for values, if there are any. */
   readonly withValues: ReadonlyArray<Channel> | undefined
 }
 
 export class CacheInterest {
-  private readonly used = new Map<Channel, Used>()
+  private readonly used = new Map<Channel, TrackedChannel>()
   /**
    * `missedVersion` is the latest version that the cache has learned of as a commit of others. `filteredVersion` is the
    * latest such version for which it has received only the keys of some channels.
@@ -143,17 +143,17 @@ export class CacheInterest {
   }
 
   /** A call need not name a part of a collection that it names as a whole. */
-  private isPartOfHeard({ channel, within }: Used): boolean {
+  private isPartOfHeard({ channel, within }: TrackedChannel): boolean {
     return within.some((wider) => wider !== channel && (this.used.get(wider)?.credit ?? 0) > 0)
   }
 
-  private outside(channels: ReadonlyArray<Channel>): ReadonlyArray<Used> {
+  private outside(channels: ReadonlyArray<Channel>): ReadonlyArray<TrackedChannel> {
     const named = new Set(channels)
     return [...this.used.values()].filter(({ within }) => !within.some((each) => named.has(each)))
   }
 
   /** Notes that the cache has something of a channel. */
-  use(channel: Channel): Used {
+  use(channel: Channel): TrackedChannel {
     let used = this.used.get(channel)
     if (used === undefined) {
       const fits = this.used.size < maxChannels && channel.length <= maxChannelBytes
@@ -197,13 +197,13 @@ export class CacheInterest {
     return false
   }
 
-  private earn(used: Used, cells = 0): void {
+  private earn(used: TrackedChannel, cells = 0): void {
     const usual = used.earnedAt === this.calls ? cellCredit : roundTripCredit
     this.addCredit(used, cells > roundTripCredit ? cells : usual)
     used.earnedAt = this.calls
   }
 
-  private addCredit(used: Used, amount: number): void {
+  private addCredit(used: TrackedChannel, amount: number): void {
     const wasHeard = used.credit > 0
     used.credit = Math.min(used.credit + amount, maxCredit)
     if (used.credit > 0 !== wasHeard) this.selection = undefined
@@ -234,7 +234,7 @@ export class CacheInterest {
     for (const { cell, key } of values) this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
   }
 
-  private addValueCredit(used: Used, amount: number): void {
+  private addValueCredit(used: TrackedChannel, amount: number): void {
     const wasAsked = used.valueCredit > 0
     used.valueCredit = Math.min(used.valueCredit + amount, maxCredit)
     if (used.valueCredit > 0 !== wasAsked) this.selection = undefined
@@ -258,18 +258,18 @@ export class CacheInterest {
       for (let i = 0; i < missed.length; i++) missed[i]!.since = to
     }
     // Estimates how many bytes the list of channels saves in a response, less its own length in the call.
-    let spared = (to - from) * commitBytes
-    if (commits.length > 0) spared += this.chargeKeys(heard, commits)
+    let savedBytes = (to - from) * commitBytes
+    if (commits.length > 0) savedBytes += this.chargeKeys(heard, commits)
     for (let i = 0; i < heard.length; i++) {
       const used = heard[i]!
-      spared -= used.channel.length
+      savedBytes -= used.channel.length
       this.addCredit(used, -searchCost / heard.length)
     }
-    if (spared > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + maxIdleCalls
+    if (savedBytes > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + maxIdleCalls
   }
 
   /** Charges each key to the heard channels that have it. Returns the bytes of the keys that none has. */
-  private chargeKeys(heard: ReadonlyArray<Used>, commits: ReadonlyArray<CommitKeys>): number {
+  private chargeKeys(heard: ReadonlyArray<TrackedChannel>, commits: ReadonlyArray<CommitKeys>): number {
     const channels = new Set(heard.map(({ channel }) => channel))
     let unwantedBytes = 0
     for (const { keys } of commits) {

@@ -15,7 +15,7 @@ import * as Fiber from "effect/Fiber"
 /**
  * With each observation, `concurrency` decays by at most this factor. So it falls from 2 to 1 after 3 lone requests.
  */
-const companyDecay = 7 / 8
+const concurrencyDecay = 7 / 8
 
 export class Calls {
   private readonly fork: <A, E>(call: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
@@ -29,13 +29,13 @@ export class Calls {
   }
 
   /** How many requests were lately open concurrently. */
-  get company(): number {
+  get concurrency(): number {
     return Math.round(this.recentPeak)
   }
 
   /** Notes how many requests wait or are in flight now. */
   observe(open: number): void {
-    this.recentPeak = Math.max(1, open, this.recentPeak * companyDecay)
+    this.recentPeak = Math.max(1, open, this.recentPeak * concurrencyDecay)
   }
 
   /** Runs a call until it first waits, and then returns. */

@@ -96,7 +96,7 @@ class Batcher {
       throttle?.backlog.arrive(1)
       const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }
       // If reads have lately come one at a time, and no other is open, there is no point in waiting to share a call.
-      if (this.calls.company === 1 && this.readsInFlight + queue.size === 0) return this.send([read])
+      if (this.calls.concurrency === 1 && this.readsInFlight + queue.size === 0) return this.send([read])
       queue.add(read)
       this.schedule()
       return Effect.sync(() => {

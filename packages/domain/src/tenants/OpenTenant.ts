@@ -12,7 +12,7 @@ import { withoutYield } from "../stm/kernel/withoutYield.ts"
 import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
 
 /** The interval at which a tenant with work is polled, in milliseconds. */
-export const lookMillis = 1_000
+export const pollMillis = 1_000
 
 export class OpenTenant<A, E> {
   /** The outcome of the opening. Workers may run jobs before that, while the rest of the Layer is built. */
@@ -58,7 +58,7 @@ export class OpenTenant<A, E> {
     const { work } = this
     for (let isDue = true; isDue || work.isRunning;) {
       work.hasTaken = false
-      yield* Effect.sleep(lookMillis)
+      yield* Effect.sleep(pollMillis)
       isDue = !work.isRunning && work.state === "open" && this.hasDueWork !== undefined && (yield* this.hasDueWork)
       yield* withoutYield(Effect.void)
     }

@@ -33,7 +33,7 @@ const Manifest = Schema.fromJsonString(Schema.Struct({ directory: Copy, tenants:
 const manifestFile = "tenants.json"
 
 /** The stores that are open at the same time. Each needs a few megabytes. */
-const several = { concurrency: 8 }
+const inParallel = { concurrency: 8 }
 
 const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
 
@@ -75,7 +75,7 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
             return Effect.succeed({ tenant, entry: { ...entry, state: "removed" as const } })
           })
         )
-  const tenants = yield* Effect.forEach(yield* all, copyTenant, several)
+  const tenants = yield* Effect.forEach(yield* all, copyTenant, inParallel)
   if (failures.length > 0)
     return yield* unavailable(
       `The backup is not complete, so its files can only be restored one by one. Fix or remove these tenants, and back up into a new folder:\n${failures.join("\n")}`
@@ -100,7 +100,7 @@ export const verify = Effect.fnUntraced(function* (folder: string) {
     if (summary.checksum === checksum) return { ...summary, file, tenant }
     return yield* invalidInput(`${file} is from a different backup. Nothing was changed. Use all files of one backup`)
   })
-  return { manifest, summaries: yield* Effect.forEach([manifest.directory, ...copies], verifyOne, several) }
+  return { manifest, summaries: yield* Effect.forEach([manifest.directory, ...copies], verifyOne, inParallel) }
 })
 
 /**
@@ -141,7 +141,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
             Effect.catchIf(isNoSuchTenant, () => Effect.sync(() => removed.add(tenant))),
             Effect.mapError(naming(`The tenant ${JSON.stringify(tenant)}`))
           ),
-      several
+      inParallel
     )
   // Not all stores can be open at the same time, so a first pass only checks them.
   yield* inTenants(() => Effect.void)
@@ -164,7 +164,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
           directory.entries.set(tenant, entry),
           entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : directory.advance(tenant, entry.state)
         ),
-      several
+      inParallel
     )
   })
   yield* whileClosed(Effect.andThen(inTenants(run), restoreDirectory), halfRestored)

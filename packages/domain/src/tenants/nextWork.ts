@@ -111,7 +111,7 @@ const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
  * The process that runs a job sets a wake-up when it closes the tenant, or dies. But its worker may run without `get`,
  * so the tenant also wakes to check on the job, less and less often.
  */
-const nextLookAt = (tx: TxView, { session, started }: JobMetadata): number => {
+const nextCheckAt = (tx: TxView, { session, started }: JobMetadata): number => {
   recoverAbandoned(tx, Store)
   const now = tx.nowMillis()
   return isOfOtherProcess(tx, Store, session!) ? now + Math.max(minStuckMillis, now - started!) : now
@@ -124,7 +124,7 @@ const workOf = (tx: TxView, cells: JobStates): Work => {
   const entries = [
     ...(isPaused ? [] : firstJobs(tx, cells)).map(([id, millis]): Entry => [id, Math.max(millis, heldUntilMillis)]),
     ...(isPaused || heldUntilMillis > now ? scheduledTimes(tx, cells) : []),
-    ...active.map(({ id, metadata }): Entry => [id, nextLookAt(tx, metadata)]),
+    ...active.map(({ id, metadata }): Entry => [id, nextCheckAt(tx, metadata)]),
     ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }): Entry => [tag + dueMillis, dueMillis])
   ]
   const due = entries.flatMap(([identity, millis]) => (millis <= now ? [identity] : []))
@@ -151,7 +151,7 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
 })
 
 /** Notes that the due jobs of a queue are stuck. Returns whether that is new, and the queue has no worker. */
-export const putOff = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
+export const markStuck = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "tenant.putOff", (tx) => {
     const [before, now] = [stuckIn(tx, queue, state), tx.nowMillis()]
     // A parked worker does not hold the scheduler's role, so this also checks the local workers.

@@ -32,7 +32,7 @@ import {
 
 const Address = Schema.Struct({ city: Schema.String, floor: Schema.optionalKey(Schema.Int) })
 
-const cellar = {
+const collections = {
   people: DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Address }),
   tags: DSet.make("tags", { value: Schema.String }),
   visits: DCounter.make("visits"),
@@ -47,17 +47,17 @@ const cellar = {
 }
 
 const fill = Effect.gen(function* () {
-  yield* cellar.people.set(["ada", 1], { city: "London", floor: 2 })
-  yield* cellar.tags.add("new")
-  yield* cellar.visits.add(3)
-  yield* cellar.title.set("Hello")
-  yield* cellar.inbox.offer({ city: "Oslo" })
-  yield* cellar.urgent.offer("now", { priority: 1 })
-  yield* cellar.log.append(true)
-  yield* cellar.news.publish("first")
-  yield* cellar.settings.set({ mail: { city: "Bonn" } })
-  yield* cellar.photo.append(Uint8Array.of(1, 2))
-  yield* cellar.mails.add("send", { id: "a" })
+  yield* collections.people.set(["ada", 1], { city: "London", floor: 2 })
+  yield* collections.tags.add("new")
+  yield* collections.visits.add(3)
+  yield* collections.title.set("Hello")
+  yield* collections.inbox.offer({ city: "Oslo" })
+  yield* collections.urgent.offer("now", { priority: 1 })
+  yield* collections.log.append(true)
+  yield* collections.news.publish("first")
+  yield* collections.settings.set({ mail: { city: "Bonn" } })
+  yield* collections.photo.append(Uint8Array.of(1, 2))
+  yield* collections.mails.add("send", { id: "a" })
 })
 
 const find = (name: string) =>
@@ -75,13 +75,13 @@ describe("Catalog", () => {
       yield* fill
       const entries = yield* Catalog.list
       const handles = entries.flatMap((entry) => (entry.kind === "unreadable" ? [] : [entry.handle]))
-      assert.strictEqual(handles.length, Object.keys(cellar).length)
+      assert.strictEqual(handles.length, Object.keys(collections).length)
       const lines = yield* Stream.runCollect(Archive.export(handles))
-      assert.deepStrictEqual(lines, yield* Stream.runCollect(Archive.export(Object.values(cellar))))
+      assert.deepStrictEqual(lines, yield* Stream.runCollect(Archive.export(Object.values(collections))))
       const imported = Catalog.ofExport(lines[0]!)
       const again = Effect.andThen(
         Stream.runDrain(Archive.import(imported, Stream.fromArray(lines))),
-        Stream.runCollect(Archive.export(Object.values(cellar)))
+        Stream.runCollect(Archive.export(Object.values(collections)))
       )
       assert.deepStrictEqual(yield* Effect.provide(again, Store.layer(MemoryBackend.layer())), lines)
       assert.deepStrictEqual(
@@ -97,12 +97,12 @@ describe("Catalog", () => {
       const people = yield* find("people")
       assert.isTrue(people.kind === "DMap")
       if (people.kind === "DMap") yield* people.handle.set(["bob", 2], { city: "Paris" })
-      assert.deepStrictEqual(yield* cellar.people.get(["bob", 2]), Option.some({ city: "Paris" }))
+      assert.deepStrictEqual(yield* collections.people.get(["bob", 2]), Option.some({ city: "Paris" }))
       const failure =
         people.kind === "DMap" ? yield* Effect.flip(people.handle.set(["bob", 2], { city: 7 })) : undefined
       assert.strictEqual(failure?.reason._tag, "InvalidInput")
       // The write has added no entry to the catalog.
-      assert.strictEqual((yield* Catalog.list).length, Object.keys(cellar).length)
+      assert.strictEqual((yield* Catalog.list).length, Object.keys(collections).length)
       const again = DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Address })
       assert.strictEqual((yield* again.keys()).length, 2)
     }).pipe(run)
@@ -169,11 +169,11 @@ describe("Catalog", () => {
 
   it.effect("lists a DTopic after its first subscribe, and a DBytes after its first resize", () =>
     Effect.gen(function* () {
-      yield* cellar.news.subscribe("reader")
-      yield* cellar.photo.resize(3)
+      yield* collections.news.subscribe("reader")
+      yield* collections.photo.resize(3)
       const names = Effect.map(Catalog.list, (entries) => entries.map(({ name }) => name))
       assert.deepStrictEqual(yield* names, ["news", "photo"])
-      const written = [cellar.news, cellar.photo]
+      const written = [collections.news, collections.photo]
       const lines = yield* Stream.runCollect(Archive.export(written))
       const importAll = Stream.runDrain(Archive.import(written, Stream.fromArray(lines)))
       const other = Store.layer(MemoryBackend.layer())
@@ -201,7 +201,7 @@ describe("Catalog", () => {
 
   it.effect("lists a collection with a corrupt schema as unreadable, and still lists the others", () =>
     Effect.gen(function* () {
-      yield* cellar.visits.add(3)
+      yield* collections.visits.add(3)
       const { engine } = yield* Store
       const write = (name: string, text: string) => ({
         _tag: "Set" as const,

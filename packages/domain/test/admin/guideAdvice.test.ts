@@ -9,7 +9,7 @@ type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
 const [int, text] = [Schema.Int, Schema.String]
 const note = Schema.optionalKey(text)
 /** What the error advises for a Schema that the collection has had before. */
-const anew = { id: int.annotate({ storedVersion: 2 }) }
+const bumpedVersion = { id: int.annotate({ storedVersion: 2 }) }
 const struct = (fields: Fields) => Schema.Struct({ id: int, ...fields }) as Schema.Codec<any, any>
 const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
 
@@ -42,10 +42,10 @@ const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
     [{ note }, {}],
     [{}, {}]
   ],
-  "remove the optional field of the last release": [[{ note }, {}], [anew, {}], {}],
+  "remove the optional field of the last release": [[{ note }, {}], [bumpedVersion, {}], {}],
   "remove the optional field of the last of three releases": [
     [{ note, tag: note }, {}],
-    [{ ...anew, note }, {}],
+    [{ ...bumpedVersion, note }, {}],
     {},
     { note }
   ],

@@ -129,27 +129,24 @@ describe("OrderedKeys", () => {
     compare()
   })
 
-  random(
-    "stays sorted with 150,000 keys, and after most are removed from the blocks that have grown",
-    (draw) => {
-      const ordered = new OrderedKeys<string>()
-      const key = (i: number): string => `${i}`.padStart(6, "0")
-      const count = 150_000
-      const order = draw.shuffle(Array.from({ length: count }, (_, i) => key(i)))
-      const all = (): ReadonlyArray<string> => {
-        const found: Array<string> = []
-        ordered.forEach("", "\xff", (value) => found.push(value) > 0)
-        return found
-      }
-      for (const one of order) ordered.insert(one, one)
-      assert.deepEqual(all(), order.toSorted())
-      // Few keys are left, in blocks that are sized for many. These blocks are split, filled and emptied.
-      for (const one of order.slice(400)) assert.equal(ordered.remove(one), true)
-      for (const one of order.slice(400, 4000)) ordered.insert(one, one)
-      assert.deepEqual(all(), order.slice(0, 4000).sort())
-      assert.equal(ordered.size, 4000)
+  random("stays sorted with 150,000 keys, and after most are removed from the blocks that have grown", (draw) => {
+    const ordered = new OrderedKeys<string>()
+    const key = (i: number): string => `${i}`.padStart(6, "0")
+    const count = 150_000
+    const order = draw.shuffle(Array.from({ length: count }, (_, i) => key(i)))
+    const all = (): ReadonlyArray<string> => {
+      const found: Array<string> = []
+      ordered.forEach("", "\xff", (value) => found.push(value) > 0)
+      return found
     }
-  )
+    for (const one of order) ordered.insert(one, one)
+    assert.deepEqual(all(), order.toSorted())
+    // Few keys are left, in blocks that are sized for many. These blocks are split, filled and emptied.
+    for (const one of order.slice(400)) assert.equal(ordered.remove(one), true)
+    for (const one of order.slice(400, 4000)) ordered.insert(one, one)
+    assert.deepEqual(all(), order.slice(0, 4000).sort())
+    assert.equal(ordered.size, 4000)
+  })
 })
 
 describe("Outcomes", () => {

@@ -150,18 +150,21 @@ for (const how of ["a move", "a restore", "an import"])
     expect(yield* read(storage)).toEqual(idsOf([first, second, third, last]))
   })
 
-simulate("a request that is reopened between two pages of a read is delivered before its acknowledgement", function* () {
-  const { afterNextRead, server, storage } = yield* start()
-  const { storage: sender } = yield* start(server)
-  const stream = Make.count(1)
-  const chunk = Make.chunk(stream, 0)
-  const acknowledgement = Make.acknowledgement(stream, chunk.reply.id)
-  yield* saveAll(sender, [stream, ...times(70, Make.plain)])
-  yield* storage.saveReply(chunk)
-  yield* read(storage)
-  afterNextRead.push(sender.saveEnvelope(acknowledgement))
-  expect(yield* read(storage)).toEqual(idsOf([stream, acknowledgement]))
-})
+simulate(
+  "a request that is reopened between two pages of a read is delivered before its acknowledgement",
+  function* () {
+    const { afterNextRead, server, storage } = yield* start()
+    const { storage: sender } = yield* start(server)
+    const stream = Make.count(1)
+    const chunk = Make.chunk(stream, 0)
+    const acknowledgement = Make.acknowledgement(stream, chunk.reply.id)
+    yield* saveAll(sender, [stream, ...times(70, Make.plain)])
+    yield* storage.saveReply(chunk)
+    yield* read(storage)
+    afterNextRead.push(sender.saveEnvelope(acknowledgement))
+    expect(yield* read(storage)).toEqual(idsOf([stream, acknowledgement]))
+  }
+)
 
 simulate("a process whose clock is ahead makes no message due for others", function* () {
   const { server, storage } = yield* start()

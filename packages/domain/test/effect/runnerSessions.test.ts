@@ -1,3 +1,4 @@
+/** The session of a runner in Effect's cluster, while its store is unavailable. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Scope } from "effect"
 import * as ShardingConfig from "effect/cluster/ShardingConfig"

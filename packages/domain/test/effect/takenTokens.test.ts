@@ -17,7 +17,7 @@ const run = <E>(test: Effect.Effect<void, E, Store | Layer.Success<typeof limite
   ).pipe(Effect.scoped, (self) => new Sim().run(self))
 
 /** Makes the first `count` attempts of a transaction conflict. */
-const losing = (count: number) => {
+const conflicting = (count: number) => {
   let runs = 0
   return Effect.gen(function* () {
     const taken = yield* seats.get
@@ -49,14 +49,14 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
   it("counts a call in the body once, and a call in Tx.outside in each attempt", () =>
     Effect.gen(function* () {
       const calls = Effect.all([Tx.transact(consume()), consume(), consume("b"), Tx.outside(consume("c"))])
-      expect(yield* Tx.transact(Effect.andThen(calls, losing(2)))).toBe(3)
+      expect(yield* Tx.transact(Effect.andThen(calls, conflicting(2)))).toBe(3)
       expect([yield* used(), yield* used("b"), yield* used("c")]).toEqual([2, 1, 3])
     }).pipe(run))
 
   it("does not reuse an earlier attempt's tokens for another key or amount", () =>
     Effect.gen(function* () {
       const requests = [consume("a"), consume("b"), consume("a", 5)]
-      yield* Tx.transact(Effect.suspend(() => requests.shift()!).pipe(Effect.andThen(losing(2))))
+      yield* Tx.transact(Effect.suspend(() => requests.shift()!).pipe(Effect.andThen(conflicting(2))))
       expect([yield* used(), yield* used("b")]).toEqual([6, 1])
     }).pipe(run))
 
@@ -121,6 +121,6 @@ it("adaptiveConsume with a learned limit counts a call once although its transac
       )
     yield* refuse(0)
     yield* refuse((yield* Effect.replicateEffect(adaptiveConsume(request), 2))[1]!.epoch)
-    const { delay, phase } = yield* Tx.transact(Effect.tap(adaptiveConsume(request), losing(2)))
+    const { delay, phase } = yield* Tx.transact(Effect.tap(adaptiveConsume(request), conflicting(2)))
     expect([phase, Duration.toMillis(delay)]).toEqual(["learned", 0])
   }).pipe(run))

@@ -42,9 +42,9 @@ type Step = (typeof steps)[number]
 /** Starts a backup, and waits until it has stalled before a step in the store `late`. */
 const stallAt = Effect.fnUntraced(function* (servers: Servers, late: string, step: Step) {
   const taken: Record<string, Array<Step>> = { 0: [], 1: [] }
-  const goOn = Latch.makeUnsafe()
+  const proceed = Latch.makeUnsafe()
   const take = (name: string, each: Step | undefined) =>
-    Effect.map(name === late && each === step ? goOn.await : Effect.void, () => {
+    Effect.map(name === late && each === step ? proceed.await : Effect.void, () => {
       if (each !== undefined && !taken[name]!.includes(each)) taken[name]!.push(each)
     })
   const stepOf = ({ keys, ranges: [range] }: ReadRequest) =>
@@ -61,7 +61,7 @@ const stallAt = Effect.fnUntraced(function* (servers: Servers, late: string, ste
     set.backupTo((bytes, index) => Effect.tap(Stream.runCollect(bytes), () => take(`${index}`, "save")))
   )
   yield* Effect.sleep("1 second")
-  return { taken, backup, finish: Effect.andThen(goOn.open, Fiber.join(backup)) }
+  return { taken, backup, finish: Effect.andThen(proceed.open, Fiber.join(backup)) }
 })
 
 describe("a backup", () => {
@@ -231,7 +231,7 @@ describe("a restore", () => {
     it(`changes no data before partition ${late} is closed`, () =>
       test(function* (servers, Shards) {
         const files = yield* backUp(Shards)
-        const { goOn, view } = servers.holding((request, name) => name === late && writesTo(restoreMarker, request))
+        const { proceed, view } = servers.holding((request, name) => name === late && writesTo(restoreMarker, request))
         const markerOf = Backend.use(({ read }) => read({ keys: [partitionMarker], ranges: [] })).pipe(
           Effect.map(({ cells }) => cells[0]?.version),
           Effect.provide(servers.layer(other!))
@@ -240,7 +240,7 @@ describe("a restore", () => {
         const fiber = yield* Effect.forkChild(restore(view.partitions(2), files))
         yield* Effect.sleep("1 second")
         const meanwhile = yield* markerOf
-        yield* Effect.andThen(goOn.open, Fiber.join(fiber))
+        yield* Effect.andThen(proceed.open, Fiber.join(fiber))
         assert.strictEqual(meanwhile, before)
         assert.notStrictEqual(yield* markerOf, before)
       }))

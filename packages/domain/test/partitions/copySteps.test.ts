@@ -84,7 +84,8 @@ const failing = (servers: Servers, fails: (request: CommitRequest, name: string)
 }
 
 /** Copies everything, and fails before it opens a partition. */
-const almost = (servers: Servers, options?: Options) => failing(servers, (request) => marks("open", request), options)
+const copyWithoutOpening = (servers: Servers, options?: Options) =>
+  failing(servers, (request) => marks("open", request), options)
 
 const reopen = (servers: Servers) => Move.cancel({ from: servers.layer("old") })
 
@@ -117,27 +118,27 @@ describe("the targets", () => {
 
   test("are refused if an application has written between the check and their closing", function* (servers) {
     yield* Effect.provide(Effect.void, servers.partitions(2).layer)
-    const { goOn, hasStalled, view } = servers.holding((request, name) => name === "1" && marks("closed", request))
+    const { proceed, hasStalled, view } = servers.holding((request, name) => name === "1" && marks("closed", request))
     const refusal = yield* Effect.forkChild(messageOf(copy(view)))
-    yield* Effect.all([hasStalled.await, servers.in("1", visits.add(1)), goOn.open])
+    yield* Effect.all([hasStalled.await, servers.in("1", visits.add(1)), proceed.open])
     assert.include(yield* Fiber.join(refusal), "has collections")
     // Partition 0 is closed now, as if the copy had been killed while it opened the others.
     assert.include(yield* messageOf(copy(servers)), "has collections")
   })
 
   test("are closed in order: partition 0 first", function* (servers) {
-    const { goOn, view } = servers.holding((request, name) => name === "0" && marks("closed", request))
+    const { proceed, view } = servers.holding((request, name) => name === "0" && marks("closed", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "1"), 1000)
-    yield* Effect.andThen(goOn.open, Fiber.join(fiber))
+    yield* Effect.andThen(proceed.open, Fiber.join(fiber))
     assert.isUndefined(marker)
   })
 
   test("are opened with partition 0 last, and their checkpoints are then deleted", function* (servers) {
-    const { goOn, view } = servers.holding((request, name) => name === "1" && marks("open", request))
+    const { proceed, view } = servers.holding((request, name) => name === "1" && marks("open", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "0"), 1000)
-    yield* Effect.andThen(goOn.open, Fiber.join(fiber))
+    yield* Effect.andThen(proceed.open, Fiber.join(fiber))
     assert.isDefined(marker!.filledBy)
     assert.isEmpty(yield* servers.cells("0", (tx) => tx.range(checkpoints)))
   })
@@ -180,10 +181,10 @@ describe("a second run", () => {
   test("notices a changed value although the number of entries is the same", function* (servers) {
     for (const account of accounts) {
       yield* Effect.all([
-        almost(servers),
+        copyWithoutOpening(servers),
         reopen(servers),
         servers.in("old", balances.set(account, 7)),
-        almost(servers)
+        copyWithoutOpening(servers)
       ])
       assert.deepStrictEqual(
         yield* entriesIn(servers),
@@ -194,7 +195,7 @@ describe("a second run", () => {
 
   test("does not trust the checkpoint of a collection that was being cleared", function* (servers) {
     const change = (balance: number) => Effect.andThen(reopen(servers), servers.in("old", balances.set(1, balance)))
-    yield* Effect.andThen(almost(servers), change(7))
+    yield* Effect.andThen(copyWithoutOpening(servers), change(7))
     const cleared = new Set<string>()
     const isAfterClear = (request: CommitRequest, name: string) => {
       if (writesTo(checkpoints.start, request)) return cleared.has(name)
@@ -225,7 +226,7 @@ describe("a second run", () => {
 
   test("keeps the outcomes of calls, and removes collections that are now in `leave`", function* (servers) {
     const calls = localMap("weft.calls")
-    yield* Effect.all([servers.in("old", calls.set("a", "1 done")), almost(servers)])
+    yield* Effect.all([servers.in("old", calls.set("a", "1 done")), copyWithoutOpening(servers)])
     assert.deepStrictEqual(yield* copy(servers, { leave: ["balances", "unknown"] }), { copied: {}, left: ["balances"] })
     assert.isEmpty(yield* entriesIn(servers))
     assert.deepStrictEqual(yield* servers.in("1", calls.values()), ["1 done"])

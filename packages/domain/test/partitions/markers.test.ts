@@ -83,9 +83,9 @@ describe("a start", () => {
   })
 
   test("succeeds if a concurrent start marks partition 0 after this one found it empty", function* (servers) {
-    const { goOn, hasStalled, view } = servers.holding((request) => writesTo(partitionMarker, request))
+    const { proceed, hasStalled, view } = servers.holding((request) => writesTo(partitionMarker, request))
     const late = yield* Effect.forkChild(startOn(view, "01"))
-    yield* Effect.all([hasStalled.await, startOn(servers, "01"), goOn.open, Fiber.join(late)])
+    yield* Effect.all([hasStalled.await, startOn(servers, "01"), proceed.open, Fiber.join(late)])
     yield* startOn(servers, "01")
   })
 })

@@ -185,7 +185,7 @@ it("a unique index is refused, unless it says that it holds within a partition",
   ))
 
 /** One collection of each kind without keys. */
-const wholesOf = (partitionBy: (() => number) | "local" | undefined) => ({
+const keylessOf = (partitionBy: (() => number) | "local" | undefined) => ({
   list: DList.make("list", { value: Int, partitionBy }),
   ref: DRef.make("ref", { value: Int, initial: 0, partitionBy }),
   doc: DDoc.make("doc", { value: Schema.Struct({ n: Int }), initial: { n: 0 }, partitionBy }),
@@ -196,9 +196,9 @@ const wholesOf = (partitionBy: (() => number) | "local" | undefined) => ({
   topic: DTopic.make("topic", { value: Int, partitionBy })
 })
 
-type Wholes = ReturnType<typeof wholesOf>
+type Keyless = ReturnType<typeof keylessOf>
 
-const writesOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Wholes): ReadonlyArray<Call> => [
+const writesOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Keyless): ReadonlyArray<Call> => [
   list.append(1),
   ref.update((n) => n + 1),
   doc.at("n").set(1),
@@ -210,7 +210,7 @@ const writesOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Whol
 ]
 
 /** Calls that would wait forever, or behave as if the collection were empty. */
-const readsOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Wholes): ReadonlyArray<Call> => [
+const readsOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Keyless): ReadonlyArray<Call> => [
   list.values(),
   doc.get,
   bytes.size,
@@ -233,9 +233,9 @@ for (const isInMemory of [false, true])
       () =>
         Effect.gen(function* () {
           const refused = [
-            [wholesOf(() => foreign), /The collection "\w+" belongs to partition 1, but this is partition 0/],
-            [wholesOf(undefined), /does not say in which partition it lives/],
-            [wholesOf(() => 0.5), /The key of a partition must be/]
+            [keylessOf(() => foreign), /The collection "\w+" belongs to partition 1, but this is partition 0/],
+            [keylessOf(undefined), /does not say in which partition it lives/],
+            [keylessOf(() => 0.5), /The key of a partition must be/]
           ] as const
           for (const [wholes, message] of refused) {
             // That a handle is open in another store says nothing about this one.
@@ -245,7 +245,7 @@ for (const isInMemory of [false, true])
               assert.match(yield* refusalOf(call), message)
           }
           assert.deepStrictEqual(yield* Catalog.names, [])
-          yield* Effect.all([...writesOf(wholesOf(() => own)), ...writesOf(wholesOf("local"))])
+          yield* Effect.all([...writesOf(keylessOf(() => own)), ...writesOf(keylessOf("local"))])
         }),
       isInMemory
     ))
@@ -253,7 +253,7 @@ for (const isInMemory of [false, true])
 it("a misplaced collection can be exported, checked, migrated, read and dropped, but not imported", () =>
   inPartition((unchecked) =>
     Effect.gen(function* () {
-      const wholes = wholesOf(() => foreign)
+      const wholes = keylessOf(() => foreign)
       const all = Object.values(wholes)
       const importOf = (lines: ReadonlyArray<string>) =>
         Stream.runDrain(Archive.import(all, Stream.fromIterable(lines), { replace: true }))
@@ -285,7 +285,7 @@ const start = (collections: ReadonlyArray<{ readonly name: string }>) =>
 
 it("check and migrate succeed in all partitions for a collection that has data only in its home", () => {
   const servers = new Servers()
-  const wholes = wholesOf(() => foreign)
+  const wholes = keylessOf(() => foreign)
   const all = Object.values(wholes)
   const migrations = [Migrations.migration(Schema.Struct({ n: Int }), ({ n }) => ({ m: n }))]
   const doc = DDoc.make("doc", {
@@ -311,12 +311,12 @@ it("check and migrate succeed in all partitions for a collection that has data o
 it("a check names a collection that has data outside its home, until that is emptied or dropped", () =>
   inPartition(() =>
     Effect.gen(function* () {
-      const [local, all] = [wholesOf("local"), Object.values(wholesOf(() => foreign))]
+      const [local, all] = [keylessOf("local"), Object.values(keylessOf(() => foreign))]
       const named = Effect.map(errorsOf(all), (errors) => errors.map(({ collection }) => collection))
       yield* Effect.all(writesOf(local))
       assert.deepStrictEqual(yield* named, Object.keys(local))
       for (const { message } of yield* errorsOf(all)) assert.include(message, "has data, but it belongs to partition 1")
-      assert.deepStrictEqual(yield* errorsOf([local.list, wholesOf(() => own).ref]), [])
+      assert.deepStrictEqual(yield* errorsOf([local.list, keylessOf(() => own).ref]), [])
       yield* start(all)
 
       const { bytes, counter, list, queue, ref, topic, urgent } = local
@@ -331,8 +331,8 @@ it("a check names a collection that has data outside its home, until that is emp
 it("layerCheck fails for a collection that has no home", () =>
   inPartition(() =>
     Effect.gen(function* () {
-      assert.include(yield* refusalOf(start([wholesOf(undefined).list])), "does not say in which partition")
-      assert.match(yield* refusalOf(start([wholesOf(() => 0.5).list])), /has no partition.*whole number/)
+      assert.include(yield* refusalOf(start([keylessOf(undefined).list])), "does not say in which partition")
+      assert.match(yield* refusalOf(start([keylessOf(() => 0.5).list])), /has no partition.*whole number/)
     })
   ))
 

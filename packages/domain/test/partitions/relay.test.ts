@@ -92,10 +92,10 @@ test("the job of a slow transaction arrives after its commit", function* (server
 })
 
 test("a relay still delivers after its sender has released the lock around `send`", function* (servers) {
-  const { goOn, view } = servers.holding(isArrival)
+  const { proceed, view } = servers.holding(isArrival)
   const { at, send } = yield* start(view)
   yield* at(0, Lock.write("/a").withLock(send("")))
-  yield* Effect.delay(goOn.open, 100)
+  yield* Effect.delay(proceed.open, 100)
   assert.strictEqual(yield* waitingIn(servers), 1)
   assert.deepStrictEqual(yield* servers.cells("0", (tx) => cells.oldest(tx)), [])
 })
@@ -106,39 +106,39 @@ describe("a relay that stalls before it delivers its batch", () => {
 
   /** Sends a job, whose relay stalls before the commit in the target. Returns an effect that resumes it. */
   const sendLate = Effect.fnUntraced(function* <A>(servers: Servers, queue: DJobs.DJobs<A>, value: A) {
-    const { goOn, hasStalled, view } = servers.holding(isArrival)
+    const { proceed, hasStalled, view } = servers.holding(isArrival)
     const { at, Shards } = yield* start(view)
     yield* Effect.andThen(at(0, Shards.send(queue, { index: 1 }, value)), hasStalled.await)
-    return { goOn: Effect.delay(goOn.open, 100) }
+    return { proceed: Effect.delay(proceed.open, 100) }
   })
 
   test("does not duplicate a job that another relay has delivered", function* (servers) {
-    const { goOn } = yield* sendLate(servers, jobs, "late")
-    yield* Effect.andThen((yield* start(servers)).send("early"), goOn)
+    const { proceed } = yield* sendLate(servers, jobs, "late")
+    yield* Effect.andThen((yield* start(servers)).send("early"), proceed)
     assert.strictEqual(yield* waitingIn(servers), 2)
   })
 
   test("delivers no job twice, although a third source has sent since", function* (servers) {
     const { at, send, Shards } = yield* start(servers)
     const fromThird = Effect.delay(at(2, Shards.send(jobs, { index: 1 }, "third")), 100)
-    const { goOn, hasStalled, view } = servers.holding(
+    const { proceed, hasStalled, view } = servers.holding(
       (request, name) =>
         name === "0" && request.writes.some((each) => each._tag === "Delete" && each.key.startsWith(cells.jobs))
     )
     yield* Effect.andThen((yield* start(view)).send("arrived, but not removed"), hasStalled.await)
-    yield* Effect.all([fromThird, Effect.delay(send("next"), 100), Effect.delay(goOn.open, 100)])
+    yield* Effect.all([fromThird, Effect.delay(send("next"), 100), Effect.delay(proceed.open, 100)])
     assert.strictEqual(yield* waitingIn(servers), 3)
   })
 
   test("delivers a job that a relay with an older Schema has skipped", function* (servers) {
-    const { goOn } = yield* sendLate(servers, newer, { n: 1, note: "new" })
+    const { proceed } = yield* sendLate(servers, newer, { n: 1, note: "new" })
     const { at, Shards } = yield* start(servers)
-    yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), goOn)
+    yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), proceed)
     assert.strictEqual((yield* Effect.delay(servers.in("1", newer.counts), 200)).waiting, 2)
   })
 
   test("delivers no job twice if another relay has since skipped a whole batch", function* (servers) {
-    const { goOn } = yield* sendLate(servers, newer, { n: 1 })
+    const { proceed } = yield* sendLate(servers, newer, { n: 1 })
     const outbox = yield* outboxOf(newer)
     const { at, Shards } = yield* start(servers)
     yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), Effect.sleep(100))
@@ -153,26 +153,26 @@ describe("a relay that stalls before it delivers its batch", () => {
       ),
       200
     )
-    yield* goOn
+    yield* proceed
     assert.strictEqual((yield* Effect.delay(servers.in("1", newer.counts), 200)).waiting, 3)
   })
 
   test("retries immediately after a failover of the target", function* (servers) {
-    const { goOn } = yield* sendLate(servers, jobs, "late")
-    yield* Effect.andThen(servers.failOver("1"), goOn)
+    const { proceed } = yield* sendLate(servers, jobs, "late")
+    yield* Effect.andThen(servers.failOver("1"), proceed)
     assert.strictEqual(yield* waitingIn(servers), 1)
   })
 
   test("adds nothing once a restore has marked the target", function* (servers) {
     let arrivals = 0
     // The first arrival opens the queue, which checks the marker, too.
-    const { goOn, hasStalled, view } = servers.holding((request) => isArrival(request) && ++arrivals === 2)
+    const { proceed, hasStalled, view } = servers.holding((request) => isArrival(request) && ++arrivals === 2)
     const { send } = yield* start(view)
     yield* Effect.all([send("first"), Effect.delay(send("late"), 100), hasStalled.await])
     const receipt = servers.cells("1", (tx) => tx.versionOf(cells.receiptKey(0)))
     const before = yield* receipt
     yield* servers.cells("1", (tx) => tx.set(restoreMarker, fromCounter(1)))
-    yield* goOn.open
+    yield* proceed.open
     assert.strictEqual(yield* Effect.delay(receipt, 200), before)
   })
 })

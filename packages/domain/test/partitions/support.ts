@@ -61,16 +61,16 @@ export class Servers {
     return view
   }
 
-  /** The same stores, for a process whose chosen commits wait for `goOn` before they are sent. */
+  /** The same stores, for a process whose chosen commits wait for `proceed` before they are sent. */
   holding(isHeld: (request: CommitRequest, name: string) => boolean) {
-    const [hasStalled, goOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const [hasStalled, proceed] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
     const view = this.through((store, name) => ({
       commit: (requests) =>
         requests.some((each) => isHeld(each, name))
-          ? Effect.andThen(Effect.andThen(hasStalled.open, goOn.await), store.commit(requests))
+          ? Effect.andThen(Effect.andThen(hasStalled.open, proceed.await), store.commit(requests))
           : store.commit(requests)
     }))
-    return { view, hasStalled, goOn }
+    return { view, hasStalled, proceed }
   }
 
   /** Begins a new epoch in a store, as a failover does. */

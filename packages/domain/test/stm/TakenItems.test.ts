@@ -66,7 +66,7 @@ const contents = Effect.all([
   Effect.all([map.size, indexed.size, set.size, queue.size, other.size, ref.get, counter.get])
 ])
 
-const together = (...steps: Array<Work>) => Tx.transact(Effect.all(steps))
+const inOneTransaction = (...steps: Array<Work>) => Tx.transact(Effect.all(steps))
 const failing = (work: Work) => Effect.ignore(Tx.transact(Effect.andThen(work, Effect.fail("no"))))
 
 const writes: Record<string, Work> = {
@@ -86,14 +86,14 @@ const writes: Record<string, Work> = {
 
 const staying = Object.entries(writes).flatMap(([name, write]): Array<[string, Work]> => [
   [name, write],
-  [`${name} before a take`, together(write, queue.take)]
+  [`${name} before a take`, inOneTransaction(write, queue.take)]
 ])
 
 it.each<[string, Work]>([
   ...staying,
-  ["a write after a take", together(queue.take, counter.add(5))],
-  ["a write in a branch after a take", together(queue.take, together(counter.add(5)))],
-  ["a take in a branch after a write", together(counter.add(5), together(queue.take))],
+  ["a write after a take", inOneTransaction(queue.take, counter.add(5))],
+  ["a write in a branch after a take", inOneTransaction(queue.take, inOneTransaction(counter.add(5)))],
+  ["a take in a branch after a write", inOneTransaction(counter.add(5), inOneTransaction(queue.take))],
   ["a take with an onCommit", Tx.transact(Effect.andThen(queue.take, Tx.onCommit(Effect.void)))]
 ])("an interrupted commit is preserved: %s", async (_, work) => {
   let expected: unknown
@@ -108,10 +108,24 @@ it.each<[string, Work]>([
 
 it.each(
   Object.entries<Work>({
-    "of several collections": together(map.takeFirst(), indexed.takeFirst(), set.takeFirst(), queue.take, other.poll),
-    "in branches": together(queue.take, together(queue.take, together(other.take)), together(map.get(1))),
-    "together with a branch that has failed": together(failing(counter.add(1)), queue.take, failing(other.take)),
-    "together with the removal of an absent key": together(queue.take, map.remove(7))
+    "of several collections": inOneTransaction(
+      map.takeFirst(),
+      indexed.takeFirst(),
+      set.takeFirst(),
+      queue.take,
+      other.poll
+    ),
+    "in branches": inOneTransaction(
+      queue.take,
+      inOneTransaction(queue.take, inOneTransaction(other.take)),
+      inOneTransaction(map.get(1))
+    ),
+    "together with a branch that has failed": inOneTransaction(
+      failing(counter.add(1)),
+      queue.take,
+      failing(other.take)
+    ),
+    "together with the removal of an absent key": inOneTransaction(queue.take, map.remove(7))
   })
 )("interrupted takes are requeued: %s", (_, work) =>
   play(function* (interrupt) {
@@ -125,7 +139,7 @@ it("a take is requeued although another operation of its transaction has failed 
   play(function* (interrupt) {
     const unique = DMap.indexed("unique", { ...numbers, indexes: { value: { ...byValue, unique: true } } })
     const refused = Effect.flip(unique.setMany([2, 3].map((key) => [key, 7] as const)))
-    yield* Effect.all([fill, unique.set(1, 1), interrupt(together(refused, queue.take, refused))])
+    yield* Effect.all([fill, unique.set(1, 1), interrupt(inOneTransaction(refused, queue.take, refused))])
     expect(yield* queue.values()).toEqual([1, 2])
   }))
 
@@ -133,14 +147,14 @@ it.each(
   Object.entries<Work>({
     "removed an expired item of a queue": other.take,
     "removed an expired entry of a map": map.takeFirst(),
-    "updated an index": together(other.take, indexed.by.value.keys())
+    "updated an index": inOneTransaction(other.take, indexed.by.value.keys())
   })
 )("a take is requeued although Weft has %s in its commit", (_, work) =>
   play(function* (interrupt, elsewhere) {
     const life = { timeToLive: 100 }
     yield* Effect.andThen(fill, other.clear)
     // This process would remove its own items as soon as they expire, and index its own entry immediately.
-    yield* elsewhere(together(other.offer(1, life), other.offer(2), map.set(0, 0, life)))
+    yield* elsewhere(inOneTransaction(other.offer(1, life), other.offer(2), map.set(0, 0, life)))
     yield* elsewhere(DMap.make("indexed", numbers).set(2, 2))
     yield* Effect.andThen(Effect.sleep(200), interrupt(work))
     expect(yield* Effect.all([other.values(), map.keys()])).toEqual([[2], [1]])
@@ -149,7 +163,7 @@ it.each(
 
 it("an entry whose key was set again is skipped, and the other items are requeued", () =>
   play(function* (interrupt) {
-    yield* Effect.andThen(fill, interrupt(together(map.takeFirst(), queue.take), map.set(1, 9)))
+    yield* Effect.andThen(fill, interrupt(inOneTransaction(map.takeFirst(), queue.take), map.set(1, 9)))
     expect(yield* Effect.all([map.entries(), map.size, queue.values()])).toEqual([[[1, 9]], 1, [1, 2]])
   }))
 
@@ -182,7 +196,7 @@ it("sizes, indexes and totals are right after each commit of a large requeue", (
       const all = Array.makeBy(12, (i) => "x".repeat(2_000 + i))
       for (const [i, text] of all.entries()) yield* Effect.all([texts.set(i, text), letters.offer(text)])
       const length = Effect.map((found: ReadonlyArray<unknown>) => found.length)
-      const counts = together(
+      const counts = inOneTransaction(
         length(letters.values()),
         length(texts.keys()),
         length(texts.by.any.keys()),
@@ -194,7 +208,7 @@ it("sizes, indexes and totals are right after each commit of a large requeue", (
       yield* counts
       const seen: Array<ReadonlyArray<unknown>> = []
       const look = Effect.map(counts, (found) => seen.push(found))
-      yield* interrupt(together(...all.flatMap(() => [texts.takeFirst(), letters.take])), look)
+      yield* interrupt(inOneTransaction(...all.flatMap(() => [texts.takeFirst(), letters.take])), look)
       expect(new Set(seen.map(String)).size).toBeGreaterThan(3)
       for (const found of seen) {
         const [items, entries] = found

@@ -74,15 +74,18 @@ const expectAscending = (got: ReadonlyArray<ReadonlyArray<number>>): void => {
 it.each([
   ["take", take, 5],
   ["process", process, 8]
-])("%s: one consumer needs no two-phase take, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
-  const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.twoPhaseTakes).toBe(0)
-  expect(many.conflicts).toBeLessThan(items.length / 10)
-  expect(many.callsPerItem).toBeLessThan(maxCalls)
-  expect(four.millis).toBeLessThan(one.millis / 1.5)
-  expect(many.millis).toBeLessThan(one.millis / 6)
-  expectAscending(many.got)
-})
+])(
+  "%s: one consumer needs no two-phase take, and 16 hardly conflict and take in order",
+  async (_, consume, maxCalls) => {
+    const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
+    expect(one.twoPhaseTakes).toBe(0)
+    expect(many.conflicts).toBeLessThan(items.length / 10)
+    expect(many.callsPerItem).toBeLessThan(maxCalls)
+    expect(four.millis).toBeLessThan(one.millis / 1.5)
+    expect(many.millis).toBeLessThan(one.millis / 6)
+    expectAscending(many.got)
+  }
+)
 
 it("two-phase takes go by priority, and by the order of offers within a priority", async () => {
   const priorities = Array.from({ length: items.length / 8 }, (_, i) => (i * 7) % (items.length / 8))

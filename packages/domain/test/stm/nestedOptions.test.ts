@@ -11,7 +11,7 @@ const note = DRef.make("note", { value: Schema.String, initial: "" })
 const orders = DQueue.make("orders", { value: Schema.String })
 
 /** A body whose first `conflicts` attempts have a conflict. */
-const losing = (elsewhere: Elsewhere, conflicts: number) => {
+const conflicting = (elsewhere: Elsewhere, conflicts: number) => {
   const counts = { runs: 0 }
   const body = Effect.gen(function* () {
     const before = yield* price.get
@@ -45,7 +45,12 @@ const rows = [
     last: Effect.never,
     ends: ["TransactionTimeout", 1, 5]
   },
-  { name: "the timeout fires in a wait", options: { timeout: 5_000 }, last: orders.take, ends: ["TransactionTimeout", 1, 5] },
+  {
+    name: "the timeout fires in a wait",
+    options: { timeout: 5_000 },
+    last: orders.take,
+    ends: ["TransactionTimeout", 1, 5]
+  },
   { name: "a retry within the timeout commits", options: { timeout: 5_000 }, conflicts: 1, ends: ["committed", 2, 0] }
 ]
 
@@ -53,7 +58,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
   describe.each([0, 1, 2])("inside %i transactions", (depth) => {
     it.each(rows)("$name", ({ ends, last = Effect.void, conflicts = 0, options }) =>
       runOn(storeKind, function* (elsewhere) {
-        const { body, counts } = losing(elsewhere, conflicts)
+        const { body, counts } = conflicting(elsewhere, conflicts)
         let call = Effect.tap(outcomeOf(Tx.transactWith(Effect.all([body, last]), options)), (text) => note.set(text))
         for (let n = 0; n < depth; n++) call = Tx.transact(call)
         const [time, outcome] = yield* Effect.timed(call)
@@ -65,7 +70,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
 
   it("a nested schedule replaces the default RetryPolicy, but not that of the outer transaction", () =>
     runOn(storeKind, function* (elsewhere) {
-      const nested = (conflicts = 2) => Tx.transactWith(losing(elsewhere, conflicts).body, { retry: twice })
+      const nested = (conflicts = 2) => Tx.transactWith(conflicting(elsewhere, conflicts).body, { retry: twice })
       const retry = RetryPolicy.times(0)
       expect(yield* outcomeOf(Effect.provide(Tx.transact(nested()), RetryPolicy.layer(retry)))).toBe("committed")
       // On a remote store, the key is hot and cached by now. So two attempts may end without a conflict.
@@ -96,7 +101,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
         return Effect.succeed((priority ?? turn)?.sharedKey !== undefined)
       })
       for (const escalate of [false, true]) {
-        const slow = Effect.delay(losing(elsewhere, 2).body, "200 millis")
+        const slow = Effect.delay(conflicting(elsewhere, 2).body, "200 millis")
         expect(yield* Tx.transact(Tx.transactWith(Effect.andThen(slow, stopsOthers), { escalate }))).toBe(escalate)
       }
     }))

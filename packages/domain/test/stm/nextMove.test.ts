@@ -48,7 +48,12 @@ it.for<[string, Strategy, Partial<Facts>, Move]>([
   ["three missed turns", "turn", { isHot, missedTurns: 3 }, "sharedPriority"],
   ["one missed turn if urgent", "turn", { isHot, missedTurns: 1, isUrgent }, "sharedPriority"],
   ["a body too long for a turn", "turn", { isHot, exceedsTurn: true }, "sharedPriority"],
-  ["a body that outlasts a turn, without `escalate`", "turn", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
+  [
+    "a body that outlasts a turn, without `escalate`",
+    "turn",
+    { isHot, exceedsTurn: true, limit: "localPriority" },
+    "queued"
+  ],
   ["a body that outlasts a turn, with SQL", "turn", { isHot, exceedsTurn: true, limit: "turn" }, "optimistic"],
   ["many missed turns with SQL", "turn", { isHot, missedTurns: 99, limit: "turn" }, "turn"],
   ["any conflicts of a yielding caller", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]

@@ -95,7 +95,10 @@ for (const { layer, name } of setups) {
     const test = (title: string, body: Effect.Effect<void, unknown, Store>) =>
       it(title, () => Effect.runPromise(Effect.provide(body, layer())))
 
-    test("a commit blocked by a priority continues when that ends", Effect.forEach(range(2, 62), endPriority, { discard: true }))
+    test(
+      "a commit blocked by a priority continues when that ends",
+      Effect.forEach(range(2, 62), endPriority, { discard: true })
+    )
 
     test(
       "an interrupted transaction leaves no priority cell",

@@ -33,7 +33,7 @@ let sequence = 0
 
 describe("retry policies", () => {
   /** A store that another engine writes to before each of our commits, so that we always conflict. */
-  const losing = (sync: boolean) => {
+  const alwaysConflicting = (sync: boolean) => {
     const inner = MemoryBackend.make()
     const backend = sync ? inner : later(inner)
     const body = Effect.gen(function* () {
@@ -48,7 +48,7 @@ describe("retry policies", () => {
   for (const sync of [true, false]) {
     const name = sync ? "in memory" : "answering later"
     it(`RetriesExhausted has the last conflict, ${name}`, async () => {
-      const { body, layer } = losing(sync)
+      const { body, layer } = alwaysConflicting(sync)
       const error = await Effect.runPromise(
         Effect.flip(Tx.transactWith(body, { retry: RetryPolicy.times(2), label: "loser" })).pipe(Effect.provide(layer))
       )
@@ -59,7 +59,7 @@ describe("retry policies", () => {
     })
 
     it(`a custom policy gets typed conflicts and can stop, ${name}`, async () => {
-      const { body, layer } = losing(sync)
+      const { body, layer } = alwaysConflicting(sync)
       const seen: Array<number> = []
       const program = Tx.transactWith(body, {
         retry: ($) =>

@@ -18,15 +18,15 @@ const delayed = (random: Prng, maxIterations: number): Layer.Layer<Backend> =>
   Layer.sync(Backend, () => {
     const { sync: _, ...backend } = MemoryBackend.make()
     const delay = Effect.suspend(() => Effect.repeat(Effect.yieldNow, { times: random.below(maxIterations) }))
-    const after = <A, E>(call: Effect.Effect<A, E>) =>
+    const withDelays = <A, E>(call: Effect.Effect<A, E>) =>
       Effect.andThen(
         delay,
         Effect.tap(call, () => delay)
       )
     return Backend.of({
       ...backend,
-      read: (request) => after(backend.read(request)),
-      commit: (requests) => after(backend.commit(requests))
+      read: (request) => withDelays(backend.read(request)),
+      commit: (requests) => withDelays(backend.commit(requests))
     })
   })
 

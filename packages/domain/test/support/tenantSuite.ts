@@ -79,13 +79,13 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
           const writes = [tickets.set("a", "a"), visits.add(1), mails.add("a"), tickets.get("a")].map(Effect.asVoid)
           yield* Effect.forEach([inAcme, inGlobex], (run) => run(Effect.all(writes)))
           yield* inAcme(tickets.setMany(Array.from({ length: 300 }, (_, i) => [`${i}`, "a"] as const)))
-          const [hasRead, goOn] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
-          const pause = Effect.andThen(Deferred.succeed(hasRead, undefined), Deferred.await(goOn))
+          const [hasRead, proceed] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+          const pause = Effect.andThen(Deferred.succeed(hasRead, undefined), Deferred.await(proceed))
           const slow = Tx.transact(Effect.all([tickets.get("none"), pause, tickets.set("late", "a")]))
           const paused = yield* Effect.forkChild(Effect.flip(inAcme(slow)))
           yield* Deferred.await(hasRead)
           yield* Orgs.remove("acme")
-          yield* Deferred.succeed(goOn, undefined)
+          yield* Deferred.succeed(proceed, undefined)
           expect(yield* Fiber.join(paused)).toMatchObject(noSuchTenant)
           for (const write of writes) expect(yield* Effect.flip(inAcme(write))).toMatchObject(noSuchTenant)
           yield* inGlobex(Effect.all(writes))

@@ -157,13 +157,17 @@ describe("get", () => {
 describe("the marker", () => {
   test("stops a second tenant from creating, opening or removing the same store", (backend) =>
     Effect.gen(function* () {
-      const slip = () => backend("a")
+      const sameStore = () => backend("a")
       yield* Effect.forEach(["a", "b"], classOn(backend).create)
-      for (const call of [classOn(slip).create("c"), classOn(slip).remove("b"), openElsewhere(slip, "b")])
+      for (const call of [
+        classOn(sameStore).create("c"),
+        classOn(sameStore).remove("b"),
+        openElsewhere(sameStore, "b")
+      ])
         expect(yield* messageOf(call)).toContain('belongs to the tenant "a"')
-      expect(yield* Effect.flip(classOn(slip).remove("c"))).toMatchObject(noSuchTenant)
+      expect(yield* Effect.flip(classOn(sameStore).remove("c"))).toMatchObject(noSuchTenant)
       yield* Effect.flip(classOn(() => wrapped(MemoryBackend.make(), () => unavailable("down"))).create("c"))
-      expect(yield* messageOf(classOn(slip).remove("c"))).toContain('belongs to the tenant "a"')
+      expect(yield* messageOf(classOn(sameStore).remove("c"))).toContain('belongs to the tenant "a"')
       expect(
         yield* messageOf(
           classOn(backend, "Staging")

@@ -6,7 +6,7 @@ import { Effect, Exit, Layer, Option, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import { DJobs, DMap, Tx } from "../../src/index.ts"
-import { nextWork, putOff } from "../../src/tenants/nextWork.ts"
+import { nextWork, markStuck } from "../../src/tenants/nextWork.ts"
 import { keysIn } from "../support/tenantSuite.ts"
 import { directory, type Fleet, seconds, Shared, simulate, wakeUps } from "./Fleet.ts"
 
@@ -139,7 +139,7 @@ describe("the list of open tenants", () => {
 
 describe("the next work", () => {
   const next = Effect.map(Tx.transact(nextWork), (all) => all.map((it) => [it.queue, Math.round(it.inMillis / 1000)]))
-  const putOffFirst = Effect.flatMap(Tx.transact(nextWork), ([first]) => putOff(first!))
+  const putOffFirst = Effect.flatMap(Tx.transact(nextWork), ([first]) => markStuck(first!))
 
   test("is that of the earliest queue", function* (fleet) {
     yield* fleet.directly("a")(Effect.all([jobs.add(0, { delay: 20_000 }), other.add(0, { delay: 10_000 })]))

@@ -1,3 +1,4 @@
+/** `Situations` fails a simulation whose fixed seeds never reach a case that it is meant to cover. */
 import { expect, it } from "vitest"
 import { Situations } from "../support/Situations.ts"
 

@@ -67,7 +67,7 @@ export const ageLaws: ReadonlyArray<Law> = [
       assert.ok(yield* canResume(yield* forget(context, 2 * day), start))
     })
   ),
-  ageLaw("older commits go a few at a time, and the last 256 stay", (context) =>
+  ageLaw("older commits are truncated a few at a time, and the last 256 stay", (context) =>
     Effect.gen(function* () {
       const client = new Client(context.store, "one")
       const early = yield* write(client, day, 2)
@@ -77,7 +77,7 @@ export const ageLaws: ReadonlyArray<Law> = [
       yield* expectShortLog(yield* forget(context, 2 * day + 1))
     })
   ),
-  ageLaw("the commits of a clock that has jumped ahead don't keep the log long", (context) =>
+  ageLaw("commits with a time in the far future don't prevent the log's truncation", (context) =>
     Effect.gen(function* () {
       const client = new Client(context.store, "one")
       yield* write(client, day, 1)

@@ -120,51 +120,49 @@ export const channelLaws: ReadonlyArray<Law> = [
       })
     )
   ),
-  law(
-    "streams of any ranges that begin and end between commits each have their part of every commit",
-    ({ scale, seed, store }) =>
-      Effect.gen(function* () {
-        const draw = new Prng(seed)
-        const client = new Client(store, "one")
-        const write = () => ({
-          writes: Array.from({ length: draw.between(1, 4) }, () =>
-            draw.chance(0.2) ? deleteKey(draw.pick(keys)) : set(draw.pick(keys), `${draw.below(1000)}`)
-          )
-        })
-        for (let round = 0; round < 8 * scale; round++) {
-          const begin = yield* versionOf(store)
-          const streams = []
-          for (let step = 0; step < 4; step++) {
-            const from = draw.chance(0.3) ? begin : yield* versionOf(store)
-            const ranges = Array.from({ length: draw.between(1, 3) }, () => draw.pick(parts))
-            const request = {
-              from,
-              ranges,
-              values: draw.pick([false, "before", true] as const),
-              progress: draw.chance(0.3) || undefined
-            }
-            // The last commit of a round sets all keys. Some streams end before it.
-            const found = store.changes(request).pipe(
-              Stream.filter((change) => change._tag !== "Progress"),
-              Stream.takeUntil((change) => change._tag === "Gap" || change.atMillis === 1),
-              Stream.take(draw.chance(0.3) ? 1 : Number.MAX_SAFE_INTEGER),
-              Stream.runCollect
-            )
-            streams.push({ request, fiber: yield* Effect.forkChild(found) })
-            yield* client.commit(...Array.from({ length: draw.between(1, 2) }, write))
-          }
-          yield* client.commit({ writes: keys.map((key) => set(key, "last")), atMillis: 1 })
-          const all = yield* changesUpTo(store, begin, yield* versionOf(store))
-          for (const { fiber, request } of streams) {
-            const expected = all.slice(request.from - begin).flatMap((change) => wanted(change, request))
-            const found = yield* Fiber.join(fiber)
-            const isWhole = found.length > 1
-            assert.deepEqual(found.map(commitToArray), (isWhole ? expected : expected.slice(0, 1)).map(commitToArray))
-          }
-        }
+  law("streams that open and close between commits each get every change in their ranges", ({ scale, seed, store }) =>
+    Effect.gen(function* () {
+      const draw = new Prng(seed)
+      const client = new Client(store, "one")
+      const write = () => ({
+        writes: Array.from({ length: draw.between(1, 4) }, () =>
+          draw.chance(0.2) ? deleteKey(draw.pick(keys)) : set(draw.pick(keys), `${draw.below(1000)}`)
+        )
       })
+      for (let round = 0; round < 8 * scale; round++) {
+        const begin = yield* versionOf(store)
+        const streams = []
+        for (let step = 0; step < 4; step++) {
+          const from = draw.chance(0.3) ? begin : yield* versionOf(store)
+          const ranges = Array.from({ length: draw.between(1, 3) }, () => draw.pick(parts))
+          const request = {
+            from,
+            ranges,
+            values: draw.pick([false, "before", true] as const),
+            progress: draw.chance(0.3) || undefined
+          }
+          // The last commit of a round sets all keys. Some streams end before it.
+          const found = store.changes(request).pipe(
+            Stream.filter((change) => change._tag !== "Progress"),
+            Stream.takeUntil((change) => change._tag === "Gap" || change.atMillis === 1),
+            Stream.take(draw.chance(0.3) ? 1 : Number.MAX_SAFE_INTEGER),
+            Stream.runCollect
+          )
+          streams.push({ request, fiber: yield* Effect.forkChild(found) })
+          yield* client.commit(...Array.from({ length: draw.between(1, 2) }, write))
+        }
+        yield* client.commit({ writes: keys.map((key) => set(key, "last")), atMillis: 1 })
+        const all = yield* changesUpTo(store, begin, yield* versionOf(store))
+        for (const { fiber, request } of streams) {
+          const expected = all.slice(request.from - begin).flatMap((change) => wanted(change, request))
+          const found = yield* Fiber.join(fiber)
+          const isWhole = found.length > 1
+          assert.deepEqual(found.map(commitToArray), (isWhole ? expected : expected.slice(0, 1)).map(commitToArray))
+        }
+      }
+    })
   ),
-  law("a commit in very many followed collections arrives whole", ({ store }) =>
+  law("a commit in very many subscribed collections arrives whole", ({ store }) =>
     Effect.scoped(
       Effect.gen(function* () {
         const client = new Client(store, "one")

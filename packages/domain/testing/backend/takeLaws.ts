@@ -55,7 +55,7 @@ export const takeLaws: ReadonlyArray<Law> = [
       )
     })
   ),
-  law("a stream of only the target of a take has the moved value", ({ store }) =>
+  law("a stream that covers only the target of a take reports the moved value", ({ store }) =>
     Effect.gen(function* () {
       const [from, to] = [encode(["waiting"]), encode(["active"])]
       const client = new Client(store, "one")
@@ -108,7 +108,7 @@ export const takeLaws: ReadonlyArray<Law> = [
       assert.equal(yield* versionOf(store), version)
     })
   ),
-  law("a counter that is taken aside and back reports its sum, and stays a counter", ({ store }) =>
+  law("a counter that takes move away and back reports its sum, and stays a counter", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       yield* client.write(add("c", 5))

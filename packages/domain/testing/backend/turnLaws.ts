@@ -81,7 +81,7 @@ export const turnLaws: ReadonlyArray<Law> = [
       })
   },
   {
-    name: "a request that does not obey turns commits during one, and the holder's reads are validated as ever",
+    name: "a request that does not obey turns commits during one, and the holder's reads are still validated",
     skip,
     run: ({ store }) =>
       Effect.gen(function* () {
@@ -137,7 +137,7 @@ export const turnLaws: ReadonlyArray<Law> = [
       )
   },
   {
-    name: "a client has a turn for each turn number, and a batch or a read ends only those that it names",
+    name: "a client can hold several numbered turns, and a batch or a read ends only those that it names",
     skip,
     run: ({ store }) =>
       Effect.gen(function* () {

@@ -95,7 +95,7 @@ export const counterLaws: ReadonlyArray<Law> = [
       assert.deepEqual(mixed.map(sumsOf), ["Refused", "Refused", "Conflict", [3]])
     })
   ),
-  law("concurrent additions of 1 each get another sum", ({ store }) =>
+  law("concurrent additions of 1 each get a distinct sum", ({ store }) =>
     Effect.gen(function* () {
       const clients = Array.from({ length: 8 }, (_, i) => new Client(store, `c${i}`))
       const replies = yield* Effect.forEach(clients, (client) => client.commitOne({ writes: [add("n", 1)] }), {
@@ -145,7 +145,7 @@ export const counterLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n"), [Number.MAX_SAFE_INTEGER - 1])
     })
   ),
-  law("a count adds its delta and the absent keys of its next sets and deletions", ({ store }) =>
+  law("a count adds its delta, plus 1 for each absent key among its next sets and deletions", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       yield* client.write(set("a", "1"), set("d", "1"))

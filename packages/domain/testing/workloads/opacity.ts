@@ -34,7 +34,7 @@ interface Observations {
 type TransactionPart = Effect.Effect<void, StoreError | Aborted, Store | Transaction>
 
 /** The names of the accounts and their twins. */
-export const accountKeys = (space: string, i: number): { readonly account: string; readonly twin: string } => ({
+const accountKeys = (space: string, i: number): { readonly account: string; readonly twin: string } => ({
   account: `${space}/a${i}`,
   twin: `${space}/t${i}`
 })

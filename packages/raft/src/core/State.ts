@@ -300,7 +300,7 @@ export class State {
 }
 
 /** True until the log records that the cluster's identity is committed. Nothing else may be appended before that. */
-export const isBeingBorn = (s: State): boolean => {
+export const isIdentityPending = (s: State): boolean => {
   const { lineage } = s.configurations.inForce.configuration
   return lineage !== undefined && lineage.absent === undefined
 }

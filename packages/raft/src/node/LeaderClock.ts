@@ -31,7 +31,7 @@ export class LeaderClock {
   }
 
   /** Returns a network that adds this node's time to its replies, and notes its requests. */
-  around(net: NetPort): NetPort {
+  wrapNet(net: NetPort): NetPort {
     return {
       flush: () => net.flush(),
       send: (message) => {

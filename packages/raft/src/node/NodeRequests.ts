@@ -162,18 +162,18 @@ export class NodeRequests {
    * election. It never lasts longer than `leaderWaitTimeout`.
    */
   private readonly backoff: Effect.Effect<void> = Effect.callback((resume) => {
-    const forget = (): void => {
+    const cleanUp = (): void => {
       clearTimeout(timer)
       this.waiting.delete(end)
     }
     const end = (): void => {
-      forget()
+      cleanUp()
       resume(Effect.void)
     }
     const ticks = this.driver.raft.leader === undefined ? leaderlessTicks : 1
     const timer = setTimeout(end, Math.min(this.options.tickMillis * ticks, this.options.leaderWaitMillis))
     this.waiting.add(end)
-    return Effect.sync(forget)
+    return Effect.sync(cleanUp)
   })
 
   /** Call it when this node knows a new leader. */

@@ -65,7 +65,7 @@ export class PeerFinder {
    * The addresses of the members as another node has reported them. They are used while this node still copies the log,
    * because its part of the log may have older ones.
    */
-  private told: AddressBook = {}
+  private reportedAddresses: AddressBook = {}
   private readonly asking = new Set<string>()
   /** Whether this node has decided to cast no vote. The core learns that only in its next cycle. */
   private hasAbstained = false
@@ -133,7 +133,7 @@ export class PeerFinder {
     const { members, refuse } = this.options
     const refusal = (isStarting: boolean): string | undefined =>
       refusalOf({ self: this.profile, others: this.seenWithin(freshMillis), members, isStarting })
-    const watch = Effect.suspend(() => (this.isComplete ? Effect.void : this.askAll())).pipe(
+    const watch = Effect.suspend(() => (this.hasNothingToAsk ? Effect.void : this.askAll())).pipe(
       Effect.map(() => {
         const why = this.sightings.size === 0 ? undefined : refusal(false)
         if (why === undefined) this.reportFounding()
@@ -166,9 +166,9 @@ export class PeerFinder {
   }
 
   /** Gives the transport all addresses at which each member may be. Call it after each change of the members. */
-  connect(told = this.told): void {
-    this.told = told
-    const book = this.profile.abstains ? { ...this.stored, ...told } : this.stored
+  connect(reportedAddresses = this.reportedAddresses): void {
+    this.reportedAddresses = reportedAddresses
+    const book = this.profile.abstains ? { ...this.stored, ...reportedAddresses } : this.stored
     const entries = Object.entries(book).map(([id, address]) => {
       if (this.moved.get(id) === addressIn(this.stored, id)) this.moved.delete(id)
       const all = [this.moved.get(id), address, addressIn(this.options.members, id)]
@@ -231,7 +231,7 @@ export class PeerFinder {
    * Whether there is nothing left to ask. After a recovery this stays false until all lost nodes have returned. The
    * node keeps calling them, so that they learn of the recovery and don't run on as a second cluster.
    */
-  private get isComplete(): boolean {
+  private get hasNothingToAsk(): boolean {
     const { id, leader, lineage } = this.driver.raft
     const others = Object.keys(this.stored).filter((one) => one !== id)
     if (leader === undefined || lineage?.absent?.length !== 0 || this.problems.length > 0) return false

@@ -75,7 +75,7 @@ interface StopOptions {
 }
 
 /** Ends the driver. Returns the effect that saves its last snapshot, if the state machine wants one. */
-export const stopInOrder = Effect.fnUntraced(function* (
+export const stopGracefully = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
   { machine, stopSnapshotMillis, tickMillis, warn }: StopOptions

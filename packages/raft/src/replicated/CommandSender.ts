@@ -134,7 +134,7 @@ export class CommandSender {
     // All fibers that are due now add their commands first.
     queueMicrotask(() => {
       this.scheduled = false
-      while (this.waiting.size > 0 && this.hasRoom()) this.sendEntry(this.takeCalls())
+      while (this.waiting.size > 0 && this.canSend()) this.sendEntry(this.takeCalls())
     })
   }
 
@@ -142,7 +142,7 @@ export class CommandSender {
    * Whether another entry may be sent now. Until this sender has a session and the cluster has a declaration, only one
    * entry is in flight, because sending it sets up both (`prepare`).
    */
-  private hasRoom(): boolean {
+  private canSend(): boolean {
     if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sent.size === 0
     const { nextSequence, openSequences } = this.session
     const [oldest = nextSequence] = openSequences

@@ -39,7 +39,7 @@ interface Check {
   own?: Digests
 }
 
-const cure =
+const advice =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
   "The Schema of the state has to be deterministic, too. " +
   "Then stop the node with the wrong state, call `compact` on the leader, and start the node with an empty log"
@@ -214,13 +214,13 @@ export class DigestChecks {
     if (winner !== undefined && !isSame(winner, own)) {
       this.isWrong = true
       return driver.fail(
-        new Error(`${differs} at log entry ${index}, and the majority agrees. It no longer responds. ${cure}`)
+        new Error(`${differs} at log entry ${index}, and the majority agrees. It no longer responds. ${advice}`)
       )
     }
     if (winner === undefined && !isFinal && reports.length < voters.length) return
     const problem =
       winner === undefined && others.length > 0
-        ? `${differs}, and no majority agrees. The nodes continue, and may return different results. ${cure}`
+        ? `${differs}, and no majority agrees. The nodes continue, and may return different results. ${advice}`
         : undefined
     if (problem !== undefined && problem !== this.problem) warn(problem)
     this.problem = problem

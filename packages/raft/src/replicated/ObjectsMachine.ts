@@ -119,7 +119,7 @@ export class ObjectsMachine implements StateMachine {
 
   /** Whether the declaration of the cluster has all that a command of this process uses. */
   accepts(command: EncodedCommand): boolean {
-    return this.agreement.isOwnAgreed || this.lackOf(this.agreement.agreed, command) === undefined
+    return this.agreement.isOwnAgreed || this.missingPart(this.agreement.agreed, command) === undefined
   }
 
   /** Names the members that can't read a command of this process, and what each of them lacks. */
@@ -127,12 +127,12 @@ export class ObjectsMachine implements StateMachine {
     return members.flatMap((member) => {
       const declaration = this.agreement.announced.get(member)
       if (declaration === undefined) return [`member "${member}" has not announced its release yet`]
-      const lack = this.lackOf(declaration, command)
+      const lack = this.missingPart(declaration, command)
       return lack === undefined ? [] : [`member "${member}" does not know ${lack}`]
     })
   }
 
-  private lackOf(declaration: Declaration | undefined, { name, payload }: EncodedCommand): string | undefined {
+  private missingPart(declaration: Declaration | undefined, { name, payload }: EncodedCommand): string | undefined {
     const text = Buffer.from(name).toString()
     const known = this.programCommands.get(text)!
     const declared = commandIn(declaration, known)

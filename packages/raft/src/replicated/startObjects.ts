@@ -95,7 +95,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
     bestEffort: senderOf((command, session) => Effect.as(node.append(command, session), noBytes))
   }
   /** Fails if the state of this node is known to be wrong. */
-  const requirePermission = Effect.suspend(() => (checks.isWrong ? node.stopped : Effect.void))
+  const requireCorrectState = Effect.suspend(() => (checks.isWrong ? node.stopped : Effect.void))
   const changes = (object: string) =>
     Stream.callback<unknown, RaftError>(
       (queue) => {
@@ -108,7 +108,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
           }),
           () => Effect.sync(() => instance.watchers.delete(offer))
         )
-        return Queue.into(Effect.all([requirePermission, watch, node.stopped], { discard: true }), queue)
+        return Queue.into(Effect.all([requireCorrectState, watch, node.stopped], { discard: true }), queue)
       },
       // Keep only the newest state. Each buffered state could hold its own copy of a large array.
       { bufferSize: 1, strategy: "sliding" }
@@ -122,7 +122,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
     /** Waits until the states are recent enough. A local read has no error type, so a wrong state is a defect. */
     read: (consistency: "linearizable" | "leased" | "local") =>
       consistency === "local"
-        ? Effect.orDie(requirePermission)
+        ? Effect.orDie(requireCorrectState)
         : node.read(consistency === "leased" ? "lease" : "readIndex")
   }
 })

@@ -75,7 +75,7 @@ const areDisjoint = (a: AST, b: AST, side: Side): boolean => {
  * Whether the checks of the union's member at `at` must stay. They must if, without them, this member would accept
  * values that belong to another member, in decoding or in encoding.
  */
-const decides = (union: SchemaAST.Union, at: number): boolean =>
+const needsChecks = (union: SchemaAST.Union, at: number): boolean =>
   [decoded, encoded].some((side) => {
     const own = alternativesOf(union.types[at]!, side)
     return union.types.some((type, other) => {
@@ -109,7 +109,7 @@ const partsOf = (ast: AST): object | undefined => {
       }
     }
     case "Union":
-      return { types: ast.types.map((type, at) => (decides(ast, at) ? type : strip(type))) }
+      return { types: ast.types.map((type, at) => (needsChecks(ast, at) ? type : strip(type))) }
     case "Declaration":
       return { typeParameters: ast.typeParameters.map(strip) }
     case "Suspend":

@@ -8,7 +8,10 @@ import type { Message, RaftOptions } from "../../src/core/Types.ts"
 import { ScenarioNode } from "../support/scenario/Node.ts"
 
 /** Nodes with names of one letter. `lists` has the first members of each. */
-const site = (lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" }, options: Partial<RaftOptions> = {}) => {
+const makeCluster = (
+  lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" },
+  options: Partial<RaftOptions> = {}
+) => {
   const queue: Array<Message> = []
   const away = new Set<string>()
   const nodes = Object.entries(lists).map(([id, list], at) => {
@@ -49,7 +52,7 @@ const site = (lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" }, 
 
 describe("founding", () => {
   it("waits for the last of the first members, and needs only a majority afterwards", () => {
-    const { assertOneCluster, away, leaders, run } = site()
+    const { assertOneCluster, away, leaders, run } = makeCluster()
     away.add("c")
     run()
     assert.isEmpty(leaders())
@@ -62,7 +65,7 @@ describe("founding", () => {
   })
 
   it("needs only a majority with the option `founding: majority`", () => {
-    const { assertOneCluster, away, leaders, run } = site(undefined, { founding: "majority" })
+    const { assertOneCluster, away, leaders, run } = makeCluster(undefined, { founding: "majority" })
     away.add("c")
     run()
     assert.lengthOf(leaders(), 1)
@@ -72,7 +75,7 @@ describe("founding", () => {
   })
 
   it("is not repeated by two nodes that have lost their disks", () => {
-    const { away, identities, leaders, restart, run } = site()
+    const { away, identities, leaders, restart, run } = makeCluster()
     run()
     const [identity] = identities()
     away.add("a")
@@ -88,7 +91,7 @@ describe("founding", () => {
   it.each(["kept", "lost"] as const)("ends in one cluster if a founder restarts at any step, its disk %s", (disk) => {
     for (const victim of ["a", "b", "c"]) {
       for (let messages = 0; messages < 30; messages++) {
-        const { assertOneCluster, restart, run } = site()
+        const { assertOneCluster, restart, run } = makeCluster()
         run(messages)
         restart(victim, disk)
         run()
@@ -98,7 +101,7 @@ describe("founding", () => {
   })
 
   it.each(["all", "majority"] as const)("elects no leader if the member lists differ (founding: %s)", (founding) => {
-    const { leaders, run } = site({ a: "ab", b: "abc", c: "bc" }, { founding })
+    const { leaders, run } = makeCluster({ a: "ab", b: "abc", c: "bc" }, { founding })
     run()
     assert.isEmpty(leaders())
   })

@@ -185,7 +185,7 @@ describe("a callback that throws", () => {
 
 describe("a state machine", () => {
   /** Returns or throws whatever `results` has for a command. */
-  class Odd extends Words {
+  class Misbehaving extends Words {
     static results: Record<string, () => unknown> = {
       nothing: () => undefined,
       length: () => 2 ** 40,
@@ -200,18 +200,18 @@ describe("a state machine", () => {
       }
     }
     override apply(bytes: Uint8Array): Uint8Array {
-      const result = Odd.results[Buffer.from(bytes).toString()]
+      const result = Misbehaving.results[Buffer.from(bytes).toString()]
       return result === undefined ? super.apply(bytes) : (result() as Uint8Array)
     }
   }
 
   it("that returns or throws anything fails only that command, the same on all nodes", () => {
-    const cluster = new Cluster(() => new Odd())
+    const cluster = new Cluster(() => new Misbehaving())
     const leader = cluster.leader!
     const opened = cluster.propose(leader, command("", { kind: "openSession" }))
     assert(opened?._tag === "Applied" && opened.applied._tag === "SessionOpened")
     const { session } = opened.applied
-    for (const [at, name] of Object.keys(Odd.results).entries()) {
+    for (const [at, name] of Object.keys(Misbehaving.results).entries()) {
       const outcome = cluster.propose(leader, command(name, { session, sequence: at + 1 }))
       assert(outcome?._tag === "Applied" && outcome.applied._tag === "Failed", name)
       assert.isTrue(outcome.applied.message.isWellFormed())
@@ -222,18 +222,18 @@ describe("a state machine", () => {
   })
 
   it("whose snapshot fails does not stop its node, which tries again later", () => {
-    class Moody extends Words {
+    class FailingSnapshots extends Words {
       static works = false
       override snapshot(): Uint8Array | Iterable<Uint8Array> {
-        if (!Moody.works) throw new Error("no snapshot today")
+        if (!FailingSnapshots.works) throw new Error("no snapshot today")
         return super.snapshot()
       }
     }
-    const cluster = new Cluster<StateMachine>(() => new Moody(), { snapshotEntries: 3 })
+    const cluster = new Cluster<StateMachine>(() => new FailingSnapshots(), { snapshotEntries: 3 })
     for (let at = 0; at < 5; at++) cluster.propose(cluster.leader!, command(`${at}`))
     assert.isAbove(cluster.thrown.length, 0)
     assert.deepStrictEqual([cluster.fatal, cluster.leader!.raft.snapshotIndex], [[], 0])
-    Moody.works = true
+    FailingSnapshots.works = true
     cluster.tick(15)
     assert.isAbove(cluster.leader!.raft.snapshotIndex, 0)
   })

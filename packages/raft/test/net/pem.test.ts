@@ -1,3 +1,4 @@
+/** Tests how a Raft node reads and compares PEM certificates. */
 import { X509Certificate } from "node:crypto"
 import { expect, it } from "vitest"
 import { expiryOf } from "../../src/net/pem.ts"

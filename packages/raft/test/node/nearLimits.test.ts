@@ -1,3 +1,4 @@
+/** A Raft node warns before it runs out of memory, and before its certificate expires. */
 import { Clock, Effect, Logger, Metric, Schedule } from "effect"
 import { expect, it } from "vitest"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"

@@ -1,3 +1,4 @@
+/** Tests how a Raft node measures its memory and finds its limits, in real processes. */
 import { execFileSync } from "node:child_process"
 import { join } from "node:path"
 import { getHeapStatistics } from "node:v8"

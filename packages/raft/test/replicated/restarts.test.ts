@@ -46,18 +46,20 @@ describe("a release that changes a function", () => {
     }).pipe(ignoringStalls)
   )
 
-  it.live.each(["has lost its log", "has missed the commands"])("does not rerun old commands on a node that %s", (how) =>
-    Effect.gen(function* () {
-      const transport = new LocalNetwork()
-      const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5 }))
-      const [old] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(accountWith(1)))
-      yield* Effect.andThen(old!.objects.account.read(), c!.stop)
-      yield* Effect.replicateEffect(old!.objects.account.pay(10), 10)
-      yield* Effect.all([a!.stop, b!.stop], { concurrency: 2 })
-      const third = how === "has lost its log" ? yield* restartable("c", transport, { tickInterval: 5 }) : c!
-      const next = yield* Effect.forEach([a!, b!, third], ({ start }) => start(accountWith(5)))
-      assert.deepStrictEqual(yield* Effect.forEach(next, ({ objects }) => objects.account.read()), [890, 890, 890])
-    }).pipe(ignoringStalls)
+  it.live.each(["has lost its log", "has missed the commands"])(
+    "does not rerun old commands on a node that %s",
+    (how) =>
+      Effect.gen(function* () {
+        const transport = new LocalNetwork()
+        const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5 }))
+        const [old] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(accountWith(1)))
+        yield* Effect.andThen(old!.objects.account.read(), c!.stop)
+        yield* Effect.replicateEffect(old!.objects.account.pay(10), 10)
+        yield* Effect.all([a!.stop, b!.stop], { concurrency: 2 })
+        const third = how === "has lost its log" ? yield* restartable("c", transport, { tickInterval: 5 }) : c!
+        const next = yield* Effect.forEach([a!, b!, third], ({ start }) => start(accountWith(5)))
+        assert.deepStrictEqual(yield* Effect.forEach(next, ({ objects }) => objects.account.read()), [890, 890, 890])
+      }).pipe(ignoringStalls)
   )
 
   it.live("does not start after a crash, and saves nothing of the state that it has computed", () =>

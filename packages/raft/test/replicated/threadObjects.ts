@@ -1,4 +1,4 @@
-/** The objects that `places.test.ts` and its thread share. */
+/** The objects that `ReplicatedThread.test.ts` and its thread share. */
 import { Schema } from "effect"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"

@@ -80,11 +80,11 @@ const inRanges = (restored: Restored, index: number): boolean =>
 const acknowledged: ReadonlyArray<Entry> = [...entries(1, 27), ...entries(28, 35, 2), ...entries(36, 46, 3)]
 
 /** Compares what a corrupted log restores with what was acknowledged. */
-const validate = (found: Restored, truth: Restored): void => {
-  assert.deepEqual(found.hardState, truth.hardState)
-  assert.deepEqual(found.tail, truth.tail)
+const validate = (found: Restored, expected: Restored): void => {
+  assert.deepEqual(found.hardState, expected.hardState)
+  assert.deepEqual(found.tail, expected.tail)
   // The snapshot may be lost if the log that it covers is not. If its description is restored, it must be correct.
-  if (found.snapshot !== undefined) assert.deepEqual(found.snapshot, truth.snapshot)
+  if (found.snapshot !== undefined) assert.deepEqual(found.snapshot, expected.snapshot)
   const byIndex = new Map(found.entries.map((entry) => [entry.index, entry]))
   for (const entry of acknowledged) {
     const here = byIndex.get(entry.index)
@@ -94,7 +94,7 @@ const validate = (found: Restored, truth: Restored): void => {
     assert.notEqual(here !== undefined, inRanges(found, entry.index), `entry ${entry.index}: either there or reported`)
   }
   assert.deepEqual(Array.from(byIndex.keys()), [], "nothing is there that was not acknowledged")
-  const last = truth.tail!.index
+  const last = expected.tail!.index
   assert.ok(found.corrupted.every(({ from, to }) => from <= to && from > 0 && to <= last))
 }
 
@@ -122,7 +122,12 @@ interface Tally {
 }
 
 /** Corrupts a copy of `from`, opens it, and checks the result. */
-const strike = (from: string, truth: Restored, corruption: (copy: string) => string, tally: Tally): void => {
+const corruptAndCheck = (
+  from: string,
+  expected: Restored,
+  corruption: (copy: string) => string,
+  tally: Tally
+): void => {
   const copy = path.join(directory, "struck")
   for (const name of fs.readdirSync(directory)) if (name.startsWith("struck")) fs.rmSync(path.join(directory, name))
   copyLog(from, copy)
@@ -130,7 +135,7 @@ const strike = (from: string, truth: Restored, corruption: (copy: string) => str
   try {
     const log = openInline({ path: copy })
     log.close(() => {})
-    validate(log.restored, truth)
+    validate(log.restored, expected)
     if (log.restored.corrupted.length === 0 && !log.restored.snapshotCorrupted) tally.unharmed++
     else tally.reported++
     repair(copy, log.restored)
@@ -151,19 +156,18 @@ const fileOf = (random: SeededRandom, log: string): string => {
   return files[random.below(files.length)]!
 }
 
-/** The used part of a file. SQLite's first 100 bytes are corrupted as often as all the rest of their page. */
 const offsetIn = (random: SeededRandom, bytes: Buffer): number => random.below(bytes.length)
 
 it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { timeout: 300_000 }, () => {
   const file = path.join(directory, "log")
-  const truth = build(file)
+  const expected = build(file)
   const random = new SeededRandom(seed, "flip")
   const tally: Tally = { unharmed: 0, reported: 0, refused: {} }
   for (let times = 0; times < (isFullScale ? 20_000 : 400); times++) {
     const from = times % 2 === 0 ? file : `${file}-open`
-    strike(
+    corruptAndCheck(
       from,
-      truth,
+      expected,
       (copy) => {
         const suffix = fileOf(random, copy)
         const bytes = fs.readFileSync(copy + suffix)
@@ -182,14 +186,14 @@ it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { 
 
 it(`a zeroed or exchanged block is reported or refused, never silent (${replay})`, { timeout: 300_000 }, () => {
   const file = path.join(directory, "log")
-  const truth = build(file)
+  const expected = build(file)
   const random = new SeededRandom(seed, "block")
   const tally: Tally = { unharmed: 0, reported: 0, refused: {} }
   for (let times = 0; times < (isFullScale ? 5000 : 150); times++) {
     const from = times % 2 === 0 ? file : `${file}-open`
-    strike(
+    corruptAndCheck(
       from,
-      truth,
+      expected,
       (copy) => {
         const suffix = fileOf(random, copy)
         const bytes = fs.readFileSync(copy + suffix)
@@ -210,7 +214,7 @@ it(`a zeroed or exchanged block is reported or refused, never silent (${replay})
 
 it("a truncated file is reported or refused, never silent", () => {
   const file = path.join(directory, "log")
-  const truth = build(file)
+  const expected = build(file)
   const tally: Tally = { unharmed: 0, reported: 0, refused: {} }
   for (const suffix of ["", "-wal"]) {
     const { size } = fs.statSync(`${file}-open${suffix}`)
@@ -219,8 +223,8 @@ it("a truncated file is reported or refused, never silent", () => {
         fs.truncateSync(copy + suffix, kept)
         return `${suffix} cut to ${kept}`
       }
-      strike(`${file}-open`, truth, corruption, tally)
-      if (suffix === "") strike(file, truth, corruption, tally)
+      corruptAndCheck(`${file}-open`, expected, corruption, tally)
+      if (suffix === "") corruptAndCheck(file, expected, corruption, tally)
     }
   }
   console.log(`cut files: ${JSON.stringify(tally)}`)
@@ -229,7 +233,7 @@ it("a truncated file is reported or refused, never silent", () => {
 
 it("the head or its copy is enough to recover vote and log", () => {
   const file = path.join(directory, "log")
-  const truth = build(file)
+  const expected = build(file)
   for (const table of ["head", "head_copy"]) {
     const copy = path.join(directory, table)
     copyLog(file, copy)
@@ -238,8 +242,8 @@ it("the head or its copy is enough to recover vote and log", () => {
     database.close()
     const log = openInline({ path: copy })
     log.close(() => {})
-    assert.deepEqual(log.restored.hardState, truth.hardState)
-    sameRestored(log.restored, truth)
+    assert.deepEqual(log.restored.hardState, expected.hardState)
+    sameRestored(log.restored, expected)
   }
 })
 
@@ -259,8 +263,8 @@ it("the copy of the head is enough, although snapshots were made since it was wr
     // The last write deletes what is obsolete.
     for (const index of [21, 22, 23]) runNow(log, persist({ entries: entries(index, index), compactTo: 12 }))
     log.close(() => {})
-    const truth = openInline({ path: file })
-    truth.close(() => {})
+    const expected = openInline({ path: file })
+    expected.close(() => {})
     const database = new DatabaseSync(file)
     database.exec("UPDATE head SET body = zeroblob(200)")
     database.close()
@@ -268,11 +272,14 @@ it("the copy of the head is enough, although snapshots were made since it was wr
     fs.rmSync(`${file}-alone-ack`)
     for (const copy of [file, `${file}-alone`]) {
       const { restored } = openInline({ path: copy })
-      assert.deepEqual([restored.hardState, restored.snapshot], [truth.restored.hardState, truth.restored.snapshot])
-      assert.deepEqual([restored.corrupted, restored.tail], [[], truth.restored.tail])
+      assert.deepEqual(
+        [restored.hardState, restored.snapshot],
+        [expected.restored.hardState, expected.restored.snapshot]
+      )
+      assert.deepEqual([restored.corrupted, restored.tail], [[], expected.restored.tail])
       sameEntries(
         restored.entries.filter(({ index }) => index > 12),
-        truth.restored.entries
+        expected.restored.entries
       )
     }
   }
@@ -300,8 +307,8 @@ it("an old copy of the file with the current ack file is reported as lost entrie
     assert.deepEqual(tail, whole.restored.tail)
     assert.ok(corrupted.length > 0)
     for (const entry of back.restored.entries) {
-      const truth = whole.restored.entries.find(({ index }) => index === entry.index)
-      if (truth !== undefined) sameEntries([entry], [truth])
+      const expected = whole.restored.entries.find(({ index }) => index === entry.index)
+      if (expected !== undefined) sameEntries([entry], [expected])
     }
   }
 })

@@ -35,7 +35,7 @@ beforeEach(() => (directory = temporaryDirectory()))
 afterEach(() => removeDirectory(directory))
 
 /** Opens a copy, reads its state, and closes it. */
-const look = (file: string): Restored => {
+const readState = (file: string): Restored => {
   const log = openInline({ path: file })
   log.close(() => {})
   return log.restored
@@ -57,7 +57,7 @@ const stateOf = (
   allowed: ReadonlyArray<number>,
   what: string
 ): number => {
-  const restored = look(file)
+  const restored = readState(file)
   const found = allowed.find((state) => states[state] !== undefined && equal(restored, states[state]))
   if (found === undefined) {
     sameRestored(restored, states[allowed[0]!]!)
@@ -113,8 +113,9 @@ it("a kill while a log is created leaves no log or an empty one", () => {
   }
   openInline({ path: live }, hookedPorts(copyAll)).close(() => {})
   expect(images).toBeGreaterThan(6)
-  const empty = look(live)
-  for (let image = 0; image < images; image++) sameRestored(look(path.join(directory, `at-${image}`, "new")), empty)
+  const empty = readState(live)
+  for (let image = 0; image < images; image++)
+    sameRestored(readState(path.join(directory, `at-${image}`, "new")), empty)
 })
 
 const sector = 512
@@ -237,7 +238,7 @@ it("a process killed while it writes through the worker thread loses no acknowle
       reported = Number(line)
       if (reported >= enough) child.kill("SIGKILL")
     }
-    const restored = look(file)
+    const restored = readState(file)
     const { term } = restored.hardState
     expect(term).toBeGreaterThanOrEqual(reported)
     expect(restored.entries.length).toBe(2 * term)

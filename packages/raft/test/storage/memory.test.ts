@@ -13,31 +13,31 @@ import {
 
 const manual = () => {
   const disk = new MemoryDisk("node-a", { sync: "manual" })
-  const answers: Array<string> = []
+  const results: Array<string> = []
   const log = disk.open()
   const write = (from: number, to: number): void =>
     log.persist([persistWork({ hardState: hardState(to), entries: entries(from, to) })], (result) =>
-      answers.push(Result.isSuccess(result) ? `${to}` : result.failure.reason._tag)
+      results.push(Result.isSuccess(result) ? `${to}` : result.failure.reason._tag)
     )
-  return { disk, answers, log, write }
+  return { disk, results, log, write }
 }
 
 describe("manual sync", () => {
   it("nothing is acknowledged before it is synced, and then in order", () => {
-    const { answers, disk, write } = manual()
+    const { results, disk, write } = manual()
     write(1, 2)
     write(3, 4)
     write(5, 6)
-    expect([answers, disk.pending, disk.pendingBytes]).toEqual([[], 3, 72])
+    expect([results, disk.pending, disk.pendingBytes]).toEqual([[], 3, 72])
     disk.sync(2)
-    expect([answers, disk.pending]).toEqual([["2", "4"], 1])
+    expect([results, disk.pending]).toEqual([["2", "4"], 1])
     disk.sync()
-    expect(answers).toEqual(["2", "4", "6"])
+    expect(results).toEqual(["2", "4", "6"])
   })
 
   it("a crash keeps a prefix of the calls in flight, and the old handle never calls back again", () => {
     for (let keep = 0; keep <= 3; keep++) {
-      const { answers, disk, log, write } = manual()
+      const { results, disk, log, write } = manual()
       write(1, 2)
       disk.sync()
       for (const from of [3, 5, 7]) write(from, from + 1)
@@ -45,30 +45,30 @@ describe("manual sync", () => {
       const { restored } = disk.open()
       sameEntries(restored.entries, entries(1, 2 + 2 * keep))
       expect(restored.hardState.term).toBe(2 + 2 * keep)
-      log.persist([persistWork({ entries: entries(9, 9) })], () => answers.push("late"))
+      log.persist([persistWork({ entries: entries(9, 9) })], () => results.push("late"))
       disk.sync()
-      expect(answers).toEqual(["2"])
+      expect(results).toEqual(["2"])
     }
   })
 
   it("the writes of one call become durable separately, and share one acknowledgement", () => {
-    const { answers, disk, log } = manual()
+    const { results, disk, log } = manual()
     log.persist([persistWork({ entries: entries(1, 1) }), persistWork({ entries: entries(2, 2) })], () =>
-      answers.push("both")
+      results.push("both")
     )
     disk.crash(1)
     sameEntries(disk.open().restored.entries, entries(1, 1))
-    expect(answers).toEqual([])
+    expect(results).toEqual([])
   })
 
   it("a full disk fails the write that does not fit, and ends the handle", () => {
-    const { answers, disk, write } = manual()
+    const { results, disk, write } = manual()
     disk.setMaxBytes(40)
     write(1, 2)
     write(3, 4)
     write(5, 5)
     disk.sync()
-    expect(answers).toEqual(["2", "IoFailed", "Ended"])
+    expect(results).toEqual(["2", "IoFailed", "Ended"])
   })
 
   it("what a snapshot has replaced leaves room for new entries", async () => {

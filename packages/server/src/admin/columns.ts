@@ -27,7 +27,7 @@ export const dateOf = (millis: number): string =>
   Math.abs(millis) <= 8.64e15 ? new Date(Math.floor(millis)).toISOString() : "never"
 
 /** Returns a value, or the beginning of its text if it is long. */
-export const cut = (json: Schema.Json): Schema.Json => {
+export const truncateJson = (json: Schema.Json): Schema.Json => {
   const text = typeof json === "string" ? json : JSON.stringify(json)
   return text.length <= maxCellLength ? json : `${text.slice(0, maxCellLength)}…`
 }
@@ -54,7 +54,7 @@ export const shapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.ba
 export const timeFieldsOf = (entry: Catalog.Entry): ReadonlyArray<string> => timeFieldsIn(shapeOf(entry))
 
 const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
-  isOfTime && typeof json === "number" ? dateOf(json) : cut(json)
+  isOfTime && typeof json === "number" ? dateOf(json) : truncateJson(json)
 
 /**
  * Returns the JSON of a key or a value with its times as strings, as tables show them. Converts the elements of tuples,

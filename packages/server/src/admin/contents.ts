@@ -10,7 +10,7 @@ import type * as Catalog from "@weft/domain/Catalog"
 import { InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part } from "@weft/domain/Key"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
-import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
+import { truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 import { holdersOf, type Listed, withHolders, type Work, workOfQueue } from "./work.ts"
@@ -107,7 +107,9 @@ const setSection = (entry: EntryOf<"DSet">): Section => ({
   rows: Effect.fnUntraced(function* ({ cursor }) {
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const found = (yield* entry.handle.values({ after, limit: limit + 1 })).map(toJsonBy(entry.key))
-    return pageOf(found.map((each) => ({ id: JSON.stringify(each), cells: { element: cut(each) }, fields: {} })))
+    return pageOf(
+      found.map((each) => ({ id: JSON.stringify(each), cells: { element: truncateJson(each) }, fields: {} }))
+    )
   }),
   remove: (id) => Effect.flatMap(keyOf(entry, id), entry.handle.remove)
 })
@@ -118,7 +120,7 @@ const countersSection = (entry: EntryOf<"DCounterByKey">): Section => ({
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const rows = (yield* entry.handle.entries({ after, limit: limit + 1 })).map(([stored, value]) => {
       const key = toJsonBy(entry.key)(stored)
-      return { id: JSON.stringify(key), cells: { key: cut(key) }, fields: { value } }
+      return { id: JSON.stringify(key), cells: { key: truncateJson(key) }, fields: { value } }
     })
     return pageOf(rows)
   }),
@@ -185,7 +187,7 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
 }
 
 export const spaceSections = (space: Work, holders: typeof holdersOf): ReadonlyArray<Section> =>
-  workSections(space, (tuple) => ({ tuple: cut(space.toJson(tuple)) }), holders)
+  workSections(space, (tuple) => ({ tuple: truncateJson(space.toJson(tuple)) }), holders)
 
 const queueSections = (
   entry: EntryOf<"DQueue" | "DPriorityQueue">,

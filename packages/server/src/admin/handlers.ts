@@ -32,7 +32,7 @@ import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
-import { collectionOf, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
+import { collectionOf, makeAdminReads, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, requireAccess, type Viewer, withoutPatterns } from "./Viewer.ts"
 import { holdersOf, workOfSpace } from "./work.ts"
 import { changeExecution, executionDetail, pageOf, shortened } from "./workflows.ts"
@@ -47,7 +47,7 @@ export const makeShared = Effect.fnUntraced(function* (file: string | undefined)
   const store = yield* Store
   // `Object.assign` keeps the type's name `AdminReads`. After a spread, the build would have to write the types of its
   // fields into the declaration file, which it can't.
-  return Object.assign(yield* makeInsight, {
+  return Object.assign(yield* makeAdminReads, {
     storeName: (yield* Backend).capabilities.name,
     storeProblems: Effect.zipWith(yield* healthOf(yield* watchWrites), diskProblems(file), ({ problems }, ofDisk) => [
       ...problems,

@@ -15,7 +15,7 @@ import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
 import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
-import { cut, fromId } from "./columns.ts"
+import { truncateJson, fromId } from "./columns.ts"
 import { filterOf, isSearch, type SomeJobs } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
 import { showStored } from "./secrets.ts"
@@ -122,7 +122,7 @@ export const jobsIn = Effect.fnUntraced(function* (
   const { jobs, ...page } = yield* which.list === "failing" && !isSearch(which)
     ? failingPage(queue, cursor)
     : matchingPage(queue, which, cursor)
-  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
+  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: truncateJson(row.value) }))
   return { ...page, jobs: rows } satisfies Responses.Jobs
 })
 
@@ -163,7 +163,7 @@ export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined
     schedules: found.slice(0, pageRows).map((each) => ({
       ...Struct.pick(each, ["id", "nextMillis", "lastJob", "skipped"]),
       times: textOfTimes(each.times),
-      value: Option.getOrUndefined(Option.map(each.value, (value) => cut(toJson(value))))
+      value: Option.getOrUndefined(Option.map(each.value, (value) => truncateJson(toJson(value))))
     })),
     next: found.length > pageRows ? found[pageRows - 1]!.id : undefined
   }))

@@ -32,7 +32,7 @@ interface Sighting {
   readonly heartbeat: number | undefined
   readonly sinceMillis: number
   /** Whether a heartbeat has arrived since the first poll. */
-  readonly hasMoved: boolean
+  readonly hasChanged: boolean
 }
 
 export interface LostWorkers {
@@ -50,10 +50,15 @@ export const watchWorkers: Effect.Effect<Read<LostWorkers>> = Effect.sync(() => 
     const seen = sessions.map(({ leaseMillis = usualLeaseMillis, session }) => {
       const [last, heartbeat] = [before.get(session), heartbeats.get(session)]
       const isSame = last !== undefined && last.heartbeat === heartbeat
-      const sighting = isSame ? last : { heartbeat, sinceMillis: now, hasMoved: last !== undefined }
+      const sighting = isSame ? last : { heartbeat, sinceMillis: now, hasChanged: last !== undefined }
       const maxSilenceMillis = silentLeases * leaseMillis
       const isDead = now - sighting.sinceMillis >= maxSilenceMillis
-      return { session, sighting, isDead, isDecided: isDead || sighting.hasMoved || maxSilenceMillis >= maxWaitMillis }
+      return {
+        session,
+        sighting,
+        isDead,
+        isDecided: isDead || sighting.hasChanged || maxSilenceMillis >= maxWaitMillis
+      }
     })
     before = new Map(seen.map(({ session, sighting }) => [session, sighting]))
     const dead = seen.filter(({ isDead }) => isDead)
@@ -69,8 +74,8 @@ export const watchWorkers: Effect.Effect<Read<LostWorkers>> = Effect.sync(() => 
  * For the command line, which has no earlier poll to compare with. Waits for a heartbeat of each process, which takes a
  * quarter of a lease if all are alive.
  */
-export const awaitWorkers: Read<LostWorkers> = Effect.flatMap(watchWorkers, (look) =>
-  Effect.repeat(look, {
+export const awaitWorkers: Read<LostWorkers> = Effect.flatMap(watchWorkers, (poll) =>
+  Effect.repeat(poll, {
     until: ({ isDecided }) => isDecided,
     schedule: Schedule.spaced(250),
     times: maxWaitMillis / 250

@@ -19,7 +19,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
-import { cut, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
+import { truncateJson, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
 import { type AnySchema, ownOf } from "./maps.ts"
 import { Reveal } from "./secrets.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
@@ -130,7 +130,7 @@ const readStoredIndex = (
     const read = entries.map(({ entryKey, indexKey }) => {
       // The cast is safe, because this key was decoded by the map's own key Schema.
       const at = entryKey as Part
-      const shown = cut(withDates(keyShape, toJsonBy(key)(indexKey)))
+      const shown = truncateJson(withDates(keyShape, toJsonBy(key)(indexKey)))
       const cells = hasChanged || fields === undefined ? { [`by ${name}`]: shown } : undefined
       return Effect.map(handle.results({ equals: at }), (found) => found.map(([key, value]) => ({ key, value, cells })))
     })
@@ -237,7 +237,7 @@ export const rowsOf = (map: OrderedMap, found: ReadonlyArray<Found>): ReadonlyAr
   const [keyJson, shownKey, fields] = [toJsonIn(context, entry.key), shownKeyBy(map), fieldsBy(entry)]
   return found.map(({ cells, key, value }) => ({
     id: JSON.stringify(keyJson(key)),
-    cells: { key: cut(shownKey(key)), ...cells },
+    cells: { key: truncateJson(shownKey(key)), ...cells },
     fields: fields(value)
   }))
 }

@@ -64,10 +64,10 @@ const textOf = (position: Position): string => JSON.stringify(position)
  * Whether an error says that an index lacks changes, or has an unreadable entry. That must not end the search, because
  * the later steps compare all entries anyway.
  */
-const isOfIndex = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
+const isIndexError = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
 
 /** Whether an error says that the text is not a valid key, being too long or NaN. A value may still contain it. */
-const isNoKey = ({ reason }: StoreError) =>
+const isInvalidKey = ({ reason }: StoreError) =>
   reason._tag === "InvalidInput" ||
   (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))
 
@@ -77,12 +77,12 @@ const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: B
   const order = yield* orderOf(map, by)
   const page: Read<FoundPage> = Effect.catchIf(
     pageIn(order, text, { cursor }),
-    (error) => cursor === undefined && isNoKey(error),
+    (error) => cursor === undefined && isInvalidKey(error),
     () => Effect.succeed(nothing)
   )
   const { found, next, warning } = yield* Effect.catchIf(
     page,
-    (error) => by !== "key" && isOfIndex(error),
+    (error) => by !== "key" && isIndexError(error),
     (): Effect.Effect<FoundPage> => {
       const warning = `The search skipped the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
       return Effect.succeed({ ...nothing, warning })

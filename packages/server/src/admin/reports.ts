@@ -13,7 +13,7 @@ import * as Histogram from "@weft/domain/core/reports/Histogram"
 import type { InspectHistory } from "@weft/domain/internal"
 import { maxRows } from "../protocol/operators/AdminResponses.ts"
 import type * as Responses from "../protocol/operators/ReportResponses.ts"
-import { curesOf, keyInWords } from "@weft/domain/core/keyNames"
+import { remediesOf, keyInWords } from "@weft/domain/core/keyNames"
 
 type History = InspectHistory.History
 
@@ -166,7 +166,7 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       return {
         key,
         collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
-        cures: curesOf(format(same[0]!.stored), kinds),
+        cures: remediesOf(format(same[0]!.stored), kinds),
         lost,
         lostByStep: history.steps.map((_, step) => lostIn(steps.get(step) ?? [])),
         losers: losers.sort((a, b) => b.lost - a.lost).slice(0, maxRows)

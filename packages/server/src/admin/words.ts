@@ -2,7 +2,7 @@
 import * as Duration from "effect/Duration"
 
 /** `1 job`, `1,200 jobs`. */
-export const some = (count: number, noun: string) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`
+export const plural = (count: number, noun: string) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`
 
 /** `1h 5m`. */
 export const minutes = (millis: number) => Duration.format(Duration.minutes(Math.floor(millis / 60_000)))

@@ -10,7 +10,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
 import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
-import { cut } from "./columns.ts"
+import { truncateJson } from "./columns.ts"
 import { attemptsOf, cursorOf, jobAt } from "./jobs.ts"
 import type { NameOf } from "./processes.ts"
 import { showStored } from "./secrets.ts"
@@ -90,7 +90,7 @@ export const causeFirst = (failure: string | undefined) => {
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }
 
-const cutIfAny = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : cut(json))
+const cutIfAny = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
 /** The dashboard gets only the beginnings of long values. */
 export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>

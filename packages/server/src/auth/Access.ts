@@ -214,7 +214,7 @@ export class Access {
     if (key.startsWith(reminders)) return this.mayRemind(key, value)
     if (isTicket(key)) return isCovered(this.tickets, onlyKey(key))
     if (!this.mayOpenSessions || !isCovered(this.sessions, onlyKey(key))) return false
-    if (key.startsWith(cleanup)) return this.mayLeave(key, value)
+    if (key.startsWith(cleanup)) return this.mayStoreCleanup(key, value)
     const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
     if (sid === undefined) return false
     if (key === Cells.existsKey(sid)) return Cells.existsOf(value) !== undefined
@@ -225,7 +225,7 @@ export class Access {
    * Whether the user may store this cleanup action, which another process may run later. It may if the action is
    * well-formed, and changes only cells that the user could change itself.
    */
-  mayLeave(key: Key, value: Value): boolean {
+  mayStoreCleanup(key: Key, value: Value): boolean {
     const checked = checkAction(value)
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
     const { action, prefixes } = checked

@@ -53,7 +53,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
    * Fails with `Unavailable` when `authenticate` itself has failed. The user is then not logged out, and its client
    * tries again.
    */
-  const broken = (why: unknown) =>
+  const checkFailed = (why: unknown) =>
     Effect.andThen(
       invalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
       Effect.fail(
@@ -66,14 +66,16 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
   const identityOf = (request: Request): Effect.Effect<Identity | undefined, Reason> =>
     Effect.suspend(() => login.authenticate(request) as Effect.Effect<Identity | undefined, unknown>).pipe(
       Effect.catch((error) =>
-        broken(StoreError.is(error) ? error : `it failed with ${nameOf(error)}. For an invalid login, return undefined`)
+        checkFailed(
+          StoreError.is(error) ? error : `it failed with ${nameOf(error)}. For an invalid login, return undefined`
+        )
       ),
-      Effect.catchDefect(broken),
+      Effect.catchDefect(checkFailed),
       Effect.flatMap(
         Effect.fnUntraced(function* (identity) {
           if (identity === undefined) return undefined
           if (!isIdentity(identity))
-            return yield* broken(
+            return yield* checkFailed(
               "its result needs a `user` of 1 to 256 characters, a number `expiresAtMillis`, and strings as `roles`"
             )
           const { expiresAtMillis } = identity
@@ -95,7 +97,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
     })
     const checked = yield* queue.run(address, check)
-    return Option.isSome(checked) ? checked.value : yield* broken("it timed out (handshakeTimeout)")
+    return Option.isSome(checked) ? checked.value : yield* checkFailed("it timed out (handshakeTimeout)")
   })
 
   return Effect.fnUntraced(function* (
@@ -115,10 +117,10 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
     if (identity === undefined) return endUserOf(login, identity)
     const again = Effect.suspend(() => queue.run(address, identityOf(requestOf(request, bearer))))
-    const holds = Effect.match(again, {
+    const isStillValid = Effect.match(again, {
       onFailure: () => false,
       onSuccess: (found) => isSame(identity, Option.getOrUndefined(found))
     })
-    return endUserOf(login, identity, confirmation(holds, yield* Effect.context()))
+    return endUserOf(login, identity, confirmation(isStillValid, yield* Effect.context()))
   })
 }

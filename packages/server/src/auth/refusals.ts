@@ -6,7 +6,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import type { Store } from "@weft/domain/Store"
-import { occasionally } from "./throttledLog.ts"
+import { throttledWarning } from "./throttledLog.ts"
 
 export interface Refusal {
   readonly what: "client" | "call" | "login"
@@ -46,13 +46,13 @@ const total = Metric.counter("weft_server_refusals_total", {
  * kind, so no kind hides another. Messages quote what clients have sent, so they are cut at `maxCharacters`.
  */
 export const refusals = ({ maxCharacters = 500, maxMessages = 1 } = {}): Refused => {
-  const kinds = new Map<string, { counter: Metric.Counter<number>; warn: ReturnType<typeof occasionally> }>()
+  const kinds = new Map<string, { counter: Metric.Counter<number>; warn: ReturnType<typeof throttledWarning> }>()
   return (refusal) => {
     const { message, reason, what, who } = refusal
     const name = `${what} ${reason}`
     const kind = kinds.get(name) ?? {
       counter: Metric.withAttributes(total, { what, reason }),
-      warn: occasionally(maxMessages)
+      warn: throttledWarning(maxMessages)
     }
     kinds.set(name, kind)
     const last = `${who === undefined ? "" : `${who}: `}${message}`.slice(0, maxCharacters)

@@ -23,20 +23,20 @@ export interface Problem {
   readonly advice: string
 }
 
-const makeOne = "Create one with `weft token create`"
+const createTokenAdvice = "Create one with `weft token create`"
 
 /** Returns why a server must not accept these tokens. */
 export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Problem | undefined => {
   for (const [identity, token] of tokensOf(identities)) {
     const [text, hash] = [Redacted.value(token), Redacted.value(Tokens.hash(token))]
     const subject = `A token of ${nameOf(identity)}`
-    if (text === "") return { danger: `A token is empty: that of ${nameOf(identity)}`, advice: makeOne }
+    if (text === "") return { danger: `A token is empty: that of ${nameOf(identity)}`, advice: createTokenAdvice }
     if (!/^sha256:[0-9a-f]{64}$/.test(hash))
-      return { danger: `${subject} starts like a hash, but the rest is not 64 hex digits`, advice: makeOne }
+      return { danger: `${subject} starts like a hash, but the rest is not 64 hex digits`, advice: createTokenAdvice }
     if (text.length < Tokens.minLength && !isLoopback(host))
       return {
         danger: `${subject} has fewer than ${Tokens.minLength} characters, so anyone who reaches ${host} could guess it`,
-        advice: makeOne
+        advice: createTokenAdvice
       }
   }
   return duplicateProblem(identities)
@@ -86,10 +86,10 @@ const problemOf = (options: Options): Problem | undefined => {
  * Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. Also if
  * no client could connect, or `admin` would have no effect.
  */
-export const checkSafety = (options: Options): Effect.Effect<void, StoreError> => refuseFor(problemOf(options))
+export const checkSafety = (options: Options): Effect.Effect<void, StoreError> => failIfProblem(problemOf(options))
 
 /** Fails with `Denied` if there is a problem. */
-export const refuseFor = (problem: Problem | undefined): Effect.Effect<void, StoreError> => {
+export const failIfProblem = (problem: Problem | undefined): Effect.Effect<void, StoreError> => {
   if (problem === undefined) return Effect.void
   const message = `${problem.danger}. The server was not started. ${problem.advice}`
   return Effect.fail(denied(message))

@@ -53,7 +53,8 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       const entry = all.get(user) ?? noPermissions
       if (!known.has(user)) known.set(user, new Access(user, entry))
       // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
-      if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
+      if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayStoreCleanup(key, value))
+        continue
       // The user may have been granted the permission since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
@@ -75,11 +76,11 @@ const enforcePermissions = Effect.flatMap(permissionsOfAll, (all) =>
   )
 )
 
-const always = <A, E>(work: Effect.Effect<A, E, Store>) =>
+const forkForever = <A, E>(work: Effect.Effect<A, E, Store>) =>
   Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(work, Schedule.spaced(retryMillis))))))
 
 /** Runs until the scope ends. */
 export const superviseUsers: Effect.Effect<void, never, Store | Scope.Scope> = Effect.all(
-  [always(onCall(Store)), always(setTokenOrigin), always(enforcePermissions)],
+  [forkForever(onCall(Store)), forkForever(setTokenOrigin), forkForever(enforcePermissions)],
   { discard: true }
 )

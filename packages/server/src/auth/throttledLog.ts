@@ -13,7 +13,7 @@ const intervalMillis = 10_000
  * Returns a rate-limited function that logs warnings. `textOf` gets the number of calls since the last logged one. Up
  * to `maxSubjects` warnings are logged in one interval, if each has a different `subject`.
  */
-export const occasionally = (maxSubjects = 1) => {
+export const throttledWarning = (maxSubjects = 1) => {
   let quietUntil = 0
   let count = 0
   const logged = new Set<string>()

@@ -229,10 +229,10 @@ const readableChanges = (
           ...(asked.length > 0 ? asked.flatMap((range) => partsWithin(access.readable, range)) : access.readable),
           { start: permissionsKey, end: prefixEnd(permissionsKey) }
         ]
-        let met = changedAt
+        let lastChange = changedAt
         const isUpToDate = (change: Change): boolean => {
           const isOfPermissions = change._tag === "Commit" && change.changes.some(({ key }) => key === permissionsKey)
-          if (isOfPermissions) met = change.version
+          if (isOfPermissions) lastChange = change.version
           return !isOfPermissions || change.version <= version
         }
         // Earlier permissions may have hidden changes since `from`. A client that keeps a snapshot or follows the queue
@@ -247,7 +247,7 @@ const readableChanges = (
           Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
           Stream.map((change) => withoutKey(change, permissionsKey)),
           Stream.prepend(gaps),
-          Stream.concat(Stream.suspend(() => changes({ ...request, from }, met)))
+          Stream.concat(Stream.suspend(() => changes({ ...request, from }, lastChange)))
         )
       })
     )

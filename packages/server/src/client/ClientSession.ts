@@ -198,7 +198,12 @@ export class ClientSession extends SessionEnd {
       const isLate = this.#now() - sentMillis > leaseMillis / 4
       if (!isLate) this.#confirm()
       const sinceMillis = isLate ? this.#now() : sentMillis
-      const renewals = new Renewals({ clock: this.connection.clock, leaseMillis, sinceMillis, asksAfterPause: false })
+      const renewals = new Renewals({
+        clock: this.connection.clock,
+        leaseMillis,
+        sinceMillis,
+        retriesAfterPause: false
+      })
       yield* Effect.forkChild(this.#stopWhenUnused)
       yield* renewals.run(this.#renew, isLate ? sinceMillis : undefined)
       this.abandon(unavailable(`no server responded to a renewal for ${leaseMillis} ms`))

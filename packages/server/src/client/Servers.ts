@@ -20,14 +20,14 @@ export interface Servers {
   /** Whether the present server has said that it has lost its store. */
   readonly hasLostStore: () => boolean
   /** Each of these is called when `hasLostStore` has changed. */
-  readonly onStoreNotice: Set<() => void>
+  readonly onStoreStatus: Set<() => void>
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
   /**
    * Why there is no connection, if the cause is not a network fault. An error: a server has refused the client.
    * `"moving"`: the client is changing to another connection, which is ready.
    */
-  readonly interruption: () => StoreError | "moving" | undefined
+  readonly disconnectReason: () => StoreError | "moving" | undefined
   /** Says that a call waits for a connection, so the next attempt must come soon. */
   readonly hurry: () => void
   /** Each of these is called when there is a new connection. */
@@ -46,9 +46,9 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     failoverMillis: () => undefined,
     reportsConnections: false,
     hasLostStore: () => false,
-    onStoreNotice: new Set(),
+    onStoreStatus: new Set(),
     isConnected: () => true,
-    interruption: () => undefined,
+    disconnectReason: () => undefined,
     hurry: () => {},
     onConnect: new Set(),
     onDisconnect: new Set(),

@@ -62,5 +62,5 @@ export const notInLayer = (tag: string, provided: ReadonlyArray<ApiIdentity>): S
 export const severalConnections = (tag: string, matching: ReadonlyArray<ApiIdentity>): StoreError =>
   notSent(tag, `it matches several clients: ${shown(matching)}. ${advice}`)
 
-export const ofOtherConnection = (tag: string): StoreError =>
+export const wrongConnectionError = (tag: string): StoreError =>
   notSent(tag, "this live client is for another API. Use Live.clientOf(query)")

@@ -84,9 +84,9 @@ class Batched {
     return (this.codecs ??= codecsOf(this.operation))
   }
 
-  noteOutcome(hasPaid: boolean): void {
-    if (!hasPaid) this.paused = this.nextPause
-    this.nextPause = Math.max(pauses.afterRefusal, Math.min(pauses.max, this.nextPause * (hasPaid ? 0.5 : 2)))
+  noteOutcome(wasWorthIt: boolean): void {
+    if (!wasWorthIt) this.paused = this.nextPause
+    this.nextPause = Math.max(pauses.afterRefusal, Math.min(pauses.max, this.nextPause * (wasWorthIt ? 0.5 : 2)))
   }
 }
 
@@ -156,7 +156,7 @@ class Batcher {
     const joined = of !== undefined && this.isBusy(of) && mayShare(fiber) ? this.join(of, payload, fiber) : undefined
     if (joined !== undefined) return joined
     const route = this.open.size === 0 ? undefined : this.sender.routes.get(tag)
-    if (route !== undefined && writes(route.mode)) this.cutShort(route.member)
+    if (route !== undefined && writes(route.mode)) this.flushEarly(route.member)
     return of === undefined ? this.sender.send(tag, payload, fiber) : this.alone(of, payload)
   }
 
@@ -194,7 +194,7 @@ class Batcher {
     return Effect.callback((resume) => {
       const last = this.open.get(of.lane)
       const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
-      if (!hasRoom) this.cutShort(of.lane)
+      if (!hasRoom) this.flushEarly(of.lane)
       // If that batch has failed immediately, its callers have continued, and may have begun another. This call
       // precedes it.
       if (!hasRoom && this.open.has(of.lane)) return resume(this.again(of, text))
@@ -231,7 +231,7 @@ class Batcher {
   }
 
   /** Sends the open batch of a lane, because a call must follow that can't join it. */
-  private cutShort(lane: string): void {
+  private flushEarly(lane: string): void {
     const batch = this.open.get(lane)
     if (batch?.calls.length === 1) batch.of.paused ||= pauses.afterOne
     this.flush(lane)
@@ -261,7 +261,7 @@ class Batcher {
 
   private positionOf(batch: Batch, payload: { calls: Array<string> }): BatchPosition {
     const { calls, length, of } = batch
-    let isUnwelcome = false
+    let isUnsupported = false
     const followsRefusal = () => of.refusals > batch.refusals
     return {
       tag: batchTag,
@@ -272,15 +272,15 @@ class Batcher {
         if (followsRefusal()) payload.calls = []
         // A server that accepts only batches of reads can still report the outcome of an earlier copy.
         const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
-        isUnwelcome = !mayAsk && !this.fits(of, length)
-        if (!isUnwelcome) return void (batch.wasSent = true)
+        isUnsupported = !mayAsk && !this.fits(of, length)
+        if (!isUnsupported) return void (batch.wasSent = true)
         // After a failover, an earlier copy may have taken effect. `retry.ts` knows whether one was lost.
         return batch.wasSent && !of.isRead ? Effect.die(`Unknown request tag: ${batchTag}`) : Effect.fail(batchRefused)
       },
       onRemove: (exit, number) => {
         if (Exit.isSuccess(exit)) return
         const error = Cause.squash(exit.cause)
-        if (!isBatchRefused(error) && !(isUnwelcome && StoreError.is(error) && !error.mayHaveTakenEffect)) return
+        if (!isBatchRefused(error) && !(isUnsupported && StoreError.is(error) && !error.mayHaveTakenEffect)) return
         if (!followsRefusal()) {
           of.refusals++
           of.noteOutcome(false)

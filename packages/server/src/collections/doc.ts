@@ -21,7 +21,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { isStill } from "./nondeterministic.ts"
+import { isUnchangedFrom } from "./nondeterministic.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 import { decodeNoticing, wouldDrop } from "./sentFields.ts"
 
@@ -144,7 +144,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       withPart(p, (doc, value) => {
         const current = () => Effect.map(doc.get, Option.fromUndefinedOr)
         const write = doc.update(() => value)
-        const isUnchanged = isStill(h.name, p.before, jsonOf(doc), (json) => parts.fromJson(doc.path, json))
+        const isUnchanged = isUnchangedFrom(h.name, p.before, jsonOf(doc), (json) => parts.fromJson(doc.path, json))
         return onlyIf(isUnchanged, parts.fieldsOf(p.path).guard(h.name, p, current, write))
       })
     ),

@@ -16,16 +16,16 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import {
-  alreadyEnded,
+  leaseEndedError,
   describeCause,
   exitWithinGrace,
   failIfInterruptedByItself,
   failUnlessGone,
   failWithoutDone,
-  isExplainedByLoss,
+  isCausedByLeaseLoss,
   LeaseLost,
   messageOf,
-  notAcknowledged,
+  leaseLostError,
   Owner,
   RemoteFailure,
   retryUnreadableMillis,
@@ -320,14 +320,17 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         () => retryingInOutages(calls.connection, calls.take(id, reader))
       )
       let mustPark = false
-      const tired = Effect.sync(() => {
+      const startParking = Effect.sync(() => {
         mustPark = true
         return Option.none<A>()
       })
       const limited =
         calls.park === undefined
           ? take
-          : Effect.timeoutOrElse(take, { duration: leasesUntilParking * session.leaseMillis, orElse: () => tired })
+          : Effect.timeoutOrElse(take, {
+              duration: leasesUntilParking * session.leaseMillis,
+              orElse: () => startParking
+            })
       const taken = yield* Effect.exit(restore(orIfLost(session.run(untilRetry(reader, limited)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
@@ -406,13 +409,13 @@ const confirm = <A, B>(
 export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<A, unknown>) => {
   const { id, item, remote, session } = lease
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
-    if (lease.state !== undefined) return Effect.fail(alreadyEnded(calls.labelOf(item)))
+    if (lease.state !== undefined) return Effect.fail(leaseEndedError(calls.labelOf(item)))
     // If the caller is interrupted, the removal continues. After an error, the handler or the scope ends the lease.
     const confirmed = Effect.onInterrupt(restore(over(remote, confirm(calls, lease, undefined))), () =>
       lease.end({ _tag: "Succeeded", result: undefined })
     )
     return Effect.flatMap(confirmed, (outcome) => {
-      if (outcome === "lost") return Effect.fail(notAcknowledged(calls.labelOf(item)))
+      if (outcome === "lost") return Effect.fail(leaseLostError(calls.labelOf(item)))
       lease.state = "done"
       return Effect.void
     })
@@ -443,7 +446,7 @@ const finish = <A, B>(
     if (yield* lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)) return true
     const isLost = session.isLost()
     yield* warnOfItem(calls.labelOf(item), session, isLost)
-    return !isLost || (Exit.isFailure(exit) && !isExplainedByLoss(exit))
+    return !isLost || (Exit.isFailure(exit) && !isCausedByLeaseLoss(exit))
   })
 
 /**
@@ -482,7 +485,7 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
           const exit = yield* exitWithinGrace(runWhileLeased(lease, handler), graceMillis, restore)
           const ended = yield* failIfInterruptedByItself(lease, exit, restore)
           if (lease.state === "done") {
-            if (lease.session.isLost() && isExplainedByLoss(exit)) continue
+            if (lease.session.isLost() && isCausedByLeaseLoss(exit)) continue
             return yield* exit
           }
           lease.state = "ended"

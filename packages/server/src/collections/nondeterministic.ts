@@ -20,7 +20,7 @@ export const nondeterministic = (subject: string, purpose: string): StoreError =
  * Returns whether a value of the collection `name` still equals `before`, which a client has read. If `encode` gives
  * different JSON each time, it compares the decoded values.
  */
-export const isStill = Effect.fnUntraced(function* <J>(
+export const isUnchangedFrom = Effect.fnUntraced(function* <J>(
   name: string,
   before: J,
   encode: Effect.Effect<J, StoreError, any>,

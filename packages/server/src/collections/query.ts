@@ -22,7 +22,7 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/live/LiveTypes.ts"
-import { withUnchangedParts } from "../client/live/unchanged.ts"
+import { withUnchangedParts } from "../client/live/structuralSharing.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Origin } from "../client/apiIdentity.ts"
 import type { Remote } from "../client/Remote.ts"
@@ -112,7 +112,7 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
     }
   return (args: unknown = {}): LiveQuery<A, E> => {
     const encoding = encode(args)
-    const codedIn = memoize((context: SchemaContext) => {
+    const encodeWith = memoize((context: SchemaContext) => {
       const encoded = runSchema(encoding, context)
       const text = Exit.isSuccess(encoded) ? JSON.stringify(encoded.value) : String(Cause.squash(encoded.cause))
       const refusal = Exit.isSuccess(encoded)
@@ -125,7 +125,7 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
     const [first, second] = [encoding, encode(args)].map(textIfKnown)
     const id =
       (first === second ? first : undefined) ?? contentText(args, "exact") ?? first ?? `#${opaquePayloads.count++}`
-    return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, codedIn } }
+    return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, encodeWith } }
   }
 }
 

@@ -56,10 +56,10 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
   )
 
 /** Backs off after this many attempts have conflicted with other clients. Fails after `maxSwapAttempts`. */
-export const beforeAttempt = (name: string, lost: number): Effect.Effect<void, StoreError> => {
-  if (lost < attemptsWithoutBackoff) return Effect.void
-  if (lost < maxSwapAttempts)
-    return Effect.flatMap(Random.next, (share) => Effect.sleep(share * Math.min(2 ** lost, maxBackoffMillis)))
+export const beforeAttempt = (name: string, conflicts: number): Effect.Effect<void, StoreError> => {
+  if (conflicts < attemptsWithoutBackoff) return Effect.void
+  if (conflicts < maxSwapAttempts)
+    return Effect.flatMap(Random.next, (share) => Effect.sleep(share * Math.min(2 ** conflicts, maxBackoffMillis)))
   return overloaded(
     `${name} changed during each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
     { limit: "maxSwapAttempts", max: maxSwapAttempts }
@@ -80,8 +80,8 @@ export const retryUntilWritten = <A>(
     connection,
     [name, key],
     Effect.gen(function* () {
-      for (let lost = 0; ; lost++) {
-        yield* beforeAttempt(name, lost)
+      for (let conflicts = 0; ; conflicts++) {
+        yield* beforeAttempt(name, conflicts)
         const seen = yield* read
         if (yield* write(seen)) return seen
       }

@@ -10,7 +10,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Reply } from "@weft/domain/core/commits/Commit"
 import { monotonicMillis, updateConflictMetrics } from "@weft/domain/internal"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
-import { occasionally } from "../auth/throttledLog.ts"
+import { throttledWarning } from "../auth/throttledLog.ts"
 import { recentKeysOf, type ServedWrapper } from "../auth/ServedStore.ts"
 
 const millisBoundaries = Metric.exponentialBoundaries({ start: 0.125, factor: 2, count: 18 })
@@ -85,7 +85,7 @@ export const withMetrics = (backend: Backend["Service"]): ServedWrapper => {
       if (reply._tag === "Conflict") updateConflictMetrics(conflicts, reply, context)
     }
   }
-  const warn = occasionally()
+  const warn = throttledWarning()
   const report = (reason: Reason): Effect.Effect<void> =>
     Effect.andThen(
       Metric.update(Metric.withAttributes(errors, { reason: reason._tag }), 1),

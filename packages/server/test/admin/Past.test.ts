@@ -9,7 +9,7 @@ import {
   backups,
   digests,
   inProcess,
-  left,
+  runThenWait,
   mails,
   news,
   nextNight,
@@ -32,7 +32,7 @@ describe("the usual wait", () => {
       mails.process(() => Effect.sleep(time)),
       count
     )
-  const late = Effect.map(problems, (all) => all.map(({ collection }) => collection))
+  const lateCollections = Effect.map(problems, (all) => all.map(({ collection }) => collection))
 
   /** Adds work at each step. At `+`, the consumers then do all that waits. At `-`, they are down. */
   const play = Effect.fnUntraced(function* (steps: string, interval: Duration.Input) {
@@ -41,7 +41,7 @@ describe("the usual wait", () => {
     for (const step of steps) {
       const count = step === "+" ? waiting + 1 : 0
       waiting += 1 - count
-      yield* left(Effect.andThen(produce, Effect.replicateEffect(consume, count)), interval)
+      yield* runThenWait(Effect.andThen(produce, Effect.replicateEffect(consume, count)), interval)
     }
   })
 
@@ -53,7 +53,7 @@ describe("the usual wait", () => {
     ["two outages of hours, a week apart", `+-${"+".repeat(20)}-++-`, "8 hours"]
   ] as const)("is not raised by %s", (_, steps, interval) =>
     simulate(
-      Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
+      Effect.map(Effect.andThen(play(steps, interval), lateCollections), (found) => {
         expect(found).toEqual(["backups", "news", "uploads"])
       })
     )
@@ -62,10 +62,10 @@ describe("the usual wait", () => {
   it("is not raised by the slow backlog after an outage", () =>
     simulate(
       Effect.gen(function* () {
-        yield* left(digests(6), "2 hours")
-        yield* left(work(6, "2 minutes"), "1 day")
-        yield* left(digests(1), "10 minutes")
-        expect(yield* late).toEqual(["mails"])
+        yield* runThenWait(digests(6), "2 hours")
+        yield* runThenWait(work(6, "2 minutes"), "1 day")
+        yield* runThenWait(digests(1), "10 minutes")
+        expect(yield* lateCollections).toEqual(["mails"])
       })
     ))
 
@@ -74,9 +74,9 @@ describe("the usual wait", () => {
       Effect.gen(function* () {
         yield* inProcess(subscribed)
         for (let hour = 0; hour < 5; hour++) {
-          yield* left(produce, "55 minutes")
-          if (hour > 3) expect(yield* late).toEqual([])
-          yield* left(
+          yield* runThenWait(produce, "55 minutes")
+          if (hour > 3) expect(yield* lateCollections).toEqual([])
+          yield* runThenWait(
             Effect.andThen(
               consume,
               Effect.replicateEffect(Effect.delay(Effect.andThen(produce, consume), "1 minute"), 4)
@@ -84,29 +84,29 @@ describe("the usual wait", () => {
             "1 minute"
           )
         }
-        yield* left(produce, "2 hours")
-        expect(yield* late).toEqual(["backups", "news", "uploads"])
+        yield* runThenWait(produce, "2 hours")
+        expect(yield* lateCollections).toEqual(["backups", "news", "uploads"])
       })
     ))
 
   it("is a week if cron starts the consumers each week", () =>
     simulate(
       Effect.gen(function* () {
-        const week = left(Effect.all([digests(2), uploads.offer(1), uploads.offer(2)]), "7 days")
-        const run = left(Effect.all([work(2, 0), uploads.take, uploads.take]), "5 minutes")
+        const week = runThenWait(Effect.all([digests(2), uploads.offer(1), uploads.offer(2)]), "7 days")
+        const run = runThenWait(Effect.all([work(2, 0), uploads.take, uploads.take]), "5 minutes")
         yield* Effect.all([week, run, week, run, week])
-        expect(yield* late).toEqual([])
+        expect(yield* lateCollections).toEqual([])
       })
     ))
 
   it("is a weekend if cron starts the worker only on weekdays", () =>
     simulate(
       Effect.gen(function* () {
-        const weekday = Effect.andThen(left(digests(1), "1 day"), left(work(1, 0), 0))
-        const weekend = left(digests(1), "3 days")
-        const week = Effect.all([weekend, left(work(1, 0), 0), Effect.replicateEffect(weekday, 4)])
+        const weekday = Effect.andThen(runThenWait(digests(1), "1 day"), runThenWait(work(1, 0), 0))
+        const weekend = runThenWait(digests(1), "3 days")
+        const week = Effect.all([weekend, runThenWait(work(1, 0), 0), Effect.replicateEffect(weekday, 4)])
         yield* Effect.all([week, week, weekend])
-        expect(yield* late).toEqual([])
+        expect(yield* lateCollections).toEqual([])
       })
     ))
 
@@ -114,10 +114,10 @@ describe("the usual wait", () => {
     simulate(
       Effect.gen(function* () {
         const night = Effect.andThen(digests(12), work(12, "20 seconds"))
-        yield* Effect.all([nights(3, night), nextNight, left(digests(1), "5 minutes")])
-        expect(yield* late).toEqual([])
+        yield* Effect.all([nights(3, night), nextNight, runThenWait(digests(1), "5 minutes")])
+        expect(yield* lateCollections).toEqual([])
         yield* Effect.sleep("5 minutes")
-        expect(yield* late).toEqual(["mails"])
+        expect(yield* lateCollections).toEqual(["mails"])
       })
     ))
 })

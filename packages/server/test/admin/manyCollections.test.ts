@@ -25,7 +25,7 @@ import * as Sim from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { survey } from "../../src/admin/manyCollections.ts"
 import { manyNames } from "../../src/admin/problems/names.ts"
-import { lookAt, statusOf } from "../../src/admin/status.ts"
+import { checkStore, statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
@@ -53,7 +53,7 @@ const simulate = (name: string, body: (server: Server) => Generator<Effect.Effec
     )
   )
 
-const problems = Effect.flatMap(Catalog.names, (names) => lookAt(administrator, names, [], noneLost)).pipe(
+const problems = Effect.flatMap(Catalog.names, (names) => checkStore(administrator, names, [], noneLost)).pipe(
   Effect.map((found) => found.problems.map(problemLine))
 )
 
@@ -186,7 +186,7 @@ for (const [has, ofKind] of Object.entries(states))
 const text = new Value(encodeString("no counter", 0))
 const building = [{ id: 1, name: "same", version: 0, isUnique: false, state: "building" }]
 
-const damage: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp]> = [
+const faults: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp]> = [
   ["a pause", "job queues", DJobs.make("it", { value }).pause, /it: paused/],
   ["a bad count", "job queues", setCell(encode(["it", null, "dead"]), text), /it: can't be read/],
   ["a bad end", "lists", setCell(encode(["it", null, "end"]), text), /it: can't be read/],
@@ -213,7 +213,7 @@ const damage: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp
   ]
 ]
 
-for (const [what, kind, cause, line] of damage)
+for (const [what, kind, cause, line] of faults)
   simulate(`${what} is found among empty ${kind}`, function* (server) {
     yield* on(server, Effect.andThen(Effect.forEach(["a", "it", "z"], emptied[kind]), cause))
     expect(yield* on(server, problems)).toEqual([expect.stringMatching(line)])
@@ -262,7 +262,7 @@ simulate("very many collections are a warning, and no call reads them all", func
     sizes.push(request.ranges.length)
     return server.read(request)
   }
-  const { problems: found } = yield* on({ ...server, read }, lookAt(administrator, carts(manyNames), [], noneLost))
+  const { problems: found } = yield* on({ ...server, read }, checkStore(administrator, carts(manyNames), [], noneLost))
   expect(found.map(({ message }) => message)).toEqual(["The store has 10,000 collections"])
   expect(Math.max(...sizes)).toBe(4_000)
 })
@@ -278,7 +278,7 @@ simulate("a queue's refused jobs are found even among very many other inboxes", 
     Effect.forEach(carts(InspectInbox.maxQueues), (name) => addRow(name, "waiting"))
   )
   const linesFor = (viewer: Viewer) =>
-    Effect.map(on(server, lookAt(viewer, ["it"], [], noneLost)), (found) =>
+    Effect.map(on(server, checkStore(viewer, ["it"], [], noneLost)), (found) =>
       found.problems.map(problemLine).filter((line) => !line.includes("cart/"))
     )
   const refused = expect.stringContaining("it: has refused 1 job")
@@ -290,7 +290,7 @@ simulate("only an administrator is told of a nearly full server, and of dropped 
   const levelsAt = (viewer: Viewer, ...levels: ReadonlyArray<"error" | "warning">) => {
     const problems = Effect.succeed(levels.map((level) => ({ level, message: "It is nearly full" })))
     const limited = { ...server, capabilities: { ...server.capabilities, problems } }
-    return Effect.map(on(limited, lookAt(viewer, [], [], noneLost)), (found) =>
+    return Effect.map(on(limited, checkStore(viewer, [], [], noneLost)), (found) =>
       found.problems.map(({ level }) => level)
     )
   }

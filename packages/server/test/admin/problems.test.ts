@@ -27,7 +27,7 @@ import {
   backups,
   digests,
   inProcess,
-  left,
+  runThenWait,
   mails,
   news,
   nextNight,
@@ -103,18 +103,18 @@ const kinds: Record<string, (body: Body) => Any> = {
   'workflow "Payout"': (body) => payOut(Activity.make({ name: "transfer", execute: body }))
 }
 
-const works = Effect.sleep("2 seconds")
-const breaks = Effect.die(new Error("The export has failed", { cause: new RangeError("disk full") }))
+const succeeds = Effect.sleep("2 seconds")
+const dies = Effect.die(new Error("The export has failed", { cause: new RangeError("disk full") }))
 const thisProcess = `${hostname()} pid ${process.pid}`
 
 describe.each(Object.keys(kinds))("%s", (words) => {
   const night = (body: Body) => Effect.andThen(nextNight, start(kinds[words]!(body)))
-  const begin = Effect.andThen(words === "nightly@" ? inProcess(nightly) : Effect.void, night(works))
+  const begin = Effect.andThen(words === "nightly@" ? inProcess(nightly) : Effect.void, night(succeeds))
 
   it("is reported if it fails, beginning with the innermost cause", () =>
     simulate(
       Effect.gen(function* () {
-        yield* Effect.all([begin, night(breaks), Effect.sleep("9 hours")])
+        yield* Effect.all([begin, night(dies), Effect.sleep("9 hours")])
         const found = (yield* problems).filter(({ kind }) => kind === "failing").map(problemLine)
         expect(found).toEqual([expect.stringMatching(/^RangeError: disk full · /)])
         expect(found[0]).toContain(words)
@@ -146,12 +146,12 @@ const endSessions = Effect.flatMap(
 
 /** Works off a backlog of 100, with a handler that becomes slow after the first 50. */
 const slowsDown = (add: Any, handle: (body: Body) => Any) => [
-  left(Effect.replicateEffect(add, 100), 0),
-  left(Effect.replicateEffect(handle(Effect.sleep(50)), 50), 0),
+  runThenWait(Effect.replicateEffect(add, 100), 0),
+  runThenWait(Effect.replicateEffect(handle(Effect.sleep(50)), 50), 0),
   running(Effect.forever(handle(Effect.sleep("5 seconds"))), "92 seconds")
 ]
 
-const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
+const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
   "the first run of a schedule hangs": [
     [
       running(
@@ -164,14 +164,14 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     ],
     /^backups, schedule "nightly": has skipped 1 time · Job "nightly@.*" has run for 1d .* pid/
   ],
-  "a schedule has no worker": [[left(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
-  "a queue has no consumer": [[left(uploads.offer(1))], /^uploads: items are 9h late · Nothing is taking/],
+  "a schedule has no worker": [[runThenWait(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
+  "a queue has no consumer": [[runThenWait(uploads.offer(1))], /^uploads: items are 9h late · Nothing is taking/],
   "a queue has lost its consumer, while offers continue": [
-    [nights(3, kinds["uploads:"]!(works)), running(every("1 minute", uploads.offer(1)), "31 minutes")],
+    [nights(3, kinds["uploads:"]!(succeeds)), running(every("1 minute", uploads.offer(1)), "31 minutes")],
     /^uploads: items are [23]\dm late/
   ],
   "tuples pile up": [
-    [left(Effect.all([tasks(60, "setting"), tasks(12), space.take(["task", any])]))],
+    [runThenWait(Effect.all([tasks(60, "setting"), tasks(12), space.take(["task", any])]))],
     /^render, tuples "task": tuples are 9h late/
   ],
   "a tuple stays leased while others are taken": [
@@ -184,37 +184,43 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
           Effect.provideService(Sessions.Owner, "web-3")
         )
       ),
-      running(every("1 minute", kinds["render:"]!(works)), "2 hours")
+      running(every("1 minute", kinds["render:"]!(succeeds)), "2 hours")
     ],
     /^render: a handler has held its tuple for 1h 5\dm · In web-3\./
   ],
   "a subscriber is gone": [
-    [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
+    [runThenWait(Effect.andThen(news.subscribe("a"), news.publish(1)))],
     /subscriber "a": is 9h behind · It is not taking messages/
   ],
   "a cron job has stopped running": [
-    [nights(7, close(works)), Effect.sleep("37 hours")],
+    [nights(7, close(succeeds)), Effect.sleep("37 hours")],
     /^transaction "close": has not run for 1d 13h/
   ],
   "a cron job was killed while it hung": [
-    [left(Effect.timeout(close(Effect.never), "5 minutes"))],
+    [runThenWait(Effect.timeout(close(Effect.never), "5 minutes"))],
     /was cut off after [45]m/
   ],
   "a few calls of a night have a defect": [
-    [left(Effect.forEach(Array.range(1, 99), (n) => close(n % 20 === 0 ? breaks : Effect.void)))],
+    [runThenWait(Effect.forEach(Array.range(1, 99), (n) => close(n % 20 === 0 ? dies : Effect.void)))],
     /^RangeError: disk full · transaction "close": 4 of 99 calls failed/
   ],
   "calls have become slow": [
-    [left(Effect.replicateEffect(close(Effect.sleep(5)), 200)), running(Effect.forever(close(works)), "1 minute")],
+    [
+      runThenWait(Effect.replicateEffect(close(Effect.sleep(5)), 200)),
+      running(Effect.forever(close(succeeds)), "1 minute")
+    ],
     /^transaction "close": calls take \ds/
   ],
   "the Schema of a release is incompatible with the store": [
-    [left(stock.set("tea", 1), 0), left(DMap.make("stock", { key: Schema.String, value: Schema.String }).get("tea"))],
+    [
+      runThenWait(stock.set("tea", 1), 0),
+      runThenWait(DMap.make("stock", { key: Schema.String, value: Schema.String }).get("tea"))
+    ],
     /^SchemaMismatch: Collection "stock" .* transaction "stock.get"/
   ],
   "workers keep dying": [
     [
-      left(backups.addMany(Array.makeBy(3, (i) => ({ value: "all", id: `b${i}` }))), 0),
+      runThenWait(backups.addMany(Array.makeBy(3, (i) => ({ value: "all", id: `b${i}` }))), 0),
       ...[0, 1, 2].flatMap((i) => [
         running(
           Effect.timeout(
@@ -223,15 +229,15 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
           ),
           "1 second"
         ),
-        left(Effect.andThen(endSessions, backups.remove(`b${i}`)), "2 seconds")
+        runThenWait(Effect.andThen(endSessions, backups.remove(`b${i}`)), "2 seconds")
       ])
     ],
     /^backups: workers have died 3 times/
   ],
   "a value does not decode": [
     [
-      left(stock.set("tea", 1), 0),
-      left(
+      runThenWait(stock.set("tea", 1), 0),
+      runThenWait(
         DMap.make("stock", {
           key: Schema.String,
           value: Schema.String,
@@ -239,18 +245,18 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
         }).set("tea", "none"),
         0
       ),
-      left(stock.get("tea"))
+      runThenWait(stock.get("tea"))
     ],
     /^Undecodable: The value of "stock" \(key "tea"\) .* cannot read it: value.* transaction "stock.get": has failed 1 time/
   ],
   "no worker can read a job": [
     [
       running(
-        backups.worker(() => works, { grace: 0 }),
+        backups.worker(() => succeeds, { grace: 0 }),
         0
       ),
-      left(backups.add("all"), "1 second"),
-      left(
+      runThenWait(backups.add("all"), "1 second"),
+      runThenWait(
         DJobs.make("backups", { value: Schema.Int, migrations: [Migrations.migration(Schema.String, Number)] }).add(1),
         "10 minutes"
       )
@@ -261,7 +267,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [
       start(every("5 seconds", mails.add({ _tag: "Welcome" }))),
       start(mails.add({ _tag: "Digest" })),
-      running(mails.worker(({ _tag }) => (_tag === "Digest" ? breaks : Effect.void), { grace: 0 }))
+      running(mails.worker(({ _tag }) => (_tag === "Digest" ? dies : Effect.void), { grace: 0 }))
     ],
     /^RangeError: disk full · mails, jobs "Digest": 1 job keeps failing/
   ],
@@ -276,19 +282,19 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     /^backups: job "a" was postponed 13 times/
   ],
   "a group stays paused": [
-    [left(Effect.andThen(backups.group("ada").pause, backups.add("all", { group: "ada" })))],
+    [runThenWait(Effect.andThen(backups.group("ada").pause, backups.add("all", { group: "ada" })))],
     /1 paused group: "ada"/
   ],
   "the first holder of a lock hangs, and others skip": [
-    [running(cron(Effect.never), "1 hour"), left(cron(works))],
+    [running(cron(Effect.never), "1 hour"), runThenWait(cron(succeeds))],
     /^lock "cron": has been held for .*, and others skip their work/
   ],
   "an error names its field on a second line": [
-    [left(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
+    [runThenWait(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
     /^Error: Missing key at \["zip"\] · /
   ],
   "the jobs of one name have become slow": [
-    [left(mails.add({ _tag: "Welcome" }), 0), ...slowsDown(digests(1), (body) => mails.process(() => body))],
+    [runThenWait(mails.add({ _tag: "Welcome" }), 0), ...slowsDown(digests(1), (body) => mails.process(() => body))],
     /^mails: jobs are 1m late · 32 jobs waiting, 1 active. Runs of "Digest" take [45]s.* at most \d\dms$/
   ],
   "a consumer has become slow": [
@@ -297,25 +303,28 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a subscriber has become slow": [
     [
-      left(news.subscribe("a"), 0),
+      runThenWait(news.subscribe("a"), 0),
       ...slowsDown(news.publish(1), (body) =>
         Effect.flatMap(news.subscribe("a"), (reader) => reader.process(() => body))
       )
     ],
     /is 1m behind · It can't keep up. Runs take [45]s.* at most \d\dms$/
   ],
-  "a queue stays paused": [[left(Effect.andThen(mails.pause, digests(1)))], /^mails: paused, .* has waited for 9h/],
+  "a queue stays paused": [
+    [runThenWait(Effect.andThen(mails.pause, digests(1)))],
+    /^mails: paused, .* has waited for 9h/
+  ],
   "many jobs have failed once": [
-    [left(Effect.andThen(digests(10), Effect.replicateEffect(Effect.exit(mails.process(() => breaks)), 10)), 0)],
+    [runThenWait(Effect.andThen(digests(10), Effect.replicateEffect(Effect.exit(mails.process(() => dies)), 10)), 0)],
     /: 10 jobs have failed and are waiting for a retry/
   ],
   "a signal never comes": [
-    [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],
+    [runThenWait(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],
     /^workflow "Payout": an execution has waited 3d 1h for signal "approval"/
   ]
 }
 
-it.each(Object.entries(troubles))("exactly one problem is reported if %s", (_, [plant, line]) =>
+it.each(Object.entries(problemCases))("exactly one problem is reported if %s", (_, [plant, line]) =>
   simulate(
     Effect.map(Effect.andThen(Effect.all(plant), lines), (found) =>
       expect(found).toEqual([expect.stringMatching(line)])
@@ -325,7 +334,7 @@ it.each(Object.entries(troubles))("exactly one problem is reported if %s", (_, [
 
 it.each(["uploads:", "render:"])("%s is late if no worker is left when a backoff ends", (words) =>
   simulate(
-    Effect.map(Effect.andThen(left(kinds[words]!(breaks)), lines), (found) =>
+    Effect.map(Effect.andThen(runThenWait(kinds[words]!(dies)), lines), (found) =>
       expect(found).toContainEqual(expect.stringMatching(/^RangeError: disk full · .* are 8h 59m late · Nothing is/))
     )
   )
@@ -336,12 +345,12 @@ it("a parked worker is not a problem, but its schedule is once the worker has ex
     Effect.gen(function* () {
       const worker = yield* start(
         Effect.provideService(
-          backups.worker(() => works),
+          backups.worker(() => succeeds),
           Sessions.Lease,
           "10 seconds"
         )
       )
-      yield* left(nightly, "33 hours")
+      yield* runThenWait(nightly, "33 hours")
       expect([yield* inProcess(InspectProcesses.sessions), yield* lines]).toEqual([[], []])
       worker.interruptUnsafe()
       yield* Effect.sleep("24 hours")
@@ -354,9 +363,9 @@ it("a parked worker is not a problem, but its schedule is once the worker has ex
 it("a failure is reported until a later run succeeds", () =>
   simulate(
     Effect.gen(function* () {
-      yield* left(close(breaks), "6 days")
+      yield* runThenWait(close(dies), "6 days")
       expect(yield* problems).toMatchObject([{ level: "error" }])
-      yield* left(close(works))
+      yield* runThenWait(close(succeeds))
       expect(yield* lines).toEqual([])
     })
   ))
@@ -364,8 +373,10 @@ it("a failure is reported until a later run succeeds", () =>
 it("a workflow is an error while its executions keep ending with a defect", () =>
   simulate(
     Effect.gen(function* () {
-      const levels = yield* Effect.forEach([breaks, breaks, breaks, works], (body) =>
-        Effect.map(Effect.andThen(left(payOut(body), "1 second"), problems), (all) => all.map(({ level }) => level))
+      const levels = yield* Effect.forEach([dies, dies, dies, succeeds], (body) =>
+        Effect.map(Effect.andThen(runThenWait(payOut(body), "1 second"), problems), (all) =>
+          all.map(({ level }) => level)
+        )
       )
       expect(levels).toEqual([["warning"], ["warning"], ["error"], ["warning"]])
     })
@@ -377,9 +388,9 @@ it.each([
 ])("a crash in `%s` names the process that has died, not the one that cleans up", (_, work: Any) =>
   simulate(
     Effect.gen(function* () {
-      yield* left(backups.add("all", { id: "a", maxAttempts: 1 }), 0)
+      yield* runThenWait(backups.add("all", { id: "a", maxAttempts: 1 }), 0)
       yield* Effect.provideService(running(work, "1 second"), Sessions.Owner, "web-3")
-      yield* left(endSessions, 0)
+      yield* runThenWait(endSessions, 0)
       expect(yield* lines).toEqual([expect.stringMatching(/no heartbeat .* Job "a" in web-3$/)])
     })
   )
@@ -393,13 +404,13 @@ it("work that is usually consumed once a night is not late until it misses a nig
       yield* inProcess(news.subscribe("archive"))
       const read = Effect.flatMap(news.subscribe("archive"), ({ take }) => take)
       const produce = Effect.all([uploads.offer(1), news.publish(1), backups.add("all")])
-      const consume = Effect.all([uploads.take, read, backups.process(() => works)])
+      const consume = Effect.all([uploads.take, read, backups.process(() => succeeds)])
       for (let day = 0; day < 4; day++) {
-        yield* Effect.delay(left(produce), "9 hours")
+        yield* Effect.delay(runThenWait(produce), "9 hours")
         if (day > 1) expect(yield* lines).toEqual([])
         yield* nights(1, consume)
       }
-      yield* left(produce, "49 hours")
+      yield* runThenWait(produce, "49 hours")
       expect((yield* problems).map(({ collection }) => collection)).toEqual(["backups", "news", "uploads"])
     })
   ))
@@ -447,7 +458,7 @@ it("a healthy week has no problem", { timeout: 3_600_000 }, () =>
         ? ([7, "20 minutes", "31 minutes"] as const)
         : ([2, "3 hours", "121 minutes"] as const)
       const varies = Effect.flatMap(Random.next, (random) => Effect.sleep(20_000 * random ** 4))
-      const flaky = (attempts: number) => (attempts === 1 ? breaks : varies)
+      const flaky = (attempts: number) => (attempts === 1 ? dies : varies)
       const visit = Effect.all([
         mails.add({ _tag: "Welcome" }),
         Effect.ignore(Tx.transactWith(new SoldOut(), { label: "buy" })),

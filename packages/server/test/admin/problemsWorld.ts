@@ -44,7 +44,7 @@ export const backups = DJobs.make("backups", { value: Schema.String })
 export const uploads = DQueue.make("uploads", { value: Schema.Int })
 export const news = DTopic.make("news", { value: Schema.Int })
 
-export const left = (self: Any, time: Duration.Input = "9 hours") =>
+export const runThenWait = (self: Any, time: Duration.Input = "9 hours") =>
   Effect.andThen(inProcess(Effect.exit(self)), Effect.sleep(time))
 export const nights = (count: number, self: Any) =>
   Effect.replicateEffect(Effect.andThen(nextNight, inProcess(self)), count)

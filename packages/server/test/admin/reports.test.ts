@@ -111,7 +111,7 @@ it.effect("a key on which most attempts conflict is a problem, with its transact
   Effect.gen(function* () {
     const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))
     const interfere = Effect.promise(() => Effect.runPromise(Effect.provide(stock.set("apples", 0), other)))
-    const losing = (conflicts: number, label?: string) =>
+    const conflicting = (conflicts: number, label?: string) =>
       Effect.suspend(() => {
         let left = conflicts
         const body = Effect.andThen(
@@ -121,9 +121,12 @@ it.effect("a key on which most attempts conflict is a problem, with its transact
         return Tx.transactWith(body, { ...(label && { label }), escalate: false, retry: Schedule.forever })
       })
     yield* stock.set("apples", 1)
-    yield* Effect.replicateEffect(Effect.all([losing(1, "restock"), losing(0, "restock"), losing(1)]), 60)
+    yield* Effect.replicateEffect(
+      Effect.all([conflicting(1, "restock"), conflicting(0, "restock"), conflicting(1)]),
+      60
+    )
     assert.deepStrictEqual(yield* afterReport, [])
-    yield* Effect.replicateEffect(losing(2, "buy"), 40)
+    yield* Effect.replicateEffect(conflicting(2, "buy"), 40)
     assert.deepStrictEqual(yield* afterReport, ['key "stock: apples": most attempts lose a conflict · buy loses 67 %'])
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
     yield* TestClock.adjust("5 minutes")

@@ -39,7 +39,7 @@ const person = (id: number) => [id, { email: `p${id}@example.org`, age: 30, sinc
 const failOne = Effect.provide(Effect.ignore(mails.process(() => Effect.fail("mailbox full"))), Logger.layer([]))
 const addDead = (id: string) => Effect.andThen(mails.add("hello", { id, maxAttempts: 1, priority: -1 }), failOne)
 
-const whyNot = <A, E, R>(call: Effect.Effect<A, E, R>) =>
+const errorMessageOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(call), (error) => (error as StoreError).reason.message)
 
 const problemsBy = (lostWorkers: typeof awaitWorkers) =>
@@ -192,12 +192,12 @@ describe("an entry", () => {
         const { version } = (yield* admin["Admin.entry"](seven))!
         const edit = (change: object) =>
           admin["Admin.edit"]({ ...seven, version, value: { ...fields, since: 0, ...change } })
-        assert.include(yield* whyNot(edit({ age: 1.5 })), "does not match its Schema")
-        assert.include(yield* whyNot(edit({ agee: 1 })), "does not match its Schema")
-        if (isOwn) assert.include(yield* whyNot(edit({ email: "p8@example.org" })), "has the same email")
+        assert.include(yield* errorMessageOf(edit({ age: 1.5 })), "does not match its Schema")
+        assert.include(yield* errorMessageOf(edit({ agee: 1 })), "does not match its Schema")
+        if (isOwn) assert.include(yield* errorMessageOf(edit({ email: "p8@example.org" })), "has the same email")
         yield* edit({ email: "new@example.org" })
-        assert.include(yield* whyNot(edit({ age: 31 })), "changed since you opened it")
-        if (!isOwn) assert.include(yield* whyNot(find("new")), "a search could miss entries")
+        assert.include(yield* errorMessageOf(edit({ age: 31 })), "changed since you opened it")
+        if (!isOwn) assert.include(yield* errorMessageOf(find("new")), "a search could miss entries")
         assert.deepStrictEqual(
           (yield* people.by.email.entries({ equals: "new@example.org" })).map(([id, { age }]) => [id, age]),
           [[7, 30]]
@@ -219,7 +219,7 @@ describe("an entry", () => {
         yield* admin["Admin.edit"]({ ...address, version, value })
       })
       yield* indexed(true).set(...person(7))
-      assert.include(yield* whyNot(edit(seven)), 'unique index "email"')
+      assert.include(yield* errorMessageOf(edit(seven)), 'unique index "email"')
 
       // The old value matches the new Schema, but means something else.
       const Euros = Schema.Struct({ price: Schema.Int })
@@ -228,7 +228,7 @@ describe("an entry", () => {
       const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))]
       const prices = DMap.make("prices", { key: Schema.Int, value: Cents, migrations })
       yield* prices.set(2, { price: 700 })
-      assert.include(yield* whyNot(edit({ collection: "prices", id: "1" })), "can migrate it")
+      assert.include(yield* errorMessageOf(edit({ collection: "prices", id: "1" })), "can migrate it")
       yield* edit({ collection: "prices", id: "2" })
       assert.deepStrictEqual(yield* prices.get(1), Option.some({ price: 500 }))
     }).pipe(Effect.scoped, Effect.provide(served()))

@@ -61,7 +61,7 @@ export const approve = Effect.fnUntraced(function* (order: string) {
 })
 
 interface Bank {
-  isMended: boolean
+  isFixed: boolean
   /** How many charges run now, and the most that ever did. */
   active: number
   peak: number
@@ -69,9 +69,9 @@ interface Bank {
 
 const charge = (bank: Bank, order: string) =>
   Effect.suspend(() => {
-    if (!bank.isMended && order.startsWith("declined")) return Effect.fail(`The card of ${order} was declined`)
-    if (!bank.isMended && order.startsWith("slow")) return Effect.never
-    if (!bank.isMended && order.startsWith("outage"))
+    if (!bank.isFixed && order.startsWith("declined")) return Effect.fail(`The card of ${order} was declined`)
+    if (!bank.isFixed && order.startsWith("slow")) return Effect.never
+    if (!bank.isFixed && order.startsWith("outage"))
       return Effect.die(new StoreError({ reason: new Unavailable({ message: "The ledger does not answer" }) }))
     bank.peak = Math.max(bank.peak, ++bank.active)
     return Effect.map(Effect.replicateEffect(Effect.yieldNow, 200), () => {
@@ -106,7 +106,7 @@ const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
       Activity.make({ name: "charge", error: Schema.String, execute: Effect.asVoid(charge(bank, order)) })
     ),
     Return.toLayer(() => {
-      const execute = Effect.suspend(() => (bank.isMended ? Effect.void : Effect.die("The bank is closed")))
+      const execute = Effect.suspend(() => (bank.isFixed ? Effect.void : Effect.die("The bank is closed")))
       const refund = Activity.make({ name: "refund", execute })
       return Effect.andThen(
         Workflow.withCompensation(Effect.void, () => refund),
@@ -133,9 +133,9 @@ export const reaches = Effect.fnUntraced(function* (
 export const openShop = Effect.fnUntraced(function* (
   backend: Layer.Layer<Backend, unknown>,
   orders: Readonly<Record<string, Workflows.State>>,
-  { isMended = false, ...options }: WeftWorkflow.Options & { readonly isMended?: boolean } = {}
+  { isFixed = false, ...options }: WeftWorkflow.Options & { readonly isFixed?: boolean } = {}
 ) {
-  const bank: Bank = { isMended, active: 0, peak: 0 }
+  const bank: Bank = { isFixed, active: 0, peak: 0 }
   const [clock, scope] = [yield* TestClock.make(), yield* Scope.fork(yield* Effect.scope)]
   // Other processes must not think that the workers' backoffs have ended, however slow the test is.
   yield* clock.setTime((yield* Clock.currentTimeMillis) + 100_000)

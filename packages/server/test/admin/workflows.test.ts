@@ -140,7 +140,7 @@ it("through a server, interrupt and resume need the write permission, and resume
       yield* call(reaches("declined", "ended"))
       expect(yield* steps("declined")).toEqual(["release 1", "reserve 1"])
 
-      Object.assign(bank, { isMended: true, peak: 0 })
+      Object.assign(bank, { isFixed: true, peak: 0 })
       expect(yield* json("workflow resume Order")).toEqual([1])
       expect(yield* json("workflow resume Order --failed --error declined-7")).toEqual([0, 1])
       expect(yield* json("workflow resume Order --failed")).toEqual([0, 11])
@@ -190,7 +190,7 @@ it("resume --step accepts only the name of a step that has failed", () =>
       const { bank, call } = yield* openShop(backend, { declined: "failed" })
       expect(yield* text("workflow resume Order declined --step reserve")).toMatchObject({ exitCode: 1 })
       expect(yield* json("workflow list Order")).toMatchObject([0, { state: "failed" }])
-      bank.isMended = true
+      bank.isFixed = true
       expect(yield* json("workflow resume Order declined --step charge")).toEqual([0, expect.any(String)])
       yield* call(reaches("declined", "ended"))
     })
@@ -206,7 +206,7 @@ it("a resume with --keep-payload starts a refused child with its stored payload"
         Effect.forEach(orders, (order) => call(reaches(order, state, Refill)))
       for (const order of orders) yield* call(Refill.execute({ order }, { discard: true }))
       yield* allReach("failed")
-      bank.isMended = true
+      bank.isFixed = true
       yield* Effect.andThen(json("workflow resume Refill --failed"), allReach("failed"))
       expect(yield* json("workflow show Refill declined-1")).toMatchObject([0, { canKeepPayload: true }])
       expect(yield* json("workflow resume Refill declined-1 --keep-payload")).toEqual([0, expect.any(String)])
@@ -220,7 +220,7 @@ it("a resume that would do nothing prints a command that works, and remove delet
     Effect.gen(function* () {
       const { backend, file, json, text } = yield* onFile
       const { bank, call } = yield* openShop(backend, { "declined-alert": "failed" })
-      bank.isMended = true
+      bank.isFixed = true
       expect(yield* json("workflow resume Order --failed")).toEqual([1, 0])
       expect(yield* json("workflow remove Order declined-alert")).toEqual([1])
       const { errors } = yield* text("workflow resume Order declined-alert")
@@ -244,7 +244,7 @@ it("a failed compensation is reported as a problem until it is resumed, and then
         3,
         { list: "failed", level: "error", cause: "The bank is closed", detail }
       ])
-      bank.isMended = true
+      bank.isFixed = true
       expect(yield* json("workflow resume Return --failed")).toEqual([0, 1])
       yield* call(reaches("A17", "ended", Return))
       expect(yield* json("workflow list Return --state ended")).toMatchObject([0, { outcome: "defect" }])
@@ -302,7 +302,7 @@ it("executions in every state continue after a backup and a restore, and no step
       const list = "workflow list Order --state failed --state suspended --state ended"
       expect(yield* fresh.json(list)).toEqual(yield* old.json(list))
 
-      const { call, steps } = yield* openShop(fresh.backend, {}, { isMended: true })
+      const { call, steps } = yield* openShop(fresh.backend, {}, { isFixed: true })
       yield* call(Effect.all([approve("large"), stock.add(1)]))
       yield* fresh.json("workflow resume Order --failed")
       yield* fresh.json("workflow resume Order outage")

@@ -196,7 +196,7 @@ describe("a user", () => {
       Effect.gen(function* () {
         const { ada } = yield* served(worker)
         const [exists, heartbeat] = open("ada/x") as [Write, Write]
-        const odd: ReadonlyArray<ReadonlyArray<Write>> = [
+        const malformed: ReadonlyArray<ReadonlyArray<Write>> = [
           [exists],
           [heartbeat],
           [exists, heartbeat, remove(Cells.heartbeatKey("ada/x"))],
@@ -215,7 +215,7 @@ describe("a user", () => {
           ],
           [append(Cells.cleanupPrefix("ada/x") + encodePart("lock").slice(0, -1), unlock)]
         ]
-        for (const writes of odd) expect(yield* ada.send(writes), JSON.stringify(writes)).toBe("Denied")
+        for (const writes of malformed) expect(yield* ada.send(writes), JSON.stringify(writes)).toBe("Denied")
         const many = Array.from({ length: maxSessions }, (_, i) => open(`ada/${i}`))
         expect(yield* ada.send(many.flat())).toBe("Committed")
         expect(yield* ada.send(open("ada/x"))).toBe("Overloaded")
@@ -398,8 +398,8 @@ describe("the items, jobs, tuples and locks of a user are released", () => {
           Cells.cleanupValue({ kind: "giveBack", ...requeue, backoff: { delayed: item, tail: "", millis: 0 } })
         )
         const cells = [item, noCounter].map((key) => set(key, jsonValue({})))
-        const odd = Object.values(Cells.prefixes).map((prefix) => set(prefix + "marker", Cells.heartbeatValue(0)))
-        expect(yield* admin.send(odd)).toBe("Committed")
+        const malformed = Object.values(Cells.prefixes).map((prefix) => set(prefix + "marker", Cells.heartbeatValue(0)))
+        expect(yield* admin.send(malformed)).toBe("Committed")
         expect(yield* ada.send([...open("ada/x", 100), ...cells, broken, ...lockShop("ada/x")])).toBe("Committed")
         yield* admin.does(Lock.write("/shop").withLock(Effect.void))
         expect(below(Cells.cleanupPrefix("ada/x")).length).toBe(1)

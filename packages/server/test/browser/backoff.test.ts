@@ -42,12 +42,12 @@ const openPage = Effect.fnUntraced(function* (page?: EventTarget) {
 })
 
 /** Lets time pass in steps, between which all fibers become idle. */
-const pass = (millis: number, step = 100) => Effect.replicateEffect(TestClock.adjust(step), millis / step)
+const advanceClock = (millis: number, step = 100) => Effect.replicateEffect(TestClock.adjust(step), millis / step)
 
 it.effect("an idle client backs off for at most a quarter of the outage so far, with jitter", () =>
   Effect.gen(function* () {
     const [{ attempts }, other] = [yield* openPage(), yield* openPage()]
-    yield* pass(120_000, 500)
+    yield* advanceClock(120_000, 500)
     expect(attempts.length).toBeGreaterThan(20)
     expect(attempts.length).toBeLessThan(60)
     for (const [i, millis] of attempts.slice(0, -1).entries())
@@ -60,12 +60,12 @@ it.effect.each(["online", "visibilitychange", "a call"])("%s ends a long backoff
   Effect.gen(function* () {
     const page = new EventTarget()
     const { attempts, use } = yield* openPage(page)
-    yield* pass(40_000, 1000)
+    yield* advanceClock(40_000, 1000)
     const before = attempts.length
-    while (attempts.length === before) yield* pass(100)
+    while (attempts.length === before) yield* advanceClock(100)
     if (cause === "a call") yield* Effect.forkScoped(use(likes({})))
     else for (let i = 0; i < 100; i++) page.dispatchEvent(new Event(cause))
-    yield* pass(2000)
+    yield* advanceClock(2000)
     const added = attempts.length - before - 1
     // However many events arrive, a client keeps the usual backoff.
     if (cause === "a call") expect([added > 1, added <= 8]).toEqual([true, true])

@@ -91,27 +91,29 @@ withBackup("a corrupt file is replaced by its backup, or by what can be read of 
   })
 )
 
-withBackup("only an administrator can back up and restore a server, and a restore keeps its audit log", (file, backup) =>
-  Effect.gen(function* () {
-    const port = yield* serve({ token: Redacted.make("admin"), users: { eve: Redacted.make("eve") }, audit: true })
-    const [admin, eve] = ["admin", "eve"].map((token) => `weft://${token}@127.0.0.1:${port}`) as [string, string]
-    const as = <A, E>(url: string, self: Effect.Effect<A, E, Store>) =>
-      Effect.provide(self, Store.layer(RemoteStore.layer({ url })))
-    expect(yield* weft(admin, "restore", backup)).toMatchObject({ exitCode: 0, errors: "" })
-    yield* as(admin, Permissions.permissions.set("eve", { read: ["*"], write: ["*"] }))
-    yield* as(eve, users.set("eve", 3))
-    expect(yield* weft(eve, "backup", `${file}.eve`)).toMatchObject(failsWith("may not use the whole store"))
-    expect(fs.readdirSync(path.dirname(file)).join()).not.toContain(".eve")
-    expect(yield* weft(eve, "restore", backup, "--replace")).toMatchObject(failsWith("may not use"))
-    expect((yield* Effect.flip(as(eve, Backup.raiseEpoch()))).reason._tag).toBe("Denied")
-    const beyond = Effect.flatMap(Backend, (backend) => backend.raiseEpoch!(Number.MAX_SAFE_INTEGER))
-    expect((yield* Effect.flip(Effect.provide(beyond, RemoteStore.layer({ url: admin })))).reason._tag).toBe(
-      "LimitExceeded"
-    )
-    expect(yield* as(eve, users.keys())).toEqual(["ada", "bob", "eve"])
-    expect(yield* weft(admin, "restore", backup)).toMatchObject(failsWith("add --replace"))
-    expect(yield* weft(admin, "restore", backup, "--replace")).toMatchObject({ exitCode: 0 })
-    expect(yield* as(admin, users.keys())).toEqual(["ada", "bob"])
-    expect((yield* as(admin, Permissions.audit.values({ limit: 1_000 }))).map(({ user }) => user)).toContain("eve")
-  })
+withBackup(
+  "only an administrator can back up and restore a server, and a restore keeps its audit log",
+  (file, backup) =>
+    Effect.gen(function* () {
+      const port = yield* serve({ token: Redacted.make("admin"), users: { eve: Redacted.make("eve") }, audit: true })
+      const [admin, eve] = ["admin", "eve"].map((token) => `weft://${token}@127.0.0.1:${port}`) as [string, string]
+      const as = <A, E>(url: string, self: Effect.Effect<A, E, Store>) =>
+        Effect.provide(self, Store.layer(RemoteStore.layer({ url })))
+      expect(yield* weft(admin, "restore", backup)).toMatchObject({ exitCode: 0, errors: "" })
+      yield* as(admin, Permissions.permissions.set("eve", { read: ["*"], write: ["*"] }))
+      yield* as(eve, users.set("eve", 3))
+      expect(yield* weft(eve, "backup", `${file}.eve`)).toMatchObject(failsWith("may not use the whole store"))
+      expect(fs.readdirSync(path.dirname(file)).join()).not.toContain(".eve")
+      expect(yield* weft(eve, "restore", backup, "--replace")).toMatchObject(failsWith("may not use"))
+      expect((yield* Effect.flip(as(eve, Backup.raiseEpoch()))).reason._tag).toBe("Denied")
+      const beyond = Effect.flatMap(Backend, (backend) => backend.raiseEpoch!(Number.MAX_SAFE_INTEGER))
+      expect((yield* Effect.flip(Effect.provide(beyond, RemoteStore.layer({ url: admin })))).reason._tag).toBe(
+        "LimitExceeded"
+      )
+      expect(yield* as(eve, users.keys())).toEqual(["ada", "bob", "eve"])
+      expect(yield* weft(admin, "restore", backup)).toMatchObject(failsWith("add --replace"))
+      expect(yield* weft(admin, "restore", backup, "--replace")).toMatchObject({ exitCode: 0 })
+      expect(yield* as(admin, users.keys())).toEqual(["ada", "bob"])
+      expect((yield* as(admin, Permissions.audit.values({ limit: 1_000 }))).map(({ user }) => user)).toContain("eve")
+    })
 )

@@ -129,7 +129,6 @@ const busy = { message: "too many calls", limit: "maxCalls", max: 1 }
 
 it.for([
   ["the store is unavailable", Effect.fail(storeError(new StoreError.Unavailable({ message: "no leader" })))],
-  ["the server has no room for more calls", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
   ["the server is overloaded", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", versionWatermark: 0, version: 0 } as const])]
 ] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, response]) => {

@@ -1,3 +1,4 @@
+/** Runs generated histories of Schema changes on a store behind a server. */
 import * as Effect from "effect/Effect"
 import { it } from "vitest"
 import { checkHistories } from "@weft/domain/test/SchemaHistories"

@@ -96,7 +96,7 @@ const withStore = <A, E>(test: Effect.Effect<A, E, Store | Backend | Scope.Scope
 }
 
 /** The result of a call, or the tag of its error or defect. */
-const told = <A, E, R>(call: Effect.Effect<A, E, R>) =>
+const outcomeOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
   call.pipe(
     Effect.catch((error: any) => Effect.succeed(String(error.reason?._tag ?? error._tag))),
     Effect.catchDefect((defect: any) => Effect.succeed(`died: ${defect._tag}`))
@@ -116,7 +116,9 @@ describe("a call has one outcome", () => {
       Effect.gen(function* () {
         const { raw } = yield* served
         for (const [i, [state, tag]] of failures.entries()) {
-          const copy = told(raw["pay.call"]({ cents: 5 }, { headers: toHeaders({ series: "me", sequence: i + 1 }) }))
+          const copy = outcomeOf(
+            raw["pay.call"]({ cents: 5 }, { headers: toHeaders({ series: "me", sequence: i + 1 }) })
+          )
           yield* till.set(state)
           expect(yield* copy).toBe(tag)
           yield* till.set("open")
@@ -132,10 +134,10 @@ describe("a call has one outcome", () => {
       const { use } = yield* (yield* served).client
       for (const state of ["throws", "wrong result", "wrong error"] as const) {
         yield* till.set(state)
-        expect(yield* told(use(remote.pay({ cents: 5 })))).toBe("died: ServerDefect")
+        expect(yield* outcomeOf(use(remote.pay({ cents: 5 })))).toBe("died: ServerDefect")
       }
-      expect(yield* told(use(remote.half({})))).toBe("died: ServerDefect")
-      expect(yield* told(use(Stream.runDrain(remote.half.live({}))))).toBe("died: ServerDefect")
+      expect(yield* outcomeOf(use(remote.half({})))).toBe("died: ServerDefect")
+      expect(yield* outcomeOf(use(Stream.runDrain(remote.half.live({}))))).toBe("died: ServerDefect")
       expect(yield* paid.get).toBe(0)
       expect(logged).toEqual(
         ["pay.call", "pay.call", "pay.call", "half.call", "half.live"].map((tag) => `${tag} has a defect`)
@@ -145,24 +147,26 @@ describe("a call has one outcome", () => {
     return withStore(Effect.provideService(Effect.provide(test, logger), References.MinimumLogLevel, "Error"))
   })
 
-  it.each(["knows", "does not know"])("a client that is suspended for hours during a call, and %s it, pays once", (knows) =>
-    withStore(
-      Effect.gen(function* () {
-        const [server, laptop] = [yield* machine, yield* machine]
-        const { client } = yield* server.has(served)
-        const { link, use } = yield* laptop.has(client)
-        yield* use(remote.paid.add(0))
-        link.swallowResponses()
-        const call = yield* Effect.forkChild(told(use(remote.pay({ cents: 100 }))))
-        yield* until(Effect.map(paid.get, (cents) => cents > 0))
-        server.state.aheadMillis = server.state.awakeMillis = 3 * hours
-        if (knows === "knows") laptop.state.aheadMillis = 3 * hours
-        link.cut()
-        expect(yield* Fiber.join(call)).toBe("CommitUnknown")
-        expect(yield* paid.get).toBe(100)
-        expect(yield* use(remote.pay({ cents: 1 }))).toBe(101)
-      })
-    )
+  it.each(["knows", "does not know"])(
+    "a client that is suspended for hours during a call, and %s it, pays once",
+    (knows) =>
+      withStore(
+        Effect.gen(function* () {
+          const [server, laptop] = [yield* machine, yield* machine]
+          const { client } = yield* server.has(served)
+          const { link, use } = yield* laptop.has(client)
+          yield* use(remote.paid.add(0))
+          link.swallowResponses()
+          const call = yield* Effect.forkChild(outcomeOf(use(remote.pay({ cents: 100 }))))
+          yield* until(Effect.map(paid.get, (cents) => cents > 0))
+          server.state.aheadMillis = server.state.awakeMillis = 3 * hours
+          if (knows === "knows") laptop.state.aheadMillis = 3 * hours
+          link.cut()
+          expect(yield* Fiber.join(call)).toBe("CommitUnknown")
+          expect(yield* paid.get).toBe(100)
+          expect(yield* use(remote.pay({ cents: 1 }))).toBe(101)
+        })
+      )
   )
 
   it.each([-30, 30])("a client whose clock is %i hours off writes once, and in order", (off) =>
@@ -189,7 +193,7 @@ describe("a call has one outcome", () => {
         const { client } = yield* server.has(served)
         const [tab, reloaded] = [yield* client, yield* client]
         const order = (idempotencyKey: string, cents = 5, notes = { a: 1, b: 2 }) =>
-          told(remote.pay({ cents, notes }, { idempotencyKey }))
+          outcomeOf(remote.pay({ cents, notes }, { idempotencyKey }))
         expect(yield* Effect.all([tab.use(order("a")), reloaded.use(order("a"))], { concurrency: 2 })).toEqual([5, 5])
         expect(yield* reloaded.use(order("a", 5, { b: 2, a: 1 }))).toBe(5)
         expect(yield* reloaded.use(order("a", 6))).toBe("InvalidInput")
@@ -248,7 +252,7 @@ it("an idempotency key belongs to its user, holds on every server, and needs the
       const users = { ada: Redacted.make("the token of ada"), bob: Redacted.make("the token of bob") }
       const { client, local } = yield* twoServers(shop, { token: Redacted.make("the token of the admin"), users })
       const [ada, bob] = [yield* client({ token: users.ada }), yield* client({ token: users.bob })]
-      const order = told(remote.pay({ cents: 5 }, { idempotencyKey: "order 1" }))
+      const order = outcomeOf(remote.pay({ cents: 5 }, { idempotencyKey: "order 1" }))
       yield* local(permissions.set("ada", { functions: ["pay"] }))
       expect([yield* ada.use(order), yield* bob.use(order)]).toEqual([5, "Denied"])
       yield* local(permissions.set("bob", { functions: ["pay"] }))

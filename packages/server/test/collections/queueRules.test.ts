@@ -76,7 +76,7 @@ const limits = (begin: Effect.Effect<unknown, unknown, any>): Rule =>
   })
 
 /** All jobs but the last of each group must not wait for a batch to fill. */
-const flows =
+const startsPromptly =
   (begin: Effect.Effect<unknown, unknown, any>): Rule =>
   (work) =>
     Effect.map(Effect.andThen(begin, Effect.sleep("7 seconds")), () => expect(work.starts).toHaveLength(12))
@@ -95,8 +95,8 @@ const rules: Record<string, Rule> = {
   }),
   "a rate limit": limits(Effect.andThen(jobs.setLimits({ rateLimit }), add(7))),
   "the rate limit of a group": limits(add(7, { group: { ...group, rateLimit } })),
-  "the backlog of three groups": flows(Effect.forEach(["a", "b", "c"], (key) => add(4, { group: key }))),
-  maxActive: flows(Effect.andThen(jobs.setLimits({ maxActive: 3 }), add(12)))
+  "the backlog of three groups": startsPromptly(Effect.forEach(["a", "b", "c"], (key) => add(4, { group: key }))),
+  maxActive: startsPromptly(Effect.andThen(jobs.setLimits({ maxActive: 3 }), add(12)))
 }
 
 /** Starts a server, and returns the layer of a client. */

@@ -19,7 +19,7 @@ type Run = Effect.Effect<unknown, any, any>
 const [Old, New] = [Schema.Literals(["js", "ts"]), Schema.Literals(["js", "ts", "wasm"])]
 
 /** Like a Schema that decrypts, this throws for a value whose key it lacks. */
-const lacking = (unknown: string, stored = Schema.String) => {
+const throwingSchema = (unknown: string, stored = Schema.String) => {
   const decrypt = (target: string) => {
     if (target === unknown) throw new Error("unknown key")
     return target
@@ -34,7 +34,7 @@ const lacking = (unknown: string, stored = Schema.String) => {
 /** The Schemas of the older and the newer release. The check shows a server that they differ. */
 const releases = {
   fails: [Old, New],
-  throws: [lacking("wasm", Schema.String.check(Schema.isMaxLength(4))), lacking("")]
+  throws: [throwingSchema("wasm", Schema.String.check(Schema.isMaxLength(4))), throwingSchema("")]
 } as const
 
 /** `write` adds or sets an unreadable value. */

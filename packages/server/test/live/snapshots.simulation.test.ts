@@ -167,7 +167,7 @@ it("queries agree although every commit changes them before they can be checked"
   ))
 
 /** Its stream of changes lags forever. */
-const deaf = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
+const withoutChanges = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
 
 it("queries agree although an entry is added and removed between two reads of it", () =>
   run(
@@ -175,7 +175,7 @@ it("queries agree although an entry is added and removed between two reads of it
       const afterRuns: Array<Effect.Effect<unknown, unknown>> = []
       const then = Effect.promise(() => Effect.runPromise(afterRuns.pop() ?? Effect.void))
       const other = ServerQuery.make("other", { ...named, run: ({ name }) => Effect.tap(balanceOf(name), then) })
-      const { client, local } = yield* world({ ...bank, other }, { viewOf: deaf })
+      const { client, local } = yield* world({ ...bank, other }, { viewOf: withoutChanges })
       const { follow, valueOf } = yield* client()
       yield* local(accounts.set("bob", 0))
       yield* follow(ada)
@@ -197,7 +197,7 @@ it("unchanged queries agree and then stop reading, although the version rises wi
         return Effect.runPromise(commit)
       })
       const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
-        ...deaf(store),
+        ...withoutChanges(store),
         read: (request) => Effect.andThen(before, store.read(request))
       })
       const { client, local } = yield* withoutReports(world(bank, { viewOf }))
@@ -280,7 +280,7 @@ it("a live stream has emitted a write when its call returns, and a stuck consume
 it("a new stream begins with what others have committed, although the snapshot has its query", () =>
   run(
     Effect.gen(function* () {
-      const { client, local } = yield* world(bank, { viewOf: deaf })
+      const { client, local } = yield* world(bank, { viewOf: withoutChanges })
       const { follow, use } = yield* client()
       yield* follow(ada)
       yield* local(add("ada", 5))
@@ -364,7 +364,7 @@ it.each([true, false])(
       Effect.gen(function* () {
         const run = () => Effect.flatMap(balanceOf("ada"), (n) => (n > 0 ? Effect.fail(new Negative()) : Effect.void))
         const claim = ServerFunction.make("claim", { payload: {}, success: Schema.Void, error: Negative, run })
-        const { client, local } = yield* world({ ...bank, claim }, { viewOf: deaf })
+        const { client, local } = yield* world({ ...bank, claim }, { viewOf: withoutChanges })
         const { follow, live, use, valueOf } = yield* client()
         yield* follow(ada)
         yield* local(add("ada", 7))

@@ -181,13 +181,13 @@ it("without its own store, a server admits only callers whose permissions it alr
     endUser([]),
     userNamed("shop")
   ]
-  const mayGoOn = (lost: StoreError | undefined) =>
+  const mayContinue = (lost: StoreError | undefined) =>
     callers.map((caller) => {
       const context = Context.add(Context.make(Caller, caller), LostStore, () => lost)
       return Exit.isSuccess(
         Effect.runSyncExitWith(context)(requireKnownPermissions([{ kind: "function", name: "pay" }]))
       )
     })
-  expect(mayGoOn(gone)).toEqual([true, true, true, false, false, false])
-  expect(mayGoOn(undefined)).not.toContain(false)
+  expect(mayContinue(gone)).toEqual([true, true, true, false, false, false])
+  expect(mayContinue(undefined)).not.toContain(false)
 })

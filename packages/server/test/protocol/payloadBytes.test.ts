@@ -1,3 +1,4 @@
+/** `payloadBytes` estimates the size of a call's payload. */
 import { Chunk } from "effect"
 import { expect, it } from "vitest"
 import { payloadBytes } from "../../src/protocol/calls/payloadBytes.ts"

@@ -1,3 +1,4 @@
+/** A server logs the error messages that it hides from its clients, at a limited rate. */
 import { expect, it } from "@effect/vitest"
 import { Array, Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"

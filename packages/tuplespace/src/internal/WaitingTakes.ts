@@ -32,7 +32,7 @@ export interface Offer {
 }
 
 /** A pair that a lookup has found. */
-export interface LookedPair<T> extends Pair<T> {
+export interface LookupPair<T> extends Pair<T> {
   readonly offer: Offer
 }
 
@@ -67,7 +67,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     this.followed = new FollowedSpace(templates)
   }
 
-  get isLookDue(): boolean {
+  get needsLookup(): boolean {
     return this.due.size > 0
   }
 
@@ -137,7 +137,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
    * Begins a lookup for up to `max` takes that are `due`, and returns their nonces by the keys of their tickets. Call
    * `endLookup` before you begin the next one.
    */
-  beginLook(max: number): ReadonlyMap<Key, string> {
+  beginLookup(max: number): ReadonlyMap<Key, string> {
     const look = new Map<Key, string>()
     for (const take of this.due) {
       if (look.size === max) break
@@ -149,7 +149,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /** Applies the pairs that a lookup has found. `pairs` is `undefined` if the lookup has failed. */
-  endLook(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookedPair<T>> | undefined): void {
+  endLookup(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookupPair<T>> | undefined): void {
     for (const { offer, ticket } of pairs ?? []) {
       const take = this.takeOf(ticket)
       if (take?.state === "looking") this.offer(take, offer)

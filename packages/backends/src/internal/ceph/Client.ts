@@ -70,7 +70,7 @@ export class Client {
   /** Disconnects if this was the last store. Waits for that at most twice the `responseTimeout`. */
   async release(): Promise<void> {
     if (--this.stores > 0) return
-    const closed = this.inTurn(() => {
+    const closed = this.runSerially(() => {
       if (this.stores === 0) this.switchTo(undefined)
     }).then(() => this.retired)
     const late = Promise.withResolvers<void>()
@@ -95,7 +95,7 @@ export class Client {
     const listed = find(name, listing)
     if (known !== undefined && listed !== undefined && !isSame(known, listed))
       throw toStoreError(storeLabel, codes.poolDeleted)
-    const opened = known ?? (await this.inTurn(() => this.addPool(name, listing)))
+    const opened = known ?? (await this.runSerially(() => this.addPool(name, listing)))
     // The monitors send no map of the cluster to a user without the capability.
     if (opened === codes.timedOut && listing === codes.denied) throw refusal(listing)
     if (typeof opened === "number") throw toStoreError(storeLabel, opened)
@@ -123,7 +123,7 @@ export class Client {
   }
 
   private listPools(): Promise<Listing> {
-    return (this.listing ??= this.inTurn(async () => {
+    return (this.listing ??= this.runSerially(async () => {
       try {
         return JSON.parse((await this.connection?.ask({ prefix: "osd pool ls", detail: "detail" })) ?? "[]")
       } catch (error) {
@@ -136,7 +136,7 @@ export class Client {
 
   /** Makes a new connection, or joins the attempt in progress. If that fails, the old one stays. */
   connect(): Promise<number> {
-    return (this.connecting ??= this.inTurn(() => this.replaceConnection()).finally(
+    return (this.connecting ??= this.runSerially(() => this.replaceConnection()).finally(
       () => (this.connecting = undefined)
     ))
   }
@@ -161,12 +161,12 @@ export class Client {
     if (connection === undefined) return
     this.retired = connection
       .drain()
-      .then(() => this.inTurn(() => connection.close()))
+      .then(() => this.runSerially(() => connection.close()))
       .then(() => retired)
   }
 
   /** Runs a blocking step after all earlier ones. */
-  private inTurn<A>(step: () => A | Promise<A>): Promise<A> {
+  private runSerially<A>(step: () => A | Promise<A>): Promise<A> {
     const result = this.lastStep.then(step)
     this.lastStep = result.catch(() => {})
     return result

@@ -75,7 +75,7 @@ export class Connection {
     this.callbacks = [
       koffi.register((completion: bigint) => this.finish(completion, lib.result(completion)), callbacks.completed),
       koffi.register(this.notified.bind(this), callbacks.notified),
-      koffi.register(this.lose.bind(this), callbacks.failed)
+      koffi.register(this.onWatchLost.bind(this), callbacks.failed)
     ]
   }
 
@@ -212,7 +212,7 @@ export class Connection {
     watch.onNotified()
   }
 
-  private lose(id: bigint): void {
+  private onWatchLost(id: bigint): void {
     const watch = this.watches.get(id)
     watch?.end()
     watch?.onLost()
@@ -220,7 +220,7 @@ export class Connection {
 
   /** Ends all watches, and waits for the last call. Start no call afterwards. */
   async drain(): Promise<void> {
-    for (const id of this.watches.keys()) this.lose(id)
+    for (const id of this.watches.keys()) this.onWatchLost(id)
     if (this.uses > 0) await new Promise<void>((resolve) => (this.onUnused = resolve))
   }
 

@@ -339,7 +339,7 @@ export class Database {
    * writes the key to a new block beside it. If only that one read was faulty, the old block would later look intact,
    * and return outdated cells. Its body stays.
    */
-  condemnBlockAt(key: Key): void {
+  markBlockCorrupted(key: Key): void {
     const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
     // If the block of `key` is missing altogether, the query finds the block before it. That block is intact, and is
     // left alone.

@@ -19,7 +19,7 @@ import { randomInt } from "node:crypto"
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { threadId } from "node:worker_threads"
-import { likeStore } from "./permissions.ts"
+import { tryCopyPermissions } from "./permissions.ts"
 
 export type Journal = "wal" | "rollback"
 
@@ -72,7 +72,7 @@ export class Presence {
   constructor(file: string, journal: Journal, updateMillis = touchMillis) {
     this.directory = directoryOf(file, journal)
     this.enter()
-    if (fs.existsSync(file)) likeStore(this.directory, file)
+    if (fs.existsSync(file)) tryCopyPermissions(this.directory, file)
     this.timer = setInterval(() => orUndefined(() => this.touch()), updateMillis)
     this.timer.unref()
   }

@@ -9,7 +9,7 @@
  * Some file systems send no events, so the store also polls.
  */
 import * as fs from "node:fs"
-import { likeStore } from "./permissions.ts"
+import { tryCopyPermissions } from "./permissions.ts"
 import * as SyncFailure from "./syncFailure.ts"
 import { queueEntries, type SharedList } from "./WriterQueue.ts"
 
@@ -134,7 +134,7 @@ export class ProcessSignals implements SharedList {
 
 const openSignalFile = (store: string, end: string, bytes: number): number => {
   const fd = fs.openSync(store + end, fs.constants.O_RDWR | fs.constants.O_CREAT, 0o666)
-  likeStore(store + end, store)
+  tryCopyPermissions(store + end, store)
   if (fs.fstatSync(fd).size < bytes) fs.ftruncateSync(fd, bytes)
   return fd
 }

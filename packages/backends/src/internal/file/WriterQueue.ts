@@ -36,7 +36,7 @@ export const holderTimeoutMillis = 100
 export const waiterTimeoutMillis = 1
 
 /** A process that has waited for more time slices than this counts as dead. */
-export const forgottenSlices = 64
+export const maxWaitSlices = 64
 
 /** Entries of the list: the lease and 127 waiting processes. Any further process waits for a free entry first. */
 export const queueEntries = 128
@@ -115,7 +115,7 @@ export class WriterQueue {
     // If `waits` is implausible, the count has jumped because the list was corrupted. The other processes would then
     // ignore this one's entry (`isStale`), so it corrects its arrival.
     if (waits < -1) this.arrival = count
-    else if (waits > forgottenSlices) this.arrival = (count - forgottenSlices) >>> 0
+    else if (waits > maxWaitSlices) this.arrival = (count - maxWaitSlices) >>> 0
     this.queueUp()
     // This process takes the lease once entry 0 has been unchanged for this long. The holder and those ahead have then
     // had their chance, and may be dead.
@@ -198,7 +198,7 @@ export class WriterQueue {
     this.entry = 0
     for (let entry = 1; entry < queueEntries && this.entry === 0; entry++) {
       const id = this.words[2 * entry]!
-      if (id === 0 || id === this.id || this.isForgotten(entry)) this.entry = entry
+      if (id === 0 || id === this.id || this.isStale(entry)) this.entry = entry
     }
     if (this.entry === 0) return
     this.setOwnEntry(this.id, this.arrival)
@@ -218,9 +218,9 @@ export class WriterQueue {
   /**
    * Whether an entry counts as free, because its process has waited implausibly long or has an arrival in the future.
    */
-  private isForgotten(entry: number): boolean {
+  private isStale(entry: number): boolean {
     const waits = slicesBetween(this.words[2 * entry + 1]!, this.words[1]!)
-    return waits > forgottenSlices || waits < -1
+    return waits > maxWaitSlices || waits < -1
   }
 
   /** Counts the processes ahead of the entry `mine`, or all that wait if it is `Infinity`. */
@@ -232,7 +232,7 @@ export class WriterQueue {
 
   private isAhead(entry: number, mine: number): boolean {
     const id = this.words[2 * entry]!
-    if (id === 0 || id === this.id || this.isForgotten(entry)) return false
+    if (id === 0 || id === this.id || this.isStale(entry)) return false
     const after = slicesBetween(this.arrival, this.words[2 * entry + 1]!)
     return mine === Infinity || after < 0 || (after === 0 && entry < mine)
   }

@@ -64,7 +64,7 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
  * and a lookup of a higher key finds no block that covers it.
  */
 const writeBesideCorruption = (database: Database, write: CellWrite): void => {
-  database.condemnBlockAt(write.key)
+  database.markBlockCorrupted(write.key)
   put(database, { start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
 }
 

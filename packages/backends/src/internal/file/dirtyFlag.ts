@@ -16,7 +16,7 @@
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
 import { invalidInput } from "@weft/domain/internal/errors"
-import { createPrivate, likeStore } from "./permissions.ts"
+import { createPrivate, tryCopyPermissions } from "./permissions.ts"
 import { isInUse } from "./Presence.ts"
 import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
@@ -151,7 +151,7 @@ export const createBlankLog = (file: string): void => {
   createPrivate(`${file}-wal`)
   // Another process may have begun the log meanwhile. A byte at its end does no harm.
   fs.appendFileSync(`${file}-wal`, Buffer.alloc(1))
-  likeStore(`${file}-wal`, file)
+  tryCopyPermissions(`${file}-wal`, file)
 }
 
 /**

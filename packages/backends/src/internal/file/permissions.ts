@@ -17,7 +17,7 @@ export const createPrivate = (file: string, mode = 0o600): void => {
 }
 
 /** Gives a file the permissions of another one, and also its owner if an administrator runs this. */
-export const likeOriginal = (file: string, original: string): void => {
+export const copyPermissions = (file: string, original: string): void => {
   const { gid, mode, uid } = fs.statSync(original, { throwIfNoEntry: false }) ?? fs.statSync(file)
   // Whoever may read a directory must also be able to enter it.
   const enter = fs.statSync(file).isDirectory() ? (mode & 0o444) >> 2 : 0
@@ -28,9 +28,9 @@ export const likeOriginal = (file: string, original: string): void => {
 /**
  * Like `copyPermissions`, but never throws. The file may belong to another user, whose process has set its permissions.
  */
-export const likeStore = (file: string, store: string): void => {
+export const tryCopyPermissions = (file: string, store: string): void => {
   try {
-    likeOriginal(file, store)
+    copyPermissions(file, store)
   } catch {
     // Only the owner may change it.
   }

@@ -6,14 +6,14 @@
  * process that has the store to itself clears the byte. The byte is not synced, because only running processes need it.
  */
 import * as fs from "node:fs"
-import { likeStore } from "./permissions.ts"
+import { tryCopyPermissions } from "./permissions.ts"
 
 /** Position of the byte in `-wake`: after the byte that signals commits, four bytes before the writer queue. */
 export const failureOffset = 4
 
 const writeFlag = (path: string, flag: number): void => {
   const fd = fs.openSync(`${path}-wake`, fs.constants.O_RDWR | fs.constants.O_CREAT, 0o600)
-  likeStore(`${path}-wake`, path)
+  tryCopyPermissions(`${path}-wake`, path)
   try {
     fs.writeSync(fd, Uint8Array.of(flag), 0, 1, failureOffset)
   } finally {

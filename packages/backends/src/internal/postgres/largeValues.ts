@@ -26,7 +26,7 @@ const maxInlineBytes = 1800
  * but the bytes that they cause in PostgreSQL's write-ahead log do. A row of its own adds about 330 bytes there. But
  * without such a row, the value of an item is written three times, and that of a job six times.
  */
-const maxPassingBytes = 256
+const maxShortLivedBytes = 256
 
 /**
  * A reference consists of the byte `referenceTag`, the time (6 bytes), 8 random bytes for its batch, its index in that
@@ -43,8 +43,8 @@ export class LargeValues {
 
   /** Returns what the cell gets: the bytes of the value, or a new reference. */
   store({ bytes }: Value, isAppended = false): Uint8Array {
-    const isPassing = isAppended || bytes[0] === codecBytes.job
-    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== referenceTag)
+    const isShortLived = isAppended || bytes[0] === codecBytes.job
+    if (bytes.length <= (isShortLived ? maxShortLivedBytes : maxInlineBytes) && bytes[0] !== referenceTag)
       return asParam(bytes)
     const reference = Buffer.from(this.references[0] ?? firstReference())
     reference.writeUInt32BE(this.references.length, offsets.index)

@@ -72,7 +72,7 @@ export class Pushes {
    * Whether a subscription has failed, or blocking reads are in use. Pushes are ignored then. They would lack the
    * changes of some channel, and the follower takes each push as complete.
    */
-  private isDeaf = false
+  private ignoresPushes = false
   /** Whether `followByBlocking` has started. */
   private isBlocking = false
   private isClosed = false
@@ -101,7 +101,7 @@ export class Pushes {
    */
   async subscribe(interest: Interest): Promise<() => void> {
     if (!this.connection.hasChannels) void this.followByBlocking()
-    if (this.isDeaf) return () => {}
+    if (this.ignoresPushes) return () => {}
     const [, leave] = await Promise.all([(this.leaveCommon ??= this.join(common)), this.join(nameOf(interest))])
     return leave
   }
@@ -127,7 +127,7 @@ export class Pushes {
    * blocking reads take over. Otherwise `lose` makes the `ChangeReader` start a new follower, which subscribes again.
    */
   private readonly onFailure = (error: unknown): (() => void) => {
-    this.isDeaf = true
+    this.ignoresPushes = true
     if (/^(NOPERM|ERR)\b/.test(textOf(error))) void this.followByBlocking()
     else setTimeout(() => this.listener.lose(), retryMillis).unref()
     return () => {}
@@ -135,7 +135,7 @@ export class Pushes {
 
   /** Takes one message, whose layout `luaChanges.ts` describes. Delivers the batch once no further part is expected. */
   private readonly onMessage = (message: Buffer): void => {
-    if (this.isDeaf) return
+    if (this.ignoresPushes) return
     // An empty buffer says that a message could not be read (`Subscriptions.ts`). It is unknown which commits it had.
     if (message.length === 0) return this.listener.lose()
     const from = new Reader(message)
@@ -170,7 +170,7 @@ export class Pushes {
   /** Follows the whole log by blocking reads until the store closes, for a user who may not use channels. */
   private async followByBlocking(): Promise<void> {
     if (this.isBlocking) return
-    this.isBlocking = this.isDeaf = true
+    this.isBlocking = this.ignoresPushes = true
     const { connection, listener } = this
     // The first call reads one batch, because its size is unknown.
     for (let count = 1; !this.isClosed;) {

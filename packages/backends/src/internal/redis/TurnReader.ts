@@ -22,7 +22,7 @@ import type { Server } from "./Server.ts"
 const script = /* @__PURE__ */ scriptOf(turnScriptText)
 
 /** Time between two polls of a ticket, in milliseconds. */
-const lookMillis = turnLeaseMillis / 4
+const pollMillis = turnLeaseMillis / 4
 
 /** Under a `TestClock`, the pause between two polls would never end. */
 const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
@@ -88,7 +88,7 @@ export class TurnReader {
       beginList(to, keys.length)
       for (const key of keys) to.text(key)
     })
-    const look = call((to) => {
+    const poll = call((to) => {
       writeRead(to, { keys: [], ranges: [] })
       to.text(client).number(number).boolean(false)
     })
@@ -97,9 +97,9 @@ export class TurnReader {
       let state = yield* join
       // If the ticket has the turn, its push gets one more pause to arrive. After that, this reads by itself.
       while (state !== "gone") {
-        yield* withRealClock(Effect.sleep(lookMillis))
+        yield* withRealClock(Effect.sleep(pollMillis))
         if (state === "holds") break
-        state = yield* look
+        state = yield* poll
       }
       return yield* this.readAfterWait(request, asked, state === "holds")
     })

@@ -33,7 +33,7 @@ const names = ["meta", "changes", "touched", "order", "recency"]
 export const keysBeforeHashes = names.length
 
 /** All databases of a server share their channels. So a store's channel is the name of `changes` plus this suffix. */
-export const channelEnd = (database: number): string => (database === 0 ? "" : `@${database}`)
+export const channelSuffix = (database: number): string => (database === 0 ? "" : `@${database}`)
 
 export const slotCount = 16_384
 

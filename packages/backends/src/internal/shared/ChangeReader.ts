@@ -255,9 +255,9 @@ class Follower implements Listener {
         // Subscriptions that were made during this read are not in the page, so the follower lacks their commits up to
         // `upTo`. Their streams may be waiting already, and would miss these commits. So they are woken, and read that
         // part of the log by themselves.
-        const passedOver = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
-        for (const each of passedOver) each.since = page.upTo
-        if (passedOver.length > 0) this.waiting.wakeAll()
+        const lateSubscriptions = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
+        for (const each of lateSubscriptions) each.since = page.upTo
+        if (lateSubscriptions.length > 0) this.waiting.wakeAll()
         this.add(log, page)
         if (log.version < page.version) this.wake()
       }

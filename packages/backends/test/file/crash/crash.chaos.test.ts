@@ -77,12 +77,12 @@ describeUnless(withoutStrace(), "power cuts", () => {
           try {
             for (let count = 1; count <= operations.length; count++) {
               // A commit in flight is on the disk only just before its acknowledgement, which the stride may miss.
-              const isBeforeAck = told(operations.slice(count, count + 1), "ack 10").length > 0
-              const acks = told(operations.slice(0, count), "ack")
+              const isBeforeAck = printed(operations.slice(count, count + 1), "ack 10").length > 0
+              const acks = printed(operations.slice(0, count), "ack")
               const acknowledged = acks.length
               const durable = journal === "wal" ? acks.findLastIndex((_, n) => !isRelaxed(n)) + 1 : acknowledged
               const version = Math.max(0, ...acks.map((line) => Number(line.split(" ")[2])))
-              const begun = told(operations.slice(0, count), "begin").length
+              const begun = printed(operations.slice(0, count), "begin").length
               const isMaintenance = journal === "wal" && begun === acknowledged && isStep(operations[count - 1]!)
               if ((count - 1) % stride !== 0 && !isBeforeAck && !isMaintenance) continue
               for (const loss of losses) {
@@ -130,7 +130,7 @@ describeUnless(withoutStrace(), "power cuts", () => {
 /** Whether an operation changes which files there are, or what of them is durable. */
 const isStep = ({ _tag }: Operation): boolean => _tag !== "Write" && _tag !== "Told"
 
-const told = (operations: ReadonlyArray<Operation>, word: string): ReadonlyArray<string> =>
+const printed = (operations: ReadonlyArray<Operation>, word: string): ReadonlyArray<string> =>
   operations.flatMap((operation) =>
     operation._tag === "Told" && operation.line.startsWith(`${word} `) ? [operation.line] : []
   )

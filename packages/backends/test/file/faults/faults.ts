@@ -19,7 +19,7 @@ export interface Fault {
   readonly when: string
 }
 
-export interface Told {
+export interface WorkerOutput {
   readonly lines: ReadonlyArray<string>
   /** Number of calls that failed. */
   readonly injected: number
@@ -40,7 +40,11 @@ export const workerArguments = (file: string, journal: Journal, commits: number)
 ]
 
 /** Runs a program to its end. The log of `strace` is expected on standard error. */
-export const runTold = (command: string, args: ReadonlyArray<string>, onLine?: (line: string) => void): Promise<Told> =>
+export const runProgram = (
+  command: string,
+  args: ReadonlyArray<string>,
+  onLine?: (line: string) => void
+): Promise<WorkerOutput> =>
   new Promise((done) => {
     const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] })
     const lines: Array<string> = []
@@ -73,17 +77,17 @@ export const runUnderFault = (
     readonly walPages?: number
   },
   onLine?: (line: string) => void
-): Promise<Told> => {
+): Promise<WorkerOutput> => {
   const { commits, fault, file, journal, walPages } = options
   const paths = [file, `${file}-wal`, `${file}-journal`, `${file}-shm`].flatMap((p) => ["-P", p])
   const trace = ["-f", "-qq", ...paths, "-e", `trace=${fault?.call ?? calls.join(",")}`, "-e", "signal=none"]
   const inject = fault === undefined ? [] : ["-e", `inject=${fault.call}:${fault.injection}:when=${fault.when}`]
   const environment = walPages === undefined ? [] : ["-E", `WAL_PAGES=${walPages}`]
-  return runTold("strace", [...trace, ...inject, ...environment, ...workerArguments(file, journal, commits)], onLine)
+  return runProgram("strace", [...trace, ...inject, ...environment, ...workerArguments(file, journal, commits)], onLine)
 }
 
 /** How often a run without faults makes each call. */
-export const countCalls = (told: Told): Readonly<Record<Call, number>> => {
+export const countCalls = (told: WorkerOutput): Readonly<Record<Call, number>> => {
   const count = (call: Call) => told.stderr.split("\n").filter((line) => line.includes(`${call}(`)).length
   return {
     pwrite64: count("pwrite64"),
@@ -110,7 +114,7 @@ export interface Verdict {
  * Opens the file on a working disk. Acknowledged commits must be complete and there once, rejected ones must be absent,
  * and unknown ones must match `outcome`.
  */
-export const validate = (file: string, journal: Journal, told: Told) =>
+export const validate = (file: string, journal: Journal, told: WorkerOutput) =>
   Effect.gen(function* () {
     const wrong: Array<string> = []
     const acknowledged = numbers(told.lines, "ack")

@@ -9,7 +9,7 @@ import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { directory } from "../support.ts"
-import { validate, runTold, workerArguments } from "./faults.ts"
+import { validate, runProgram, workerArguments } from "./faults.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 
 const unshare = ["--mount", "--map-root-user"]
@@ -31,7 +31,7 @@ describeUnless(canMount ? undefined : "this user may not mount a file system", "
           const args = [process.execPath, program, ...rest, path.join(disk, "pad")].map((arg) => `'${arg}'`).join(" ")
           // The file system disappears with its last process, so the store is copied out first.
           const script = `${mount} ${disk} && head -c 400k /dev/zero > ${disk}/pad && ${args}; code=$?; cp -a ${disk}/desk* ${saved}/; exit $code`
-          const told = yield* Effect.promise(() => runTold("unshare", [...unshare, "sh", "-c", script]))
+          const told = yield* Effect.promise(() => runProgram("unshare", [...unshare, "sh", "-c", script]))
           const verdict = yield* validate(path.join(saved, "desk.weft"), journal, told)
           console.log(`${journal}: ${JSON.stringify(verdict)}`)
           assert.deepStrictEqual(verdict.wrong, [], told.lines.slice(-5).join("\n"))

@@ -11,7 +11,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { Database } from "../../../src/internal/file/Database.ts"
 import { client, memoryDirectory, opened, value } from "../support.ts"
-import { runTold } from "./faults.ts"
+import { runProgram } from "./faults.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withoutStrace } from "../../services/kit.ts"
 
@@ -19,7 +19,7 @@ const worker = path.join(import.meta.dirname, "syncWorker.ts")
 
 const trace = (file: string, end: "die" | "close", inject: ReadonlyArray<string>) =>
   Effect.promise(() =>
-    runTold("strace", [
+    runProgram("strace", [
       "-f",
       "-qq",
       "-P",

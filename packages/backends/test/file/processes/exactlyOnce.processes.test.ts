@@ -22,7 +22,7 @@ const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""
 const workerFile = path.join(import.meta.dirname, "onceWorker.ts")
 
 /** Restarts one caller until it has committed its items. */
-const live = async (args: ReadonlyArray<string>): Promise<number> => {
+const runCaller = async (args: ReadonlyArray<string>): Promise<number> => {
   for (let lives = 1; ; lives++) {
     const child = fork(workerFile, args, { stdio: ["ignore", "ignore", "pipe", "ipc"] })
     let stderr = ""
@@ -66,7 +66,7 @@ describe("exactly once on one file", () => {
             const lives = yield* Effect.promise(() =>
               Promise.all(
                 diaries.map((diary, c) =>
-                  live([file, journal, c * each, (c + 1) * each, seed * 100 + c, diary].map(String))
+                  runCaller([file, journal, c * each, (c + 1) * each, seed * 100 + c, diary].map(String))
                 )
               )
             )

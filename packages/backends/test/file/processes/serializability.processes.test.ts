@@ -28,7 +28,7 @@ interface Run {
 
 const workerFile = path.join(import.meta.dirname, "historyWorker.ts")
 
-interface Told {
+interface WorkerReply {
   readonly ready?: string
   readonly problems?: ReadonlyArray<string>
 }
@@ -51,8 +51,8 @@ class Worker {
   }
 
   /** Sends a message, and returns the worker's response. */
-  ask(message: Job | "go"): Promise<Told> {
-    const response = new Promise<Told>((go) => this.child.once("message", (told) => go(told as Told)))
+  ask(message: Job | "go"): Promise<WorkerReply> {
+    const response = new Promise<WorkerReply>((go) => this.child.once("message", (told) => go(told as WorkerReply)))
     this.child.send(message)
     return Promise.race([response, this.failed])
   }

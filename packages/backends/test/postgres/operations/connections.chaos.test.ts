@@ -17,7 +17,7 @@ import {
   open,
   requireStandby,
   scoped,
-  serverOf,
+  startServer,
   sessionOf,
   untilCommitsWait,
   untilRow,
@@ -53,7 +53,7 @@ const follow = Effect.fnUntraced(function* (reader: Client) {
 withPostgres("cut connections to PostgreSQL", () => {
   it.live("a commit whose response is lost takes effect once", () =>
     Effect.gen(function* () {
-      const network = yield* networkTo(yield* serverOf())
+      const network = yield* networkTo(yield* startServer())
       const client = yield* open(network.url)
       const before = yield* client.version
       let cuts = 0
@@ -69,7 +69,7 @@ withPostgres("cut connections to PostgreSQL", () => {
 
   it.effect("a TestClock blocks neither the retry of a call, nor a call behind one that is lost", () =>
     Effect.gen(function* () {
-      const network = yield* networkTo(yield* serverOf())
+      const network = yield* networkTo(yield* startServer())
       const client = yield* open(network.url)
       let responses = 0
       network.cutsAt = () => responses++ === 0
@@ -82,7 +82,7 @@ withPostgres("cut connections to PostgreSQL", () => {
 
   it.live("a commit that waits for the lock blocks no read, and its copies take effect once", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const reader = yield* open(server.url)
       const before = yield* reader.version
       const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
@@ -105,7 +105,7 @@ withPostgres("cut connections to PostgreSQL", () => {
 
   it.live("a commit that no synchronous standby has is not acknowledged, even if its first copy is visible", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open(server.url)
       const before = yield* client.version
       yield* untilCommitsWait(server)
@@ -123,7 +123,7 @@ withPostgres("cut connections to PostgreSQL", () => {
 
   it.live("with SERIALIZABLE as the default of the database, concurrent commits all succeed", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf({ default_transaction_isolation: "serializable" })
+      const server = yield* startServer({ default_transaction_isolation: "serializable" })
       yield* commitConcurrently(server.url)
     })
   )
@@ -141,7 +141,7 @@ const commitConcurrently = Effect.fnUntraced(function* (url: string) {
 withPostgres("notifications of PostgreSQL", () => {
   it.live("wake a stream without any poll, also after its connection was ended", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const writer = yield* open(server.url)
       const getsCommitsOf = yield* follow(yield* open(server.url, noPolls))
       yield* untilRow(server, `select ${listeners}`)
@@ -153,7 +153,7 @@ withPostgres("notifications of PostgreSQL", () => {
 
   it.live("are not part of a commit, so another application's NOTIFY blocks no commit", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open(server.url)
       yield* follow(client)
       yield* untilRow(server, "select from pg_locks where locktype = 'advisory' and mode = 'ShareLock' and granted")
@@ -172,7 +172,7 @@ withPostgres("notifications of PostgreSQL", () => {
 describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
   it.live("many connections share two of the server, and none prepares a statement or keeps a lock", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 2 }))
       yield* commitConcurrently(pooler.url)
       assert.isEmpty(yield* ask(server, "select from pg_locks where locktype = 'advisory'"))
@@ -183,7 +183,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
 
   it.live("if open transactions hold all its connections, the error says so", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 1 }))
       // On a busy machine, opening may take longer than this client waits.
       const client = yield* Effect.retry(open(pooler.url, { responseTimeout: 3000, outageTimeout: 0 }), { times: 20 })
@@ -194,7 +194,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
 
   it.live("drops notifications, so a stream polls, or listens at listenUrl", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const pooler = yield* scoped(() => startPgBouncer(server))
       const writer = yield* open(pooler.url)
       yield* (yield* follow(yield* open(pooler.url)))(writer)
@@ -205,7 +205,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
 
   it.live("a crash of the server behind it loses nothing, and the store continues", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open((yield* scoped(() => startPgBouncer(server))).url)
       yield* client.set("a", "1")
       yield* Effect.promise(() => server.crash())

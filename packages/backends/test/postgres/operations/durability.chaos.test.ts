@@ -13,7 +13,7 @@ import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
 import { PostgresServer } from "../../services/postgres.ts"
 import { SlowDisk, withoutSlowDisk } from "../../services/slowDisk.ts"
 import { follow, History, read, write } from "./durability.ts"
-import { ask, networkTo, open, requireStandby, scoped, serverOf, untilRow } from "./support.ts"
+import { ask, networkTo, open, requireStandby, scoped, startServer, untilRow } from "./support.ts"
 
 const [crashes, promotions] = isFullScale ? [50, 10] : [2, 1]
 const syncMillis = 10
@@ -65,7 +65,7 @@ end $$;
 create trigger die before insert on weft.cells for each row when (new.store & 3 = 1) execute function die()`
 
 const survive = Effect.fnUntraced(function* (isPooled: boolean) {
-  let primary = yield* serverOf({ synchronous_commit: isPooled ? "local" : "off" }, syncMillis)
+  let primary = yield* startServer({ synchronous_commit: isPooled ? "local" : "off" }, syncMillis)
   const [network, history] = [yield* networkTo(primary), new History()]
   const { url } = isPooled ? yield* scoped(() => startPgBouncer(network)) : network
   yield* open(primary.url)

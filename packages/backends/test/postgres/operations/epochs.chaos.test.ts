@@ -8,7 +8,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import { defaults } from "../../../src/internal/postgres/defaults.ts"
-import { type Client, distrustsLost, nextChange } from "../../redis/support.ts"
+import { type Client, assertLossDetected, nextChange } from "../../redis/support.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { type PostgresServer, runProgram } from "../../services/postgres.ts"
 import {
@@ -19,15 +19,15 @@ import {
   networkTo,
   open,
   scoped,
-  serverOf,
+  startServer,
   sessionOf,
-  sleepy,
+  noRestarts,
   untilRow
 } from "./support.ts"
 
 /** A server with one commit that every later copy has, and a client that stays open. */
 const setUp = Effect.fnUntraced(function* (options = {}) {
-  const server = yield* serverOf()
+  const server = yield* startServer()
   const network = yield* networkTo(server)
   const client = yield* open(network.url, options)
   yield* client.set("kept", "1")
@@ -49,7 +49,7 @@ const beginsEpoch = Effect.fnUntraced(function* (url: string, client: Client, lo
   const newcomer = yield* open(url, options)
   assert.isAbove(yield* epoch(newcomer), epochOf(lost))
   assert.deepStrictEqual([yield* newcomer.get("kept"), yield* newcomer.get("lost")], ["1", undefined])
-  yield* distrustsLost(client, newcomer, "lost", lost)
+  yield* assertLossDetected(client, newcomer, "lost", lost)
 })
 
 const restarts = (): void => {
@@ -70,7 +70,7 @@ const restarts = (): void => {
     Effect.gen(function* () {
       // Nothing else writes the log soon.
       const lazy = { wal_writer_delay: "10s", bgwriter_delay: "10s", autovacuum: "off" }
-      const server = yield* serverOf({ synchronous_commit: "off", ...lazy })
+      const server = yield* startServer({ synchronous_commit: "off", ...lazy })
       const client = yield* open(server.url)
       for (let i = 1; i <= 20; i++) yield* client.set("a", `${i}`)
       const before = yield* client.version
@@ -82,8 +82,8 @@ const restarts = (): void => {
 
   it.live("a hosted database that empties unlogged tables whenever it sleeps does not use up the epochs", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
-      const [usual, told] = [yield* open(server.url), yield* open(server.url, { ...sleepy, namespace: "told" })]
+      const server = yield* startServer()
+      const [usual, told] = [yield* open(server.url), yield* open(server.url, { ...noRestarts, namespace: "told" })]
       const admin = yield* sessionOf(server.superuserUrl)
       const sleep = Effect.fnUntraced(function* (times: number) {
         for (let i = 0; i < times; i++) {
@@ -105,7 +105,7 @@ const restarts = (): void => {
 const losses = (): void => {
   it.live("a standby is refused, and its promotion begins an epoch", () =>
     Effect.gen(function* () {
-      const { client, network, server } = yield* setUp(sleepy)
+      const { client, network, server } = yield* setUp(noRestarts)
       const standby = yield* scoped(() => server.standby())
       const refusal = yield* Effect.flip(open(standby.url))
       assert.strictEqual(refusal.reason._tag, "Denied")
@@ -114,7 +114,7 @@ const losses = (): void => {
       const lost = yield* commitToLose(client)
       yield* replaceBy(network, standby)
       yield* Effect.promise(() => standby.promote())
-      yield* beginsEpoch(network.url, client, lost, sleepy)
+      yield* beginsEpoch(network.url, client, lost, noRestarts)
     })
   )
 
@@ -130,7 +130,7 @@ const losses = (): void => {
 
   it.live("two recoveries to one point get the same timeline, but no version twice", () =>
     Effect.gen(function* () {
-      const { client, network, server } = yield* setUp(sleepy)
+      const { client, network, server } = yield* setUp(noRestarts)
       const first = yield* scoped(() => server.backup())
       fs.writeFileSync(path.join(first.data, "recovery.signal"), "")
       const second = yield* scoped(() => first.copy())
@@ -138,25 +138,25 @@ const losses = (): void => {
         Effect.andThen(replaceBy(network, backup), untilRow(backup, "select where not pg_is_in_recovery()"))
       const before = yield* epoch(client)
       yield* recover(first)
-      assert.strictEqual(yield* epoch(yield* open(first.url, sleepy)), before + 1)
+      assert.strictEqual(yield* epoch(yield* open(first.url, noRestarts)), before + 1)
       const lost = yield* commitToLose(client)
       yield* recover(second)
-      const newcomer = yield* open(second.url, sleepy)
+      const newcomer = yield* open(second.url, noRestarts)
       assert.isAbove(yield* newcomer.version, lost)
-      yield* distrustsLost(client, newcomer, "lost", lost)
+      yield* assertLossDetected(client, newcomer, "lost", lost)
     })
   )
 
   it.live("pg_restore into the same database begins an epoch, and running processes continue", () =>
     Effect.gen(function* () {
-      const { client, server } = yield* setUp(sleepy)
+      const { client, server } = yield* setUp(noRestarts)
       const dump = path.join(server.directory, "weft.dump")
       yield* Effect.promise(() => runProgram("pg_dump", ["--format=custom", "--schema=weft", "-f", dump, server.url]))
       const lost = yield* commitToLose(client)
       yield* Effect.promise(() =>
         runProgram("pg_restore", ["--clean", "--if-exists", "--single-transaction", "-d", server.url, dump])
       )
-      yield* beginsEpoch(server.url, client, lost, sleepy)
+      yield* beginsEpoch(server.url, client, lost, noRestarts)
     })
   )
 

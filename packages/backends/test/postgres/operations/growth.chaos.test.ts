@@ -8,11 +8,11 @@ import { value } from "../../file/support.ts"
 import { type Client, nextChange } from "../../redis/support.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import type { Settings } from "../../services/postgres.ts"
-import { ask, open, serverOf, sessionOf, untilRow } from "./support.ts"
+import { ask, open, startServer, sessionOf, untilRow } from "./support.ts"
 
 /** A store with one connection, and a function that returns the pages that the server touches for each call of an effect. */
 const counting = Effect.fnUntraced(function* (settings: Settings) {
-  const server = yield* serverOf({ shared_preload_libraries: "pg_stat_statements", ...settings })
+  const server = yield* startServer({ shared_preload_libraries: "pg_stat_statements", ...settings })
   yield* ask(server, "create extension pg_stat_statements")
   const client = yield* open(server.url, { maxConnections: 1 })
   const admin = yield* sessionOf(server.superuserUrl)
@@ -160,7 +160,7 @@ const noise = (length: number): Buffer => createHash("shake256", { outputLength:
 withPostgres("the largest keys and rows of PostgreSQL", () => {
   it.live("the longest key is stored, and a longer one is refused by the name of its limit", () =>
     Effect.gen(function* () {
-      const client = yield* open((yield* serverOf()).url, { limits: { keyBytes: 4096 } })
+      const client = yield* open((yield* startServer()).url, { limits: { keyBytes: 4096 } })
       const { keyBytes } = client.store.capabilities.limits
       const key = `k${noise(keyBytes - 1).toString("latin1")}`
       yield* client.set(key, "1")
@@ -171,7 +171,7 @@ withPostgres("the largest keys and rows of PostgreSQL", () => {
 
   it.live("reads and streams get rows above the 16 MiB at which the driver would close its connection", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const [writer, reader] = [yield* open(server.url), yield* open(server.url, { outageTimeout: 0 })]
       const large = new Value(new Uint8Array(6 * 1024 * 1024))
       const before = yield* writer.version

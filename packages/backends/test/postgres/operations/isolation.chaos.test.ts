@@ -9,7 +9,7 @@ import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
 import { withoutSlowDisk } from "../../services/slowDisk.ts"
-import { apart, scoped, serverOf } from "./support.ts"
+import { isolated, scoped, startServer } from "./support.ts"
 
 const seed = chooseSeed()
 const [clients, transactions] = [8, isFullScale ? 100 : 6]
@@ -26,10 +26,10 @@ const workloads = (): ReadonlyArray<Workloads.Workload> => [
 describeUnless(withoutPgBouncer() ?? withoutSlowDisk(), "PostgreSQL with a slow disk", () => {
   it.live(`keeps each workload strictly serializable, directly and behind PgBouncer (replay: WEFT_SEED=${seed})`, () =>
     Effect.gen(function* () {
-      const server = yield* serverOf({}, 5)
+      const server = yield* startServer({}, 5)
       const pooler = yield* scoped(() => startPgBouncer(server))
       const processes = yield* Effect.forEach([server, server, pooler, pooler], ({ url }) =>
-        Layer.build(Store.layer(PostgresBackend.layer(apart(url))))
+        Layer.build(Store.layer(PostgresBackend.layer(isolated(url))))
       )
       const prng = new Prng(seed)
       for (const workload of workloads()) {

@@ -10,7 +10,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { untilTrue } from "../../services/kit.ts"
-import { apart, ask, networkTo, scoped, serverOf } from "./support.ts"
+import { isolated, ask, networkTo, scoped, startServer } from "./support.ts"
 
 const [crashes, processes, transfersInStep] = isFullScale ? [10, 4, 250] : [2, 2, 24]
 const fibers = 4
@@ -34,7 +34,7 @@ const transfer = (id: number) =>
 
 const openStore = (url: string) =>
   Layer.build(
-    Layer.fresh(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), PostgresBackend.layer(apart(url))))
+    Layer.fresh(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), PostgresBackend.layer(isolated(url))))
   )
 
 /** Processes that transfer until they are stopped. Each also has a change stream. */
@@ -91,7 +91,7 @@ withPostgres("PostgreSQL under load", () => {
     `${crashes} crashes and a promotion: nothing acknowledged is lost without a Gap, and nothing counts twice`,
     () =>
       Effect.gen(function* () {
-        const primary = yield* serverOf({ synchronous_commit: "off" })
+        const primary = yield* startServer({ synchronous_commit: "off" })
         const standby = yield* scoped(() => primary.standby())
         const network = yield* networkTo(primary)
         const { load, step, stop } = yield* startLoad(network.url)

@@ -8,11 +8,22 @@ import { migrationSql } from "../../../src/internal/postgres/sql/migrationSql.ts
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { value } from "../../file/support.ts"
-import { distrustsLost } from "../../redis/support.ts"
+import { assertLossDetected } from "../../redis/support.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { type PostgresServer, query, runProgram } from "../../services/postgres.ts"
 import { clientLayer } from "../withSql/support.ts"
-import { apart, ask, commitToLose, epoch, networkTo, open, serverOf, sessionOf, sleepy, untilRow } from "./support.ts"
+import {
+  isolated,
+  ask,
+  commitToLose,
+  epoch,
+  networkTo,
+  open,
+  startServer,
+  sessionOf,
+  noRestarts,
+  untilRow
+} from "./support.ts"
 
 const tables = ["cells", "clients", "log", "crash_sentinels", "stores"]
 
@@ -43,7 +54,7 @@ const refusal = <A, R>(effect: Effect.Effect<A, { readonly message: string }, R>
 const credits = DMap.make("credits", { key: Schema.String, value: Schema.Int })
 const mails = DJobs.make("mails", { value: Schema.String })
 
-const layerAt = (url: string) => Store.layer(PostgresBackend.layer(apart(url, sleepy)))
+const layerAt = (url: string) => Store.layer(PostgresBackend.layer(isolated(url, noRestarts)))
 
 /** A process with a cache, a worker, a live query and a change stream. Returns a check that all of them continue. */
 const application = Effect.fnUntraced(function* (url: string) {
@@ -91,7 +102,7 @@ const emptied = (): void => {
     ["DROP SCHEMA and the printed SQL", ["drop schema weft cascade", migrationSql()]]
   ] as const)("a running process continues after %s, again and again", ([, statements]) =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
+      const { url } = yield* startServer()
       const continues = yield* application(url)
       for (const credit of [10, 20]) {
         for (const statement of statements) yield* run(url, statement)
@@ -102,7 +113,7 @@ const emptied = (): void => {
 
   it.live("after TRUNCATE, a process trusts nothing that it has read, whichever process calls first", () =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
+      const { url } = yield* startServer()
       const client = yield* open(url)
       for (const isFirst of [false, true]) {
         const lost = yield* commitToLose(client)
@@ -110,25 +121,25 @@ const emptied = (): void => {
         if (isFirst) assert.isUndefined(yield* client.get("lost"))
         const newcomer = yield* open(url, { migrate: false })
         assert.isUndefined(yield* newcomer.get("lost"))
-        yield* distrustsLost(client, newcomer, "lost", lost)
+        yield* assertLossDetected(client, newcomer, "lost", lost)
       }
     })
   )
 
   it.live("a process that opens a further store creates a dropped schema again", () =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
-      const options = apart(url)
+      const { url } = yield* startServer()
+      const options = isolated(url)
       const client = yield* open(url, options)
       const lost = yield* commitToLose(client)
       yield* run(url, "drop schema weft cascade")
-      yield* distrustsLost(client, yield* open(url, options), "lost", lost)
+      yield* assertLossDetected(client, yield* open(url, options), "lost", lost)
     })
   )
 
   it.live("a process that has used up the epochs is told to open the store anew, which begins at epoch 0", () =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
+      const { url } = yield* startServer()
       const client = yield* open(url)
       yield* client.store.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
       yield* run(url, truncateAll)
@@ -140,7 +151,7 @@ const emptied = (): void => {
   it.live.each(["read", "commit"])("a %s gives way to TRUNCATE, which would otherwise fail with a deadlock", (kind) =>
     Effect.gen(function* () {
       // Only the session of TRUNCATE looks for deadlocks, so it is the one that PostgreSQL would end.
-      const server = yield* serverOf({ deadlock_timeout: "1h" })
+      const server = yield* startServer({ deadlock_timeout: "1h" })
       const client = yield* open(server.url)
       const admin = yield* sessionOf(server.superuserUrl)
       yield* admin("set deadlock_timeout = '4s'; begin; truncate weft.log")
@@ -158,8 +169,8 @@ const emptied = (): void => {
 const halfEmptied = (): void => {
   it.live.each(["cells", "stores"])("with only %s emptied, all calls fail until the store is dropped", (table) =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
-      const options = apart(url, { outageTimeout: 0 })
+      const { url } = yield* startServer()
+      const options = isolated(url, { outageTimeout: 0 })
       const client = yield* open(url, options)
       const both = yield* Layer.build(Layer.merge(Store.layer(PostgresBackend.layer(options)), clientLayer(url)))
       const withSql = Effect.provide(PostgresTx.transact(credits.set("ada", 1)), both)
@@ -174,25 +185,25 @@ const halfEmptied = (): void => {
         )
       yield* run(url, "select weft.drop_store('default')")
       assert.isEmpty(yield* run(url, tables.map((name) => `select from weft.${name}`).join(" union all ")))
-      yield* distrustsLost(client, yield* open(url), "lost", lost)
+      yield* assertLossDetected(client, yield* open(url), "lost", lost)
     })
   )
 
   it.live("with only the log emptied, the cells stay in a new epoch", () =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
+      const { url } = yield* startServer()
       const before = yield* commitToLose(yield* open(url))
       yield* run(url, "truncate weft.log, weft.crash_sentinels")
-      const newcomer = yield* open(url, sleepy)
+      const newcomer = yield* open(url, noRestarts)
       assert.deepStrictEqual([yield* newcomer.get("lost"), yield* epoch(newcomer)], ["1", epochOf(before) + 1])
       yield* run(url, "truncate weft.log")
-      assert.strictEqual(yield* epoch(yield* open(url, sleepy)), epochOf(before) + 2)
+      assert.strictEqual(yield* epoch(yield* open(url, noRestarts)), epochOf(before) + 2)
     })
   )
 
   it.live("with only the clients emptied, a request that is sent again does not take effect twice", () =>
     Effect.gen(function* () {
-      const { url } = yield* serverOf()
+      const { url } = yield* startServer()
       const client = yield* open(url)
       const request = client.request(yield* client.version, [{ _tag: "Set", key: "a", value: value("old") }])
       yield* client.store.commit([request])
@@ -208,13 +219,13 @@ const halfEmptied = (): void => {
 const dumps = (): void => {
   it.live("a dump of only the schema opens empty, and with its data in a new epoch", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const before = yield* commitToLose(yield* open(server.url))
       const restore = yield* dumpOf(server)
       const [empty, filled] = [yield* database(server, "empty"), yield* database(server, "filled")]
       for (const url of [empty, filled]) yield* restore(url, "--schema-only")
       yield* restore(filled, "--data-only")
-      const copy = yield* open(filled, { ...sleepy, migrate: false })
+      const copy = yield* open(filled, { ...noRestarts, migrate: false })
       assert.deepStrictEqual([yield* copy.get("lost"), yield* epoch(copy)], ["1", epochOf(before) + 1])
       assert.strictEqual((yield* (yield* open(filled, { namespace: "new" })).set("a", "1"))._tag, "Committed")
 
@@ -228,7 +239,7 @@ const dumps = (): void => {
 
   it.live("no process creates the store in the middle of a restore, and a running one continues after it", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       yield* (yield* open(server.url)).set("kept", "1")
       const restore = yield* dumpOf(server)
       const continues = yield* application(server.url)
@@ -249,7 +260,7 @@ const dumps = (): void => {
 const templates = (): void => {
   /** The database `shop` with one commit, and its copy `seed`. */
   const setUp = Effect.fnUntraced(function* (options = "") {
-    const server = yield* serverOf()
+    const server = yield* startServer()
     const url = yield* database(server, "shop", options)
     yield* Effect.scoped(Effect.flatMap(open(url), (client) => client.set("kept", "1")))
     yield* database(server, "seed", "template shop")
@@ -266,14 +277,14 @@ const templates = (): void => {
   ] as const)("each reset from a template begins an epoch: copied %s", ([, options, afterwards]) =>
     Effect.gen(function* () {
       const { create, drop, url } = yield* setUp(options)
-      const client = yield* open(url, sleepy)
+      const client = yield* open(url, noRestarts)
       for (let i = 0; i < 3; i++) {
         const lost = yield* commitToLose(client)
         yield* Effect.all([drop, create, run(url, `${afterwards}; select`)])
-        const newcomer = yield* open(url, sleepy)
+        const newcomer = yield* open(url, noRestarts)
         assert.isAbove(yield* epoch(newcomer), 0)
         assert.deepStrictEqual([yield* newcomer.get("kept"), yield* newcomer.get("lost")], ["1", undefined])
-        yield* distrustsLost(client, newcomer, "lost", lost)
+        yield* assertLossDetected(client, newcomer, "lost", lost)
       }
     })
   )
@@ -295,7 +306,7 @@ const templates = (): void => {
 
   it.live("routine maintenance of a database begins no epoch", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf()
+      const server = yield* startServer()
       const client = yield* open(server.url)
       for (const statement of [
         "vacuum freeze",
@@ -315,7 +326,7 @@ const replication = (): void => {
 
   it.live("a store is created, used and dropped in a database that publishes all tables", () =>
     Effect.gen(function* () {
-      const server = yield* serverOf(logical)
+      const server = yield* startServer(logical)
       yield* ask(server, "create publication warehouse for all tables")
       const client = yield* open(server.url)
       yield* Effect.all([client.set("a", "1"), client.set("a", "2"), client.store.raiseEpoch!(yield* client.version)])
@@ -339,10 +350,10 @@ const replication = (): void => {
 
   it.live("a subscriber is refused until the switch, which begins an epoch", () =>
     Effect.gen(function* () {
-      const [blue, green] = [yield* serverOf(logical), yield* serverOf(logical)]
+      const [blue, green] = [yield* startServer(logical), yield* startServer(logical)]
       const network = yield* networkTo(blue)
       const continues = yield* application(network.url)
-      const client = yield* open(network.url, sleepy)
+      const client = yield* open(network.url, noRestarts)
       yield* client.set("copied", "1")
       yield* run(green.url, migrationSql())
       const caughtUp = yield* subscribe(green, blue)
@@ -362,7 +373,7 @@ const replication = (): void => {
 
   it.live("the old server is refused once it follows the new one", () =>
     Effect.gen(function* () {
-      const [blue, green] = [yield* serverOf(logical), yield* serverOf(logical)]
+      const [blue, green] = [yield* startServer(logical), yield* startServer(logical)]
       yield* (yield* open(blue.url)).set("copied", "1")
       yield* run(green.url, migrationSql())
       yield* Effect.flatten(subscribe(green, blue))
@@ -372,7 +383,7 @@ const replication = (): void => {
       yield* caughtUp
       assert.match(yield* refusal(open(blue.url)), /^Denied.*DROP SUBSCRIPTION/)
       yield* ask(blue, "drop subscription move")
-      const back = yield* open(blue.url, sleepy)
+      const back = yield* open(blue.url, noRestarts)
       assert.deepStrictEqual([yield* back.get("later"), yield* epoch(back)], ["1", 2])
     })
   )

@@ -6,7 +6,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
-import { apart, serverOf, sessionOf } from "./support.ts"
+import { isolated, startServer, sessionOf } from "./support.ts"
 
 const [operations, maxGrowth] = isFullScale ? [30_000, 2] : [3000, 1.6]
 const sample = 200
@@ -40,7 +40,7 @@ withPostgres(`after ${operations} operations under an open snapshot`, () => {
       `${name} touches at most ${maxGrowth} times the pages of before`,
       () =>
         Effect.gen(function* () {
-          const server = yield* serverOf({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" })
+          const server = yield* startServer({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" })
           const [admin, other] = [yield* sessionOf(server.superuserUrl), yield* sessionOf(server.url)]
           yield* admin("create extension pg_stat_statements")
           const measure = Effect.gen(function* () {
@@ -60,7 +60,7 @@ withPostgres(`after ${operations} operations under an open snapshot`, () => {
             assert.isAtMost(after, maxGrowth * before)
           })
           // A new connection reads many pages of the catalog.
-          const backend = PostgresBackend.layer(apart(server.url, { maxConnections: 1 }))
+          const backend = PostgresBackend.layer(isolated(server.url, { maxConnections: 1 }))
           yield* Effect.provide(Effect.scoped(measure), longLeaseStore(backend))
         }),
       900_000

@@ -10,7 +10,7 @@ import { connect, type PostgresServer, type Settings, startPostgres } from "../.
 export const scoped = <A extends { readonly remove: () => Promise<void> }>(make: () => Promise<A>) =>
   Effect.acquireRelease(Effect.promise(make), (made) => Effect.promise(() => made.remove()))
 
-export const serverOf = (settings: Settings = {}, syncMillis?: number) =>
+export const startServer = (settings: Settings = {}, syncMillis?: number) =>
   scoped(() => startPostgres(settings, syncMillis))
 
 export const ask = <Row = Record<string, unknown>>(server: PostgresServer, sql: string) =>
@@ -57,7 +57,7 @@ let processes = 0
  * Options for a store that shares no connection with another one, as if in another process, and whose timeouts outlast
  * any test.
  */
-export const apart = (url: string, options: PostgresBackend.Options = {}): PostgresBackend.Options => ({
+export const isolated = (url: string, options: PostgresBackend.Options = {}): PostgresBackend.Options => ({
   url: `${url}?application_name=process${++processes}`,
   responseTimeout: 60_000,
   outageTimeout: 150_000,
@@ -67,14 +67,14 @@ export const apart = (url: string, options: PostgresBackend.Options = {}): Postg
 /** Each run of the returned effect opens the store as another process would. */
 export const open = (url: string, options?: PostgresBackend.Options) =>
   Effect.map(
-    Effect.suspend(() => PostgresBackend.make(apart(url, options))),
+    Effect.suspend(() => PostgresBackend.make(isolated(url, options))),
     (store) => new Client(store)
   )
 
 export const epoch = (client: Client) => Effect.map(client.version, epochOf)
 
 /** With this, a missing crash sentinel alone begins no epoch. So the store has to notice the loss in another way. */
-export const sleepy = { restartEpochs: 0 }
+export const noRestarts = { restartEpochs: 0 }
 
 /** Commits something that no earlier copy has. Returns its version. */
 export const commitToLose = (client: Client) => Effect.andThen(client.set("lost", "1"), client.version)

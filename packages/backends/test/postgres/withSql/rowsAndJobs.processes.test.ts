@@ -20,16 +20,16 @@ const worker = new URL("rowsAndJobsWorker.ts", import.meta.url).pathname
 
 /** Starts processes until each transaction has begun. Returns the last reported state of each. */
 const runAll = async ({ place, transactions }: Load): Promise<Map<string, string>> => {
-  const said = new Map<string, string>()
-  for (let left = transactions; left.length > 0; left = left.filter(([name]) => !said.has(name))) {
+  const states = new Map<string, string>()
+  for (let left = transactions; left.length > 0; left = left.filter(([name]) => !states.has(name))) {
     const lines = await new Promise<string>((resolve, reject) => {
       execFile(process.execPath, [worker, JSON.stringify({ place, transactions: left })], (error, stdout) =>
         error === null || error.signal === "SIGKILL" ? resolve(stdout) : reject(error)
       )
     })
-    for (const [, word, name] of lines.matchAll(/^(begun|committed|failed) (\d+)$/gm)) said.set(name!, word!)
+    for (const [, word, name] of lines.matchAll(/^(begun|committed|failed) (\d+)$/gm)) states.set(name!, word!)
   }
-  return said
+  return states
 }
 
 onPostgres("rows and jobs", (on) => {
@@ -50,7 +50,7 @@ onPostgres("rows and jobs", (on) => {
       const told = yield* Effect.promise(() =>
         Promise.all(shares.map((transactions) => runAll({ place, transactions })))
       )
-      const said = new Map(told.flatMap((each) => [...each]))
+      const states = new Map(told.flatMap((each) => [...each]))
       yield* untilAllEnded(on.server())
       const rows = yield* table.rows
       const added = yield* jobs.list("waiting", { limit: count })
@@ -58,7 +58,8 @@ onPostgres("rows and jobs", (on) => {
       assert.strictEqual(new Set(rows).size, rows.length)
       assert.notInclude(rows, "dropped")
       for (const [name, fate] of all) {
-        if (said.get(name) !== "begun") assert.strictEqual(rows.includes(name), said.get(name) === "committed", name)
+        if (states.get(name) !== "begun")
+          assert.strictEqual(rows.includes(name), states.get(name) === "committed", name)
         if (["rollback", "terminated", "killed"].includes(fate)) assert.notInclude(rows, name)
       }
       assert.isAbove(rows.length, count / 4)

@@ -3,7 +3,7 @@ import { type ChildProcess, execFileSync, fork } from "node:child_process"
 import * as os from "node:os"
 import * as path from "node:path"
 import type { Network } from "./network.ts"
-import type { Response, End, Request, Status, Told } from "./nodeWorker.ts"
+import type { Response, End, Request, Status, NodeMessage } from "./nodeWorker.ts"
 
 export interface MemberOptions {
   readonly id: string
@@ -65,9 +65,9 @@ export class Member {
     child.send("start")
     this.child = child
     let stderr = ""
-    let last: (Told & { _tag: "Ends" }) | undefined
+    let last: (NodeMessage & { _tag: "Ends" }) | undefined
     child.stderr!.on("data", (data) => (stderr = (stderr + String(data)).slice(-2000)))
-    child.on("message", (told: Told) => {
+    child.on("message", (told: NodeMessage) => {
       if (told._tag === "Listens") network.ports.set(id, told.port)
       else if (told._tag === "Ready") {
         this.isReady = true

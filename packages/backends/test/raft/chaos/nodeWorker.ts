@@ -36,7 +36,7 @@ export type Response =
 /** `Unreadable`: the node does not start on its log. `NoLeader`: it found no leader in time. */
 export type End = "Unreadable" | "NoLeader" | "Stopped"
 
-export type Told =
+export type NodeMessage =
   | { readonly _tag: "Loaded" }
   | { readonly _tag: "Listens"; readonly port: number }
   | { readonly _tag: "Ready"; readonly serverPort: number | undefined }
@@ -52,7 +52,7 @@ const serve: Serve | undefined = server === "" ? undefined : (await import(serve
 
 process.on("disconnect", () => process.exit(1))
 
-const tell = (told: Told): Effect.Effect<void> =>
+const tell = (told: NodeMessage): Effect.Effect<void> =>
   Effect.callback((resume) => void process.send!(told, () => resume(Effect.void)))
 
 const end =
@@ -70,7 +70,7 @@ const failed = ({ message, reason }: StoreError): Response => {
 
 const started = Effect.callback<void>((resume) => {
   process.once("message", () => resume(Effect.void))
-  process.send!({ _tag: "Loaded" } satisfies Told)
+  process.send!({ _tag: "Loaded" } satisfies NodeMessage)
 })
 
 const openStore = Effect.gen(function* () {

@@ -48,7 +48,7 @@ export const replaceIfEmpty = (base: Collection<any>): Effect.Effect<void, Store
   Effect.gen(function* () {
     const { name, registration, store } = base
     const revision = yield* Operation.make(store, `${name}.migrate`, (tx) =>
-      registration.isKeptOut(tx) && isEmpty(tx, base) ? registration.replaceSchemas(tx) : undefined
+      registration.isSchemaRefused(tx) && isEmpty(tx, base) ? registration.replaceSchemas(tx) : undefined
     )
     if (revision === undefined) return
     const { engine }: StoreShape = yield* store

@@ -56,7 +56,7 @@ export class Retirement {
   get run(): Work<number> {
     const { registration, store } = this.base
     return Effect.gen({ self: this }, function* () {
-      yield* this.withoutOpening((tx) => this.forgetReaders(tx))
+      yield* this.withoutOpening((tx) => this.clearReadThrough(tx))
       for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx)))
         this.unneeded.set(registration.locations.tagOf(each.schema), each)
       if (this.unneeded.size === 0) return 0
@@ -85,7 +85,7 @@ export class Retirement {
    * An entry stays if the old values also match the later Schema as they are. It is then the only sign that they need
    * the migration.
    */
-  private forgetReaders(tx: TxView): void {
+  private clearReadThrough(tx: TxView): void {
     const { registration } = this.base
     const { history } = registration.readStored(tx)
     const own = registration.description.value
@@ -110,7 +110,7 @@ export class Retirement {
   }
 
   /** Returns those of the items that can be renumbered, because this process's Schema reads all of their value. */
-  private movable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
+  private renumberable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
     if (this.base.registration.fenceIn(tx.store).refusal !== undefined) return []
     const shared = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
     const results = examineAll(this.base, tx, shared)
@@ -119,9 +119,9 @@ export class Retirement {
 
   /** The first pass, which writes nothing. Takes a schema out of `unneeded` if one of these values needs it. */
   private survey(items: ReadonlyArray<Item>): Work<void> {
-    const found = this.base.operation("migrate", (tx) => new Set(this.movable(tx, items)), this.opening)
-    return Effect.map(found, (movable) => {
-      for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.tagIn(item))) {
+    const found = this.base.operation("migrate", (tx) => new Set(this.renumberable(tx, items)), this.opening)
+    return Effect.map(found, (renumberable) => {
+      for (const tag of items.filter((item) => !renumberable.has(item)).map((item) => this.tagIn(item))) {
         // A value needs a schema with which this release is incompatible. So this release can't use the collection at
         // all, and must not retire any schema.
         if (this.unneeded.get(tag)?.isBlocking === true) this.unneeded.clear()
@@ -164,7 +164,7 @@ export class Retirement {
   }
 
   private step(tx: TxView, keys: ReadonlyArray<Key>): number {
-    return rewriteChosen(this.base, tx, keys, (items) => this.movable(tx, items))
+    return rewriteChosen(this.base, tx, keys, (items) => this.renumberable(tx, items))
   }
 
   /**

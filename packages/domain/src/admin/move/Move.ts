@@ -18,10 +18,10 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { DirectWriter, withRetries } from "../../backend/DirectWriter.ts"
-import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
+import { howToOpen } from "../../stm/store/moves/StoreLocator.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
-import { awaitRollCall, refuseIfObjected, refuseUnsuitable, sizeCheck } from "./refusals.ts"
+import { awaitReadiness, refuseIfVetoed, refuseUnsuitable, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
@@ -164,15 +164,15 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   yield* target.refuseIfInUse(source)
   yield* target.claim(source)
   yield* source.enter("copying")
-  yield* awaitRollCall(source)
-  if (!force) yield* refuseIfObjected(source, force)
+  yield* awaitReadiness(source)
+  if (!force) yield* refuseIfVetoed(source, force)
 
   target.checkSizes = sizeCheck(source.backend, target.backend, force)
   const mirror = yield* Mirror.make(source, target, yield* copy(source, target, yield* begin("copy")))
   yield* mirror.compare(yield* begin("compare"))
   const onFollowed = yield* begin("follow")
   yield* closeInbox(source, mirror)
-  yield* mirror.during(refuseIfObjected(source, force))
+  yield* mirror.during(refuseIfVetoed(source, force))
   yield* Effect.timed(Effect.flatMap(mirror.catchUp, ({ size }) => onFollowed(size))).pipe(
     Effect.repeat({ until: ([lag]) => Duration.toMillis(lag) <= maxLagMillis, times: maxCatchUps })
   )
@@ -194,7 +194,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
 const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) {
   if (source.backend.external === undefined) return
   yield* source.closeInbox
-  yield* mirror.during(source.tellSql)
+  yield* mirror.during(source.notifySql)
   yield* mirror.copyInbox
 })
 
@@ -221,7 +221,7 @@ const handOver = Effect.fnUntraced(
     const last = yield* raiseEpoch(source.backend, source.fenceVersion)
     yield* source.confirmFence
     yield* target.open(yield* source.arrivals, last)
-    yield* target.tellSql
+    yield* target.notifySql
   },
   Effect.mapError((error: StoreError) => unfinished(error))
 )
@@ -231,7 +231,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
   const { begin, source, target } = mover
   const fence = source.fence!
   const { claim, hasArrived } = yield* target.inspect(fence.mover)
-  if (hasArrived) return yield* target.tellSql
+  if (hasArrived) return yield* target.notifySql
   if (claim?.mover !== fence.mover)
     return yield* invalidInput(
       `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that location as the target to finish the move, or as the source to move on. ${ifLost}`

@@ -88,7 +88,7 @@ export class Source {
   takeOver(name: string): Effect.Effect<void, StoreError> {
     const { fence, mover } = this
     const idle: Cells.Fence = { move: fence?.move ?? mover, mover, name, state: "idle" }
-    return Effect.andThen(this.set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.tellSql)
+    return Effect.andThen(this.set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.notifySql)
   }
 
   /**
@@ -96,7 +96,7 @@ export class Source {
    * function `add_job` fails. This notifies the database of the change. If the inbox is now closed, it also waits for
    * the SQL transactions that are still open.
    */
-  get tellSql(): Effect.Effect<void, StoreError> {
+  get notifySql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 

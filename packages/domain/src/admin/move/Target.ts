@@ -156,7 +156,7 @@ export class Target {
   }
 
   /** Lets SQL add jobs again in a location to which the store has come back. */
-  get tellSql(): Effect.Effect<void, StoreError> {
+  get notifySql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 

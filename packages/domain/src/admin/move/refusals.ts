@@ -30,7 +30,7 @@ const maxWaitMillis = 10_000
  * The minimum duration of the readiness check (`awaitReadiness`), in milliseconds. A process without a session learns
  * of a move only at its next commit, and gets this much time for that.
  */
-const minRollCallMillis = 1_000
+const minReadinessMillis = 1_000
 
 /**
  * A move needs two epochs: one for its copy, and one at the handover. Both are checked at the start, because at the
@@ -135,17 +135,17 @@ export const refuseUnsuitable = Effect.fnUntraced(function* (
  * The readiness check: waits until each session has sent a heartbeat since the copy was announced. Its process then
  * knows of the move, and can veto it. A session that stays silent counts as dead.
  */
-export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
+export const awaitReadiness = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
   const read = backend.read({ keys: [], ranges: [SessionCells.rangeOf(SessionCells.prefixes.heartbeat, undefined)] })
   const allResponded = poll(read, ({ ranges }) => ranges[0]!.every(({ cell }) => cell.version > fenceVersion))
-  return Effect.delay(allResponded, minRollCallMillis)
+  return Effect.delay(allResponded, minReadinessMillis)
 }
 
 /**
  * Fails if a process vetoes the move, by a cell that says that it has not opened the target. A forced move only
  * logs these processes.
  */
-export const refuseIfObjected = Effect.fnUntraced(function* ({ backend, fence }: Source, force: boolean) {
+export const refuseIfVetoed = Effect.fnUntraced(function* ({ backend, fence }: Source, force: boolean) {
   const read = Effect.map(backend.read({ keys: [], ranges: [Cells.objections] }), ({ ranges }) =>
     ranges[0]!.map(({ cell }) => Cells.objectionOf(cell))
   )

@@ -26,7 +26,7 @@ export class CellsInBatch {
    * Maps the start of an earlier search to the key at which the next search with that start can begin. The batch has
    * changed all stored keys in between, so they need not be read again.
    */
-  private passed: Map<Key, Key> | undefined = undefined
+  private searchStarts: Map<Key, Key> | undefined = undefined
 
   constructor(stored: Stored) {
     this.stored = stored
@@ -61,13 +61,13 @@ export class CellsInBatch {
 
   /** Like `entries`, but returns only the stored entries that the batch has not changed. */
   private unchanged(start: Key, end: Key, limit: number): ReadonlyArray<Entry> {
-    const passed = (this.passed ??= new Map())
+    const searchStarts = (this.searchStarts ??= new Map())
     const found: Array<Entry> = []
-    for (let from = passed.get(start) ?? start, size = limit; from < end; size *= 2) {
+    for (let from = searchStarts.get(start) ?? start, size = limit; from < end; size *= 2) {
       const page = this.stored.entries(from, end, size)
       for (const entry of page) {
         if (!this.changed.has(entry.key)) found.push(entry)
-        else if (found.length === 0) passed.set(start, successor(entry.key))
+        else if (found.length === 0) searchStarts.set(start, successor(entry.key))
       }
       if (page.length < size || found.length >= limit) break
       from = successor(page.at(-1)!.key)

@@ -66,13 +66,13 @@ const itemsPart = encodePart(true)
 /**
  * The value of a cell of which only the key matters, such as a `todo` cell, which marks an entry as not indexed yet.
  */
-const note = new Value(encodeString("", 0))
+const presenceMarker = new Value(encodeString("", 0))
 
 /**
  * Splits the key of an item, `(name, true, ...suffix)`, into the prefix of its collection's metadata and the suffix.
  * Returns an empty list for other keys, for use in `flatMap`.
  */
-const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: Key }> => {
+const parseItemKey = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: Key }> => {
   const { next } = decodePart(key, 0)
   if (!key.startsWith(itemsPart, next)) return []
   return [{ meta: key.slice(0, next) + encodePart(null), suffix: key.slice(next + itemsPart.length) }]
@@ -83,26 +83,26 @@ const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: 
  * this writes a `todo` cell into each such generation, and into each total (a maintained aggregate, see
  * `Generations.ts`). The next reader of that index then adds the item.
  */
-const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
+const markForReindex = (tx: View, meta: Key, suffix: Key, version: Version): void => {
   const listKey = generationsKey(meta)
   const list = tx.get(listKey)
   if (list === undefined) return
   const hasChanged = tx.versionOf(listKey) > version
   for (const generation of generationsOf(list)) {
-    const mayLack =
+    const mayMissItem =
       generation.state === "building" || (generation.state === "ready" && (hasChanged || generation.isTotal))
-    if (mayLack) tx.set(cellPrefix(meta, "todo", generation) + suffix, note)
+    if (mayMissItem) tx.set(cellPrefix(meta, "todo", generation) + suffix, presenceMarker)
   }
 }
 
-const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
+const maskRangeOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
 
 /**
  * A tuple space has an index for each mask (`TupleMasks.ts`), and these indexes have no `todo` cells. So an index that
  * may have missed a tuple is marked to be built again.
  */
 const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
-  for (const { key, value } of tx.range(masksOf(meta))) {
+  for (const { key, value } of tx.range(maskRangeOf(meta))) {
     // A custom collection may keep something else under these keys.
     const isMask = hasSameBytes(value, readyValue) || hasSameBytes(value, buildingValue)
     if (isMask && tx.versionOf(key) > version) tx.set(key, buildingValue)
@@ -114,21 +114,23 @@ const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
  * cells are not read. With these reads, requeuing an item with many index keys could exceed the size limit of a commit.
  */
 const exclusiveKeysOf = ({ cells }: TakenItem): ReadonlyArray<Key> =>
-  cells.filter(({ key, value }) => itemAt(key).length > 0 || !hasSameBytes(value, note)).map(({ key }) => key)
+  cells
+    .filter(({ key, value }) => parseItemKey(key).length > 0 || !hasSameBytes(value, presenceMarker))
+    .map(({ key }) => key)
 
-const locationsOf = ({ cells }: TakenItem) => cells.flatMap(({ key }) => itemAt(key))
+const itemKeysOf = ({ cells }: TakenItem) => cells.flatMap(({ key }) => parseItemKey(key))
 
 /** Requeues items under their old keys. Leaves out an item if its key or one of its unique keys is in use again. */
 export const requeueTaken = (tx: View, { items, version }: TakenItems): void => {
-  const metas = [...new Set(items.flatMap(locationsOf).map(({ meta }) => meta))]
-  tx.prefetch([...items.flatMap(exclusiveKeysOf), ...metas.map(generationsKey)], metas.map(masksOf))
+  const metaPrefixes = [...new Set(items.flatMap(itemKeysOf).map(({ meta }) => meta))]
+  tx.prefetch([...items.flatMap(exclusiveKeysOf), ...metaPrefixes.map(generationsKey)], metaPrefixes.map(maskRangeOf))
   for (const item of items) {
     if (exclusiveKeysOf(item).some((key) => tx.get(key) !== undefined)) continue
     for (const { key, value } of item.cells) tx.set(key, value)
-    for (const { meta, suffix } of locationsOf(item)) noteInNewIndexes(tx, meta, suffix, version)
+    for (const { meta, suffix } of itemKeysOf(item)) markForReindex(tx, meta, suffix, version)
     // A total may have been dropped or built again since the take. So its counters are left alone. The item has a
     // `todo` cell in that total, so the next reader counts it again.
     for (const { delta, key } of item.counts) if (!isOfTotal(key)) tx.add(key, -delta)
   }
-  for (const meta of metas) rebuildNewMasks(tx, meta, version)
+  for (const meta of metaPrefixes) rebuildNewMasks(tx, meta, version)
 }

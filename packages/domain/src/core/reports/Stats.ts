@@ -106,7 +106,7 @@ export const maxBytes = 44 * 1024
 /** Stands for the names of a kind that there was no room for. */
 export const otherNames = "(others)"
 
-const addLost = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
+const addConflictKeys = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
   if (a.length === 0 || b.length === 0) return a.length === 0 ? b : a
   const sums = new Map(a)
   for (const [key, count] of b) sums.set(key, (sums.get(key) ?? 0) + count)
@@ -123,7 +123,7 @@ export const add = (a: Stats, b: Stats): Stats => ({
   conflicts: a.conflicts + b.conflicts,
   roundTrips: a.roundTrips + b.roundTrips,
   times: Histogram.add(a.times, b.times),
-  lost: addLost(a.lost, b.lost),
+  lost: addConflictKeys(a.lost, b.lost),
   detail: b.detail === "" ? a.detail : b.detail,
   course: Course.add(a, b),
   running: Course.later(a.running, b.running)
@@ -200,7 +200,7 @@ const rowOf = ({
   ...(running === undefined ? [] : [running])
 ]
 
-const isWrong = ({ course, running }: Stats): boolean => (course?.fault ?? running) !== undefined
+const hasProblem = ({ course, running }: Stats): boolean => (course?.fault ?? running) !== undefined
 
 /**
  * The order in which rows are kept if a report is too large. Rows with a fault, or with a call that has not ended, come
@@ -208,7 +208,7 @@ const isWrong = ({ course, running }: Stats): boolean => (course?.fault ?? runni
  * their errors and conflicts, then job queues first, because the first screen shows them, and then by their calls.
  */
 const byInterest = (a: Stats, b: Stats): number =>
-  Number(isWrong(b)) - Number(isWrong(a)) ||
+  Number(hasProblem(b)) - Number(hasProblem(a)) ||
   Number(isOfLock(a.kind)) - Number(isOfLock(b.kind)) ||
   b.errors + b.conflicts - (a.errors + a.conflicts) ||
   Number(b.kind === "queue") - Number(a.kind === "queue") ||
@@ -251,7 +251,7 @@ const isCount = (n: unknown): boolean => Number.isSafeInteger(n) && (n as number
 
 const isText = (text: unknown): boolean => typeof text === "string" && text.length <= maxCharacters
 
-const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
+const isConflictCount = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
 
 const courseOf = (row: unknown): Course.Course | undefined => {
   const [counts, given] = Array.isArray(row) ? row : []
@@ -275,7 +275,7 @@ const statsOf = (row: unknown): Stats | undefined => {
     [times, lost].every(Array.isArray) &&
     [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
     (times[0] ?? 0) + times.length - 1 <= Histogram.bucketCount &&
-    lost.every(isLoss)
+    lost.every(isConflictCount)
   const latest = { course: courseOf(course), running: runningOf(running ?? {}) }
   return isValid ? { kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail, ...latest } : undefined
 }

@@ -136,7 +136,7 @@ const checksOf = (shape: Shape): ReadonlyArray<string> =>
   shape.t === "literal" ? checksOfLiteral(shape.value) : (("checks" in shape ? shape.checks : undefined) ?? [])
 
 /** Whether the Schema returns what it is given, without converting it or dropping fields. */
-const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === "literal" || kindOf(shape) === "json"
+const isPassThrough = (shape: Shape): boolean => shape.t === "leaf" || shape.t === "literal" || kindOf(shape) === "json"
 
 class Comparison {
   readonly found = new Set<string>()
@@ -318,7 +318,7 @@ class Comparison {
    * `member`.
    */
   private mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
-    if (isPassedOn(rival) && isPassedOn(member)) return false
+    if (isPassThrough(rival) && isPassThrough(member)) return false
     const layouts = this.layouts
     const firsts = layouts.stored(rival).filter(({ t }) => !wasBefore || (t === "struct" && position !== "free"))
     return firsts.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))

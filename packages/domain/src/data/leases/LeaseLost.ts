@@ -19,18 +19,18 @@ export class LeaseLost extends Schema.TaggedError<LeaseLost>()("LeaseLost", {
 /**
  * The error of `takeLeased` and `done`. It is retryable, so that a worker which retries such errors takes a new item.
  */
-export const notAcknowledged = (label: string): StoreError =>
+export const leaseLostError = (label: string): StoreError =>
   unavailable(
     `${label} lost its lease. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`,
     { code: "LeaseLost" }
   )
 
 /** The error of a `done` that is called a second time, or after its scope or handler has ended. */
-export const alreadyEnded = (label: string): StoreError =>
+export const leaseEndedError = (label: string): StoreError =>
   invalidInput(`${label} is no longer leased. Nothing was done. Call done once, before its scope or handler ends`)
 
 /** The locks of a process are under the same session as its leases, so it loses them together. */
-const isLoss = (error: unknown): boolean =>
+const isLeaseLost = (error: unknown): boolean =>
   Predicate.isTagged(error, "LeaseLost") ||
   hasCode(error, "LeaseLost") ||
   (Predicate.hasProperty(error, "reason") && Predicate.isTagged(error.reason, "LockLost"))
@@ -39,8 +39,8 @@ const isLoss = (error: unknown): boolean =>
  * Whether the loss of its session can explain a handler's exit: the handler was interrupted, or has failed with
  * `LeaseLost` or `LockLost`.
  */
-export const isExplainedByLoss = (exit: Exit.Exit<unknown, unknown>): boolean =>
+export const isCausedByLeaseLoss = (exit: Exit.Exit<unknown, unknown>): boolean =>
   Exit.isFailure(exit) &&
   exit.cause.reasons.some(
-    (reason) => Cause.isInterruptReason(reason) || (Cause.isFailReason(reason) && isLoss(reason.error))
+    (reason) => Cause.isInterruptReason(reason) || (Cause.isFailReason(reason) && isLeaseLost(reason.error))
   )

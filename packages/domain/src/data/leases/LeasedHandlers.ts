@@ -44,7 +44,7 @@ import {
   runWhileLeased,
   withGraceOf
 } from "./leasedRuns.ts"
-import { alreadyEnded, isExplainedByLoss, notAcknowledged } from "./LeaseLost.ts"
+import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -383,11 +383,11 @@ export class LeasedHandlers<H extends LeasedItem> {
         held.state = "done"
       })
       const removal = base.operation("done", (tx) => {
-        if (held.state !== undefined) throw alreadyEnded(label)
-        if (!Sessions.exists(tx, session)) throw notAcknowledged(label)
+        if (held.state !== undefined) throw leaseEndedError(label)
+        if (!Sessions.exists(tx, session)) throw leaseLostError(label)
         if (remove(tx, held)) return tx.onCommit({ effect: noteDone })
         // A store in a new epoch may have lost the take. Otherwise this transaction has called `done` before.
-        throw session.isOutdated() ? notAcknowledged(label) : alreadyEnded(label)
+        throw session.isOutdated() ? leaseLostError(label) : leaseEndedError(label)
       })
       // Like any acknowledgement, `done` is allowed in a process that `migrate` has fenced off. A transaction around it
       // is not.
@@ -412,7 +412,7 @@ export class LeasedHandlers<H extends LeasedItem> {
     end: EndDelivery<H, B, E>,
     restore: (wait: Effect.Effect<boolean, StoreError, any>) => typeof wait
   ): Effect.Effect<boolean, StoreError, any> {
-    if (held.state === "done") return Effect.succeed(!(held.session.isLost() && isExplainedByLoss(exit)))
+    if (held.state === "done") return Effect.succeed(!(held.session.isLost() && isCausedByLeaseLoss(exit)))
     held.state = "ended"
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
     return Effect.flatMap(
@@ -439,7 +439,7 @@ export class LeasedHandlers<H extends LeasedItem> {
         ? Effect.succeed(true)
         : Effect.map(
             this.warnOfLostItem(held),
-            (isRemoved) => isRemoved || (Exit.isFailure(exit) && !isExplainedByLoss(exit))
+            (isRemoved) => isRemoved || (Exit.isFailure(exit) && !isCausedByLeaseLoss(exit))
           )
     )
   }

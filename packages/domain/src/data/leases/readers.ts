@@ -27,7 +27,7 @@ export const noteReader = (tx: TxView, key: Key, reader: number): boolean => {
 /** The maximum number of readers that a process tracks. Few releases are in use at a time. */
 const maxReaders = 16
 
-const standIns = sharedByCopies("readers", () => new WeakMap<object, Map<number, object>>())
+const keysByOwner = sharedByCopies("readers", () => new WeakMap<object, Map<number, object>>())
 
 /**
  * Returns an object that identifies the pair of `owner` and `reader`, for use as a key. Takes that skip different work
@@ -35,10 +35,10 @@ const standIns = sharedByCopies("readers", () => new WeakMap<object, Map<number,
  */
 export const forReader = (owner: object, reader: number | undefined): object => {
   if (reader === undefined) return owner
-  const all = standIns.get(owner) ?? new Map<number, object>()
+  const all = keysByOwner.get(owner) ?? new Map<number, object>()
   if (!all.has(reader)) {
     if (all.size === maxReaders) all.clear()
-    standIns.set(owner, all.set(reader, {}))
+    keysByOwner.set(owner, all.set(reader, {}))
   }
   return all.get(reader)!
 }

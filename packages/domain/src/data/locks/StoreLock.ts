@@ -40,7 +40,7 @@ import { countedLock } from "./internal/countedLock.ts"
 import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
 import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
-import { heldIfGranted, isNear } from "./internal/HeldRequest.ts"
+import { heldIfGranted, hasNoRoundTrips } from "./internal/HeldRequest.ts"
 import { addLocalWriter, hasLocalWriter } from "./internal/localWaiters.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
@@ -51,7 +51,7 @@ import {
   type Asking,
   enqueue,
   limitWait,
-  lookingOnce,
+  checkingOnce,
   type Requester,
   requestUnderSession,
   waitingOf
@@ -259,9 +259,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       // immediately can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const queues = localQueuesOf(requester, cleanup)
-      const request = lookingOnce(
-        (tx, looks) =>
-          looks
+      const request = checkingOnce(
+        (tx, checks) =>
+          checks
             ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
             : lockOps.request(tx, requester.session, waiting, undefined),
         !hasLocalWriter(requester.session, queues)
@@ -363,7 +363,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
  * server.
  */
 const localQueuesOf = ({ client, engine }: Requester, { nodes, tree }: Unlock): ReadonlyArray<Key> =>
-  client === undefined && isNear(engine)
+  client === undefined && hasNoRoundTrips(engine)
     ? nodes.filter(({ mode }) => mode === Rules.X).map((node) => Cells.ticketRangesOf(tree, node).prefix)
     : []
 

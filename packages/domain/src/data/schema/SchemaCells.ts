@@ -238,7 +238,7 @@ const move = (tx: TxView, name: string, from: Key, to: Key): void => {
 }
 
 /** Takes a name off the list of collections. A drop calls it after its last write of a history. */
-export const setAside = (tx: TxView, name: string): void => move(tx, name, schemasPrefix, freedPrefix)
+export const moveToFreed = (tx: TxView, name: string): void => move(tx, name, schemasPrefix, freedPrefix)
 
 const write = (tx: TxView, name: string, key: Key, value: Value): void => {
   if (tx.range(rangeOf(schemasPrefix, name)).length === 0) move(tx, name, freedPrefix, schemasPrefix)

@@ -8,17 +8,17 @@ import { missingFields } from "../../core/values/ShapeDifference.ts"
 import { runSchema, type SchemaContext } from "./synchronous.ts"
 
 /** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
-export type InStruct = Schema.Codec<{ readonly field: unknown }, object>
+export type FieldWrapper = Schema.Codec<{ readonly field: unknown }, object>
 
-const structWith = (field: SchemaAST.AST): InStruct =>
+const structWith = (field: SchemaAST.AST): FieldWrapper =>
   Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(field) })
 
 /** Returns `undefined` unless the field is required, and its encoded form is optional. */
-export const inStructOf = (field: SchemaAST.AST): InStruct | undefined =>
+export const wrapperOf = (field: SchemaAST.AST): FieldWrapper | undefined =>
   !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field)) ? structWith(field) : undefined
 
 /** Returns `None` if the field has no default, or one that fails or waits. */
-export const defaultOf = (inStruct: InStruct | undefined, context: SchemaContext): Option.Option<unknown> => {
+export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaContext): Option.Option<unknown> => {
   const read = inStruct && runSchema(Schema.decodeUnknownEffect(inStruct)({}), context)
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }

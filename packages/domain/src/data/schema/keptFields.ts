@@ -64,7 +64,11 @@ export const isStoredAlike = (
  * Calls `use` with a proxy that has only the fields `names`, read through `get`, and returns that proxy. Returns
  * `undefined` if `use` accesses anything else, even if `use` catches the error.
  */
-export const ifEnough = (names: ReadonlyArray<string>, get: (name: string) => unknown, use: (view: any) => unknown) => {
+export const viewIfSufficient = (
+  names: ReadonlyArray<string>,
+  get: (name: string) => unknown,
+  use: (view: any) => unknown
+) => {
   let isEnough = true
   const refuse = (): never => {
     isEnough = false
@@ -108,5 +112,5 @@ export const readKept = (
 ) => {
   const names = readableFields(own, stored)
   const get = (name: string) => fieldCodecOf(own, name).decode(new Value(value.bytes), key, context)[name]
-  return names.length === 0 ? undefined : ifEnough(names, get, use)
+  return names.length === 0 ? undefined : viewIfSufficient(names, get, use)
 }

@@ -88,7 +88,7 @@ export interface Origin {
 }
 
 /** A value that a transaction has read, and of which this process sees only a part. */
-export interface Sighting {
+export interface PartialRead {
   /** The name of its collection. */
   readonly collection: string
   /** Its shape in this process, by which a copy is recognized. */
@@ -111,7 +111,7 @@ class NewerReads {
   /** Whether this process has read any such value. Until then, writes skip all these checks. */
   isAny = false
   readonly origins = new WeakMap<object, Origin>()
-  private readonly byAttempt = new WeakMap<object, Map<Key, Sighting>>()
+  private readonly byAttempt = new WeakMap<object, Map<Key, PartialRead>>()
 
   /** Records what a value of a newer schema was decoded to. */
   noteOrigin(decoded: unknown, origin: Origin): void {
@@ -120,17 +120,17 @@ class NewerReads {
   }
 
   /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */
-  note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
+  note(tx: TxView, key: Key, seen: Omit<PartialRead, "isCopied" | "isRemoved">): void {
     this.isAny = true
     partialReaders.add(tx.root)
-    const sightings = this.byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
+    const sightings = this.byAttempt.get(tx.root) ?? new Map<Key, PartialRead>()
     this.byAttempt.set(tx.root, sightings)
     // A transaction that reads a value again may have copied it already.
     sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
   }
 
   /** What a transaction has seen, by key. `undefined` if that is nothing. */
-  of(tx: TxView): Map<Key, Sighting> | undefined {
+  of(tx: TxView): Map<Key, PartialRead> | undefined {
     return this.isAny ? this.byAttempt.get(tx.root) : undefined
   }
 
@@ -141,7 +141,7 @@ class NewerReads {
   }
 
   /** What a transaction has seen at the keys with a prefix. */
-  below(tx: TxView, prefix: Key): ReadonlyArray<Sighting> {
+  below(tx: TxView, prefix: Key): ReadonlyArray<PartialRead> {
     const sightings = this.of(tx)
     return sightings === undefined
       ? []
@@ -160,7 +160,7 @@ export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
  * Records that the transaction has removed a value, or has written a possible copy of it. Throws `StoreError`
  * (`Undecodable`) if it has now done both, because that move would lose the unseen part.
  */
-export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): void => {
+export const noteHalfOfMove = (seen: PartialRead, half: "isRemoved" | "isCopied"): void => {
   if (half === "isRemoved" ? seen.isCopied : seen.isRemoved) throw seen.loss()
   seen[half] = true
 }

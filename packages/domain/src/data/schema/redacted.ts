@@ -43,7 +43,7 @@ export const hasRedacted = (root: SchemaAST.AST): boolean => {
  */
 export const secretsOf = (schema: Schema.Constraint): ((json: Schema.Json) => ReadonlyArray<Secrets.Path>) => {
   try {
-    return Secrets.finder(hasRedacted(schema.ast) ? [Shape.toSend(schema)] : [])
+    return Secrets.finder(hasRedacted(schema.ast) ? [Shape.forWire(schema)] : [])
   } catch {
     return () => [[]]
   }

@@ -197,7 +197,7 @@ const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, shape: StoreS
   if (sessions.has(id)) return session
   sessions.set(id, session)
   observeAll(store, shape)
-  engine.fork(inBackground(Effect.provideService(forgetAtEnd(store, engine, session), store, shape)))
+  engine.fork(inBackground(Effect.provideService(evictAtEnd(store, engine, session), store, shape)))
   return session
 })
 
@@ -221,7 +221,7 @@ const read = (tx: TxView, id: string): Stored | undefined => {
  * Waits until a session is removed or lost, or the store begins a new epoch. Then ends it here, and drops it from the
  * cache.
  */
-const forgetAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedSession) => {
+const evictAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedSession) => {
   const removal = Operation.make(store, "session.watch", (tx) => {
     if (sessionOps.exists(tx, session.id)) throw retry
   })

@@ -21,7 +21,7 @@ interface Options {
    * set, the session is not given up immediately. One more heartbeat is sent, and has a quarter of a lease to be
    * acknowledged.
    */
-  readonly asksAfterPause: boolean
+  readonly retriesAfterPause: boolean
 }
 
 export class Renewals implements Heartbeats {
@@ -65,7 +65,7 @@ export class Renewals implements Heartbeats {
   /** When the lease is over, unless a heartbeat is acknowledged. */
   private endMillis(): number {
     const end = this.acknowledgedMillis + this.options.leaseMillis
-    if (!this.options.asksAfterPause) return end
+    if (!this.options.retriesAfterPause) return end
     return Math.max(end, (this.unacknowledged[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
   }
 

@@ -76,7 +76,7 @@ interface Seen extends Suspect {
 }
 
 /** What a read of all sessions has found. */
-interface Look {
+interface SessionScan {
   /** By the monotonic clock. */
   readonly atMillis: number
   readonly version: Version
@@ -97,7 +97,7 @@ class SessionWatch {
   /** Set while a fiber runs the ticks. That fiber stops when this is replaced by another object. */
   private running: { readonly leaseMillis: number } | undefined
   private ignored: string | undefined
-  private last: Look | undefined
+  private last: SessionScan | undefined
   private hasSearched = false
   private readonly hasNoTicks = Latch.makeUnsafe(true)
   /** How many callers run `onCall`, and the one fiber that waits for all of them. */
@@ -202,12 +202,12 @@ class SessionWatch {
    * For a request that has found a lock taken by some sessions. If one of them is suspect, waits until it has ended or
    * proves to be alive, for at most `maxMillis`. Returns whether the request should try again.
    */
-  outwait(holders: ReadonlyArray<string>, maxMillis: number): Effect.Effect<boolean, StoreError, any> {
+  waitForSuspects(holders: ReadonlyArray<string>, maxMillis: number): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const clock = yield* Clock.Clock
       // A `TestClock` would never end the wait.
       if (isTestClock(clock) || holders.every((sid) => this.own.has(sid))) return false
-      const { suspects } = this.recentLook(clock) ?? (yield* this.look())
+      const { suspects } = this.recentScan(clock) ?? (yield* this.scan())
       const holding = suspects.filter(({ sid }) => holders.includes(sid))
       if (holding.length === 0) return false
       // The request knows only some of the holders, and the others may be dead, too. So all suspects are watched
@@ -216,13 +216,13 @@ class SessionWatch {
       yield* this.watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
       // Another process may have ended a holder, and not released its locks yet.
       yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.store, sid))
-      yield* this.look()
+      yield* this.scan()
       return true
     })
   }
 
   findSilent(): Effect.Effect<boolean, StoreError> {
-    return Effect.map(this.look(), ({ sessions }) => {
+    return Effect.map(this.scan(), ({ sessions }) => {
       const isAny = [...sessions.values()].some(({ leaseMillis, silentMillis }) => silentMillis > leaseMillis / 2)
       if (isAny) this.whileAnyExists()
       return isAny
@@ -259,14 +259,14 @@ class SessionWatch {
         // the read, it stays set, because that caller may mean a session that the read has not seen yet.
         const wasNeeded = this.isNeeded
         this.isNeeded = false
-        const look = yield* Effect.orElseSucceed(this.look(), () => undefined)
-        this.isNeeded ||= wasNeeded && look?.sessions.size !== 0
-        if (look === undefined) {
+        const scan = yield* Effect.orElseSucceed(this.scan(), () => undefined)
+        this.isNeeded ||= wasNeeded && scan?.sessions.size !== 0
+        if (scan === undefined) {
           observer.readFailed()
           continue
         }
-        const seen = Array.from(look.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
-        const expired = observer.observe(look.atMillis, look.version, seen)
+        const seen = Array.from(scan.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
+        const expired = observer.observe(scan.atMillis, scan.version, seen)
         for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
           const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.store, sid, count)), {
             concurrency: maxSuspects
@@ -274,8 +274,8 @@ class SessionWatch {
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
         if (tick % ticksPerSearch !== 0 && isWanted()) continue
-        this.nextSearchMillis = look.atMillis + (ticksPerSearch * run.leaseMillis) / 4
-        yield* Effect.ignore(this.searchLeftovers(look, cleanUpFor))
+        this.nextSearchMillis = scan.atMillis + (ticksPerSearch * run.leaseMillis) / 4
+        yield* Effect.ignore(this.searchLeftovers(scan, cleanUpFor))
       }
       if (this.running !== run) return
       this.running = undefined
@@ -285,12 +285,12 @@ class SessionWatch {
 
   private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.provided(work))
 
-  private recentLook(clock: Clock.Clock): Look | undefined {
+  private recentScan(clock: Clock.Clock): SessionScan | undefined {
     const maxAgeMillis = (this.running?.leaseMillis ?? 0) / 2
     return this.last && monotonicMillis(clock) - this.last.atMillis < maxAgeMillis ? this.last : undefined
   }
 
-  private look(): Effect.Effect<Look, StoreError> {
+  private scan(): Effect.Effect<SessionScan, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const engine = this.engine
       const clock = yield* Clock.Clock
@@ -337,7 +337,7 @@ class SessionWatch {
    * removed a session, and before it ran the cleanup. Or it has set a reminder, and ended before that was due.
    */
   private searchLeftovers(
-    { mayHaveLeftovers, sessions }: Look,
+    { mayHaveLeftovers, sessions }: SessionScan,
     forUser?: ForUser<any>
   ): Effect.Effect<void, StoreError, any> {
     if (!mayHaveLeftovers) return Effect.void
@@ -371,11 +371,11 @@ class SessionWatch {
     return Effect.gen({ self: this }, function* () {
       const { grace } = this.engine
       const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
-      const look = this.last ?? (yield* briefly(this.look()))
-      if (look === undefined || grace.isOver) return
-      const search = this.hasSearched ? Effect.void : briefly(this.searchLeftovers(look))
-      const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
-      const watch = Effect.timeout(this.watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
+      const scan = this.last ?? (yield* briefly(this.scan()))
+      if (scan === undefined || grace.isOver) return
+      const search = this.hasSearched ? Effect.void : briefly(this.searchLeftovers(scan))
+      const longestMillis = Math.max(0, ...scan.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
+      const watch = Effect.timeout(this.watchAll(scan.suspects, watchMillisAtClose), longestMillis + closeMillis)
       yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })
     })
   }

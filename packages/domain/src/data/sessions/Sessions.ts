@@ -212,7 +212,7 @@ const keepOpen = <Id>(
     const { engine }: StoreShape = yield* store
     const clock = yield* Clock.Clock
     const { origin, sinceMillis } = written!
-    const renewals = new Renewals({ clock, leaseMillis, sinceMillis, asksAfterPause: true })
+    const renewals = new Renewals({ clock, leaseMillis, sinceMillis, retriesAfterPause: true })
     const existsCell = { value: Cells.existsValue(leaseMillis, name), version }
     const session = new OpenSession(id, leaseMillis, engine, origin, renewals, existsCell)
     // Closing waits for the store only for a limited time. If the session stays behind, another process removes it

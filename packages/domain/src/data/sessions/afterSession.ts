@@ -44,7 +44,7 @@ export const endSession = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<
  * Whether a cleanup has failed because of the cells that it found, and not because the store is unavailable. Trying the
  * same again would not help then.
  */
-export const isOfCells = (cause: Cause.Cause<StoreError>): boolean =>
+export const isDataFailure = (cause: Cause.Cause<StoreError>): boolean =>
   Option.match(Cause.findErrorOption(cause), {
     onNone: () => Cause.hasDies(cause),
     onSome: ({ reason }) => ["Corrupt", "Denied", "InvalidInput", "LimitExceeded"].includes(reason._tag)
@@ -64,7 +64,7 @@ export const runCleanup = <Id>(
     {
       onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
       onFailure: (cause) => {
-        if (!isOfCells(cause)) return Effect.failCause(cause)
+        if (!isDataFailure(cause)) return Effect.failCause(cause)
         // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and
         // finally each action alone.
         return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
@@ -82,7 +82,9 @@ const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: strin
       sessionOps.exists(tx, sid) ? undefined : tx.peek(next)[0]?.key
     )
     if (key === undefined) break
-    yield* Effect.catchCauseIf(endWith(store, key), isOfCells, (cause) => Effect.sync(() => void (failure ??= cause)))
+    yield* Effect.catchCauseIf(endWith(store, key), isDataFailure, (cause) =>
+      Effect.sync(() => void (failure ??= cause))
+    )
     start = successor(key)
   }
   if (failure === undefined) return

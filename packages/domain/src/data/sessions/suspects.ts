@@ -37,7 +37,7 @@ const watchedKey = (sid: string): Key => Cells.cleanupPrefix(sid) + encodePart("
  * Records that a heartbeat has not changed for `millis`, unless another process has seen more. Returns the greater
  * time, or `undefined` if the heartbeat has changed, or the store has begun a new epoch.
  */
-const noteStill = (tx: TxView, { heartbeat, sid }: Suspect, epoch: number, millis: number): number | undefined => {
+const noteUnchanged = (tx: TxView, { heartbeat, sid }: Suspect, epoch: number, millis: number): number | undefined => {
   const key = watchedKey(sid)
   tx.prefetch([Cells.heartbeatKey(sid), key], [])
   const [last, stored] = [tx.get(Cells.heartbeatKey(sid)), tx.get(key)]
@@ -58,7 +58,7 @@ export const watchSuspect = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>
   const { epoch, isClosing } = (yield* store).engine
   const { heartbeat, leaseMillis, sid } = suspect
   const note = (millis: number) => {
-    const noted = Operation.make(store, "session.watch", (tx) => noteStill(tx, suspect, epoch, millis))
+    const noted = Operation.make(store, "session.watch", (tx) => noteUnchanged(tx, suspect, epoch, millis))
     // No time counts during an outage, so a process that is about to end would wait in vain.
     return isClosing ? Effect.timeoutOrElse(noted, { duration: closeMillis, orElse: () => Effect.undefined }) : noted
   }

@@ -11,7 +11,7 @@ import type { Attempt } from "../../stm/kernel/Attempt.ts"
 import type { RunningTransaction } from "../../stm/kernel/RunningTransaction.ts"
 import { attemptOf } from "../../stm/context/currentAttempt.ts"
 
-interface Take {
+interface Acquisition {
   readonly request: string
   readonly fiber: Fiber.Fiber<unknown, unknown>
   owner: Attempt
@@ -21,11 +21,11 @@ interface Take {
  * Whether the attempt is over, or the branch was aborted to run again. A branch that has returned or failed keeps its
  * tokens.
  */
-const isDropped = ({ active, abortReason, parent }: Attempt): boolean =>
-  parent === undefined ? !active : (!active && abortReason !== undefined) || isDropped(parent)
+const isDiscarded = ({ active, abortReason, parent }: Attempt): boolean =>
+  parent === undefined ? !active : (!active && abortReason !== undefined) || isDiscarded(parent)
 
 export class TakenTokens {
-  private readonly takes = new WeakMap<RunningTransaction, Set<Take>>()
+  private readonly acquisitions = new WeakMap<RunningTransaction, Set<Acquisition>>()
 
   /**
    * Runs `take`, unless an earlier attempt of the caller's transaction has made the same request. A request that failed
@@ -35,12 +35,12 @@ export class TakenTokens {
     return Effect.withFiber((caller) => {
       const owner = attemptOf(caller)
       // A fiber that has outlived its transaction would reuse its own acquisition forever.
-      if (owner === undefined || isDropped(owner)) return take
-      const takes = this.takes.get(owner.transaction) ?? new Set()
-      this.takes.set(owner.transaction, takes)
+      if (owner === undefined || isDiscarded(owner)) return take
+      const acquisitions = this.acquisitions.get(owner.transaction) ?? new Set()
+      this.acquisitions.set(owner.transaction, acquisitions)
       const id = JSON.stringify(request)
-      for (const earlier of takes) {
-        if (earlier.request !== id || !isDropped(earlier.owner)) continue
+      for (const earlier of acquisitions) {
+        if (earlier.request !== id || !isDiscarded(earlier.owner)) continue
         earlier.owner = owner
         // The cast is right, because equal requests have the same type of result.
         return Fiber.join(earlier.fiber as Fiber.Fiber<A, E>)
@@ -49,9 +49,9 @@ export class TakenTokens {
       // result.
       const fiber = Effect.runForkWith(caller.context)(take)
       const taken = { request: id, fiber, owner }
-      takes.add(taken)
+      acquisitions.add(taken)
       fiber.addObserver((exit) => {
-        if (exit._tag === "Failure" || isRefusal(exit.value)) takes.delete(taken)
+        if (exit._tag === "Failure" || isRefusal(exit.value)) acquisitions.delete(taken)
       })
       return Fiber.join(fiber)
     })

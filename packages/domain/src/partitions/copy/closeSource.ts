@@ -18,7 +18,7 @@ import type { TxView } from "../../stm/kernel/TxView.ts"
 import { DirectWriter } from "../../backend/DirectWriter.ts"
 import { isInMemory } from "../../stm/store/moves/Forwarding.ts"
 import { findPredecessors, findStore } from "../../backend/identity/identityCells.ts"
-import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
+import { howToOpen } from "../../stm/store/moves/StoreLocator.ts"
 import { runIn } from "../marker.ts"
 
 /** How long a copy that fails or is interrupted tries to open its source again, in milliseconds. */
@@ -93,7 +93,7 @@ export const prepareClose = Effect.fnUntraced(function* (store: StoreShape, leav
     // `takeOver` would let writers in for a moment.
     source.fence = { move: mover, mover, name: copyName, state: "closed" }
     yield* explained(source.enter("closed"))
-    if (backend.external !== undefined) yield* Effect.andThen(explained(source.closeInbox), source.tellSql)
+    if (backend.external !== undefined) yield* Effect.andThen(explained(source.closeInbox), source.notifySql)
     yield* runIn(store, (tx) => refuseInboxes(tx, leave))
     return source.fenceVersion !== version + 1
   })

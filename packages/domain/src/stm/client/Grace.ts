@@ -86,7 +86,7 @@ export class Grace {
   /** Whether the store is known to be down, or a wait that begins now would have no time. */
   get isOver(): boolean {
     const atMillis = this.waits > 0 ? this.now() : this.lastEndMillis
-    return this.owner.log.isDown || (this.isInRow() && this.leftMillis(atMillis) <= 0)
+    return this.owner.log.isDown || (this.isConsecutive() && this.leftMillis(atMillis) <= 0)
   }
 
   /**
@@ -116,7 +116,7 @@ export class Grace {
     return monotonicMillis(this.owner.clock)
   }
 
-  private isInRow(): boolean {
+  private isConsecutive(): boolean {
     return this.waits > 0 || this.now() - this.lastEndMillis < maxGapMillis
   }
 
@@ -135,7 +135,7 @@ export class Grace {
 
   private begin(): number {
     const nowMillis = this.now()
-    if (!this.isInRow()) this.silentSinceMillis = nowMillis
+    if (!this.isConsecutive()) this.silentSinceMillis = nowMillis
     else if (this.waits === 0) this.silentSinceMillis += nowMillis - this.lastEndMillis
     if (this.owner.isClosing?.() === true) this.beginClosing()
     this.waits++

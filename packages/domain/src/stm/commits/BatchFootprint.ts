@@ -38,7 +38,7 @@ class KeySet {
       spans.push({ start, end, suffix })
   }
 
-  meets(other: KeySet): boolean {
+  intersects(other: KeySet): boolean {
     if (this.isEmpty || other.isEmpty) return false
     if (this.spans.length > maxRanges || other.spans.length > maxRanges) return true
     for (const key of this.keys) if (other.keys.has(key)) return true
@@ -98,18 +98,18 @@ export class BatchFootprint {
 
   /** Whether the order of the two batches matters. */
   dependsOn(other: BatchFootprint): boolean {
-    return this.replaced.meets(other.replaced) || this.isChangedBy(other) || other.isChangedBy(this)
+    return this.replaced.intersects(other.replaced) || this.isChangedBy(other) || other.isChangedBy(this)
   }
 
   /** Compares sets of different kinds. Each pair of kinds occurs once, so `dependsOn` calls this in both directions. */
   private isChangedBy({ added, chosen, replaced }: BatchFootprint): boolean {
     return (
-      this.read.meets(replaced) ||
-      this.read.meets(added) ||
-      this.read.meets(chosen) ||
-      this.replaced.meets(added) ||
-      this.replaced.meets(chosen) ||
-      this.added.meets(chosen)
+      this.read.intersects(replaced) ||
+      this.read.intersects(added) ||
+      this.read.intersects(chosen) ||
+      this.replaced.intersects(added) ||
+      this.replaced.intersects(chosen) ||
+      this.added.intersects(chosen)
     )
   }
 }

@@ -50,7 +50,7 @@ import { UnknownOutcomes } from "./UnknownOutcomes.ts"
 const overloadBackoffMillis = 50
 
 /**
- * `Calls.company` is the usual number of concurrent commits. A batch may be *halved*: sent as soon as half of that
+ * `Calls.concurrency` is the usual number of concurrent commits. A batch may be *halved*: sent as soon as half of that
  * number is queued, so that the store works on it while this process makes the other half (`isComplete`). Such a half
  * must have at least this many commits.
  */
@@ -72,7 +72,7 @@ const slowSyncMillis = 1
  * For a single caller these iterations are wasted, and allocate more than its commit. So once this many waits in a row
  * have brought no commit, only one batch in `batchesPerProbe` waits, until a wait brings a commit again.
  */
-const maxVainWaits = 4
+const maxUselessWaits = 4
 const batchesPerProbe = 16
 
 /** The maximum size of `writingLabels`. When it is reached, the set is cleared. */
@@ -80,7 +80,7 @@ const maxLabels = 1024
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
-const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
+const failedAfterRead = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
 
 export class GroupCommit {
   private readonly engine: StoreClient
@@ -95,7 +95,7 @@ export class GroupCommit {
   private isRecording = false
   private mustBackOff = false
   /** How many calls of `waitWhileAccepting` in a row have brought no commit. */
-  private vainWaits = 0
+  private uselessWaits = 0
   /** The number of turns whose members still run. Their commits are about to join the queue. */
   gatheringTurns = 0
   /** The labels whose last transaction has written, and a listener for each response (`reads/ReadsInStep.ts`). */
@@ -283,7 +283,7 @@ export class GroupCommit {
 
   /** Whether several commits were lately open concurrently. */
   get hasCompany(): boolean {
-    return this.calls.company > 1
+    return this.calls.concurrency > 1
   }
 
   /** Whether commits wait in the queue. */
@@ -332,13 +332,13 @@ export class GroupCommit {
    */
   private get isComplete(): boolean {
     if (this.gatheringTurns > 0) return false
-    const { company } = this.calls
-    if (company === 1) return this.openCount === 1 && !this.isSyncSlow
+    const { concurrency } = this.calls
+    if (concurrency === 1) return this.openCount === 1 && !this.isSyncSlow
     const { length } = this.queue
-    if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
+    if (length < minHalfLength || length !== Math.ceil(concurrency / 2)) return false
     const { backend, gaps, lastVersion, stats } = this.engine
     const isCallCheap = backend.capabilities.durability === "memory" && backend.hasWriterLease === undefined
-    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - gaps.foreign > 2 * company
+    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - gaps.foreign > 2 * concurrency
   }
 
   /** The fiber that sends the batches which `flush` has not sent immediately. Runs as long as the store is open. */
@@ -360,8 +360,8 @@ export class GroupCommit {
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    if (this.isDue && this.isSyncSlow && this.mayWaitPay) {
-      this.vainWaits++
+    if (this.isDue && this.isSyncSlow && this.isWorthWaiting) {
+      this.uselessWaits++
       return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietIterations)
     }
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
@@ -397,8 +397,8 @@ export class GroupCommit {
     return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
-  private get mayWaitPay(): boolean {
-    return this.vainWaits < maxVainWaits || this.engine.stats.batches % batchesPerProbe === 0
+  private get isWorthWaiting(): boolean {
+    return this.uselessWaits < maxUselessWaits || this.engine.stats.batches % batchesPerProbe === 0
   }
 
   /**
@@ -409,7 +409,7 @@ export class GroupCommit {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
       const hasGrown = this.queue.length > before
-      if (hasGrown) this.vainWaits = 0
+      if (hasGrown) this.uselessWaits = 0
       const left = hasGrown ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
       return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
@@ -627,11 +627,11 @@ export class GroupCommit {
 
   /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
   private notifyAll(resolved: ReadonlyArray<PendingCommit>): void {
-    const all = resolved.some(hasMisledReaders) ? [...resolved, ...this.rejectMisled()] : resolved
+    const all = resolved.some(failedAfterRead) ? [...resolved, ...this.rejectDependents()] : resolved
     for (let i = 0; i < all.length; i++) all[i]!.notifyObservers()
   }
 
-  private rejectMisled(): ReadonlyArray<PendingCommit> {
+  private rejectDependents(): ReadonlyArray<PendingCommit> {
     const rejected: Array<PendingCommit> = []
     for (const pending of this.queue) {
       const lost = pending.reads.find((entry) => dependencyOf(entry)?.status === "failed")

@@ -24,7 +24,7 @@ import type { StoreClient } from "../client/StoreClient.ts"
 const maxRememberedOutcomes = 65_536
 
 /** The maximum number of concurrent lookups. */
-const maxQuestions = 16
+const maxLookups = 16
 
 export class UnknownOutcomes {
   private readonly engine: StoreClient
@@ -61,7 +61,7 @@ export class UnknownOutcomes {
 
   /** Asks for all unknown outcomes. Fails in an outage, with an error for the commits that have waited. */
   readonly ask: Effect.Effect<void, StoreError> = Effect.suspend(() =>
-    Effect.forEach([...this.open], (sequence) => this.askFor(sequence), { concurrency: maxQuestions, discard: true })
+    Effect.forEach([...this.open], (sequence) => this.askFor(sequence), { concurrency: maxLookups, discard: true })
   ).pipe(
     Effect.tapError(() => this.dropEarlierEpochs),
     Effect.mapError(notSent)

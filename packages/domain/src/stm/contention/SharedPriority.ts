@@ -266,14 +266,14 @@ export class SharedPriority {
     const countEarlier = () =>
       [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
     return Effect.gen({ self: this }, function* () {
-      for (let looks = 0; ; looks++) {
+      for (let polls = 0; ; polls++) {
         // The first poll brings all of `reads` into the read cache. Each later poll keeps that cache up to date, so it
         // asks only for the contested keys again.
         yield* this.readCells(
-          looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
+          polls === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
         if (countEarlier() === 0 || this.own.get(key) !== "inUse") return
-        yield* Effect.sleep(Math.min(Math.floor(looks / pollMillis), pollMillis))
+        yield* Effect.sleep(Math.min(Math.floor(polls / pollMillis), pollMillis))
         while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
       }
     })

@@ -104,9 +104,9 @@ const wouldOutdate = (writes: ReadonlyArray<Write>, { attempt }: RunningTransact
 
 /** Whether the commit of an attempt must wait, because a transaction with priority has read what it writes. */
 export const isHeldBack = (engine: ContendedEngine, attempt: Attempt): boolean =>
-  engine.localPriority.isInUse && meetsPriority(engine, attempt)
+  engine.localPriority.isInUse && isBlockedByPriority(engine, attempt)
 
-const meetsPriority = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
+const isBlockedByPriority = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
   const { priority, turn } = engine.contenderOf(transaction)
   const writes = journal.writes()
   const isBlockedAs = (donor: RunningTransaction) =>

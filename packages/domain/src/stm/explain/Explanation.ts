@@ -7,7 +7,7 @@ import type { Range, Write } from "../../core/commits/Commit.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import type { RangeRead } from "../../core/commits/Journal.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
-import { asRange, curesOf, keyInWords } from "../../core/keyNames.ts"
+import { asRange, remediesOf, keyInWords } from "../../core/keyNames.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
@@ -146,7 +146,7 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
     )
   ]
   const byRemedies = Map.groupBy(trace.keepsSnapshot ? [] : readSet, ({ key }) =>
-    curesOf(format(key), kinds).join("\n")
+    remediesOf(format(key), kinds).join("\n")
   )
   const fetches = trace.fetches.map(({ keys, ranges }) => {
     const own = [

@@ -40,13 +40,13 @@ const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
   }
 }))
 
-const beside = (other: Supervisor.Supervisor | undefined): Supervisor.Supervisor =>
+const combinedWith = (other: Supervisor.Supervisor | undefined): Supervisor.Supervisor =>
   other === undefined ? supervisor : Supervisor.combine(other, supervisor)
 
 /** Adds the guards to the context of a fiber that begins a transaction. */
 export const withGuards = (context: Context.Context<never>, fiber: AnyFiber): Context.Context<never> =>
   Context.add(
-    Context.add(context, Supervisor.Supervisor, beside(fiber.cache.supervisor)),
+    Context.add(context, Supervisor.Supervisor, combinedWith(fiber.cache.supervisor)),
     Effect.Transaction,
     refusingTxRefs
   )
@@ -57,5 +57,5 @@ export const withGuards = (context: Context.Context<never>, fiber: AnyFiber): Co
  */
 export const supervise = (fiber: AnyFiber): void => {
   const internals = fiber as FiberInternals
-  if (internals.supervisor !== supervisor) internals.supervisor = beside(internals.supervisor)
+  if (internals.supervisor !== supervisor) internals.supervisor = combinedWith(internals.supervisor)
 }

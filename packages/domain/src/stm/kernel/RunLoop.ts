@@ -22,8 +22,8 @@
  *
  *     reason      because                                  and then
  *     Conflict    another commit has changed a read        the caller's Schedule decides; then a turn, at last priority
- *     StaleRead  a read from a cache was outdated         runs again, and asks the store first
- *     NeedsTurn      it has used hot data outside its turn    waits for a turn of its process, and runs again in it
+ *     StaleRead   a read from a cache was outdated         runs again, and asks the store first
+ *     NeedsTurn   it has used hot data outside its turn    waits for a turn of its process, and runs again in it
  *     Restart     what Weft has relied on no longer holds  runs again, after the reason's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
@@ -77,7 +77,7 @@ export class RunLoop<A, E, R> {
   /** The restarts since the last abort of another kind. */
   private restarts = 0
   /** Whether an outdated read has been excused as a `StaleRead` since the last wait. Only one is. */
-  private hasGuessedWrong = false
+  private hadStaleRead = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
     this.transaction = transaction
@@ -208,8 +208,8 @@ export class RunLoop<A, E, R> {
       const restart = participant.onConflict?.(conflict)
       if (restart !== undefined) return restart
     }
-    if (this.hasGuessedWrong || attempt.engine.reader.hasGuessed?.(attempt, conflict) !== true) return conflict
-    this.hasGuessedWrong = true
+    if (this.hadStaleRead || attempt.engine.reader.hasGuessed?.(attempt, conflict) !== true) return conflict
+    this.hadStaleRead = true
     return { ...conflict, _tag: "StaleRead" }
   }
 
@@ -252,7 +252,7 @@ export class RunLoop<A, E, R> {
     transaction.contender?.reset()
     transaction.keepsSnapshot = transaction.options.readOnly === true
     this.restarts = 0
-    this.hasGuessedWrong = false
+    this.hadStaleRead = false
   }
 
   private beginAfter(abortReason: AbortReason, pause: Effect.Effect<void, unknown>): Continuation<A, R> {

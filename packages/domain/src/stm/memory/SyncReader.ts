@@ -82,7 +82,7 @@ export class SyncReader implements Reader {
     const loss = held.loss ?? tracked.loss
     if (loss === undefined) return held
     this.engine.past.close(held, loss)
-    this.goOnAfter(attempt, loss)
+    this.continueAfter(attempt, loss)
     return this.beginRead(attempt, first, range)
   }
 
@@ -90,7 +90,7 @@ export class SyncReader implements Reader {
    * Called when the held version can't be read any more. A writer can commit only if its reads are still valid, so it
    * needs no old version. A reader moves to the present if its reads are unchanged there.
    */
-  private goOnAfter(attempt: SyncAttempt, loss: SnapshotLoss): void {
+  private continueAfter(attempt: SyncAttempt, loss: SnapshotLoss): void {
     const { snapshot, transaction } = attempt
     if (transaction.isWriter) return this.closeSnapshot(snapshot)
     if (!mayCheckReads(attempt, loss) || this.isChanged(attempt)) throw endAfterSnapshotLoss(attempt, loss)

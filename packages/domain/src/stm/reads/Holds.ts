@@ -18,7 +18,7 @@ import { PastReader } from "./PastReader.ts"
  * A long reader holds its version only if it has run for this many milliseconds. A younger attempt runs again instead.
  * Its retry fetches all its reads together, and so mostly needs no stream of changes.
  */
-const maxLostMillis = 50
+const holdAfterMillis = 50
 
 /** A reader's read set of more keys and entries than this is never sent to the store, which could refuse it as too large. */
 const maxCheckedReads = 1024
@@ -67,7 +67,7 @@ export class Holds {
 
   private isWorthKeeping(attempt: AsyncAttempt): boolean {
     const { firstReadMillis = Infinity } = attempt.snapshot
-    return isLongReader(attempt) && monotonicMillis(this.engine.clock) - firstReadMillis >= maxLostMillis
+    return isLongReader(attempt) && monotonicMillis(this.engine.clock) - firstReadMillis >= holdAfterMillis
   }
 
   private tryToHold(attempt: AsyncAttempt): boolean {

@@ -47,7 +47,7 @@ export class ReadsInStep {
   /** Ends the wait of the reads. It exists while some wait, or while woken callers may still join them. */
   private released: Deferred.Deferred<void> | undefined = undefined
   private timer: Fiber.Fiber<void> | undefined = undefined
-  private isLeaving = false
+  private isReleasing = false
   private responsesLeft = 0
 
   constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
@@ -57,7 +57,7 @@ export class ReadsInStep {
     this.fork = Effect.runForkWith(engine.context)
     groupCommit.onResponse = () => {
       // If no read waits, and enough requests are still open, the woken writers wait for these instead.
-      if (this.waiting > 0 || (this.responsesLeft-- > 0 && !this.isWorthWaiting(1))) this.leaveSoon()
+      if (this.waiting > 0 || (this.responsesLeft-- > 0 && !this.isWorthWaiting(1))) this.releaseSoon()
     }
   }
 
@@ -66,16 +66,16 @@ export class ReadsInStep {
     const { backend } = this.engine
     const read = backend.read(request)
     // A process with one caller at a time pays nothing.
-    if (!this.isLeaving && !this.groupCommit.hasCompany) return read
+    if (!this.isReleasing && !this.groupCommit.hasCompany) return read
     if (backend.readCache?.sharesCalls?.() !== true || !this.mayWait(transaction, request)) return read
     const isWriter = this.groupCommit.writingLabels.has(transaction.label)
     const send = isWriter ? this.counted(read) : read
     return Effect.suspend(() => {
-      if (!this.isLeaving && !(isWriter && !this.isCallOpen && this.isWorthWaiting(this.waiting + 1))) {
+      if (!this.isReleasing && !(isWriter && !this.isCallOpen && this.isWorthWaiting(this.waiting + 1))) {
         if (isWriter) this.release()
         return send
       }
-      if (!this.isLeaving) this.responsesLeft = responsesInStep
+      if (!this.isReleasing) this.responsesLeft = responsesInStep
       this.waiting++
       if (this.released === undefined) this.timer = this.fork(this.releaseLater)
       return Effect.andThen(Deferred.await((this.released ??= Deferred.makeUnsafe())), send)
@@ -120,7 +120,7 @@ export class ReadsInStep {
 
   /** The writer that the reads wait for may continue reading, or fail, instead of committing. */
   private readonly releaseIfAlone = Effect.map(Effect.yieldNow, () => {
-    if (!this.isLeaving && !this.isWorthWaiting(this.waiting)) this.release()
+    if (!this.isReleasing && !this.isWorthWaiting(this.waiting)) this.release()
   })
 
   private readonly releaseLater = Effect.map(Effect.sleep(maxStepMillis), () => {
@@ -128,21 +128,21 @@ export class ReadsInStep {
     this.release()
   })
 
-  private leaveSoon(): void {
-    if (this.isLeaving) return
-    this.isLeaving = true
+  private releaseSoon(): void {
+    if (this.isReleasing) return
+    this.isReleasing = true
     this.released ??= Deferred.makeUnsafe()
-    this.fork(this.leave)
+    this.fork(this.releaseAfterWakeUps)
   }
 
-  private readonly leave = Effect.map(Effect.replicateEffect(Effect.yieldNow, wakeIterations), () => {
-    this.isLeaving = false
+  private readonly releaseAfterWakeUps = Effect.map(Effect.replicateEffect(Effect.yieldNow, wakeIterations), () => {
+    this.isReleasing = false
     this.release()
   })
 
   private release(): void {
     const { released, timer } = this
-    if (released === undefined || this.isLeaving) return
+    if (released === undefined || this.isReleasing) return
     this.released = this.timer = undefined
     this.waiting = 0
     timer?.interruptUnsafe()

@@ -84,4 +84,4 @@ const rollUpSome = Effect.fnUntraced(function* (engine: Engine) {
 
 /** Rolls up until no report is left, or another process does the same. Costs one read if there is none. */
 export const rollUp = (engine: Engine): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(rollUpSome(engine), (isMore) => (isMore ? rollUp(engine) : Effect.void))
+  Effect.flatMap(rollUpSome(engine), (hasMore) => (hasMore ? rollUp(engine) : Effect.void))

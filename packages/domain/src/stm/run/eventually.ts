@@ -24,7 +24,7 @@ import { Fences } from "../fences/LockFences.ts"
  *   known outage.
  * - `requeue`: items that only this process has. So even a store that closes waits for it.
  */
-type Duty = "release" | "requeue"
+type CleanupKind = "release" | "requeue"
 
 /**
  * Runs a transaction, and retries it until it has taken effect exactly once.
@@ -36,9 +36,9 @@ export const eventually = <R>(
   engine: Engine,
   transaction: Effect.Effect<unknown, StoreError, R>,
   context: Context.Context<R>,
-  duty: Duty = "requeue"
+  kind: CleanupKind = "requeue"
 ): Effect.Effect<void, never, R> => {
-  const work = { transaction, ofRetries: () => context, duty }
+  const work = { transaction, ofRetries: () => context, kind }
   return Effect.uninterruptible(
     // A store in memory responds immediately, so the first try needs no time limit.
     engine.sync === undefined
@@ -51,7 +51,7 @@ export const eventually = <R>(
 interface Work<R> {
   readonly transaction: Effect.Effect<unknown, StoreError, R>
   readonly ofRetries: () => Context.Context<R>
-  readonly duty: Duty
+  readonly kind: CleanupKind
 }
 
 /**
@@ -71,13 +71,13 @@ export const beginEventually = <R>(
     Effect.onExitPrimitive(firstTry(engine, work), () => void Deferred.doneUnsafe(waited, Effect.void))
   )
   if (Deferred.isDoneUnsafe(waited)) return Effect.void
-  if (work.duty === "release") return engine.grace.waitUnlessDown(Deferred.await(waited))
+  if (work.kind === "release") return engine.grace.waitUnlessDown(Deferred.await(waited))
   engine.grace.addRequeue(fiber)
   return engine.grace.wait(Deferred.await(waited), Effect.void)
 }
 
 /** Runs a transaction once. After a failure, leaves the further tries to the background. */
-const firstTry = <R>(engine: Engine, { duty, ofRetries, transaction }: Work<R>): Effect.Effect<void, never, R> =>
+const firstTry = <R>(engine: Engine, { kind, ofRetries, transaction }: Work<R>): Effect.Effect<void, never, R> =>
   Effect.matchEffect(transaction, {
     onSuccess: () => Effect.void,
     onFailure: (error) =>
@@ -86,7 +86,7 @@ const firstTry = <R>(engine: Engine, { duty, ofRetries, transaction }: Work<R>):
         const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
         const ofCaller = engine.audit?.callerOf(context) ?? Context.empty()
         const fiber = engine.forkWith(Context.merge(engine.context, ofCaller), Effect.ignore(retries))
-        if (duty === "requeue") engine.grace.addRequeue(fiber)
+        if (kind === "requeue") engine.grace.addRequeue(fiber)
         return Effect.void
       })
   })
@@ -212,12 +212,12 @@ const undo = <Id>(
   store: StoreKey<Id>,
   self: Effect.Effect<unknown, StoreError, Id>,
   undone: Exit.Exit<unknown, unknown>,
-  duty: Duty
+  kind: CleanupKind
 ): Effect.Effect<void, never, Id> =>
   Effect.withFiber(({ context }) => {
     const shape = Context.getUnsafe(context, store)
     const release = Effect.andThen(settleUnknown(shape.engine, undone), withoutFences(self, context))
-    return eventually(shape.engine, release, Context.make(store, shape), duty)
+    return eventually(shape.engine, release, Context.make(store, shape), kind)
   })
 
 /**

@@ -12,13 +12,13 @@ const successesToGrow = 2
 
 /** How many items the next step may handle. */
 export class StepLimit {
-  private readonly most: number
+  private readonly max: number
   private limit: number
   private successes = 0
 
-  constructor(most: number) {
-    this.most = most
-    this.limit = most
+  constructor(max: number) {
+    this.max = max
+    this.limit = max
   }
 
   /** Runs a step. If the store refuses it as too large, runs it again with a quarter of the items, down to one. */
@@ -27,7 +27,7 @@ export class StepLimit {
       const limit = this.limit
       return Effect.matchEffect(step(limit), {
         onSuccess: (result) => {
-          if (++this.successes % successesToGrow === 0) this.limit = Math.min(this.most, 2 * this.limit)
+          if (++this.successes % successesToGrow === 0) this.limit = Math.min(this.max, 2 * this.limit)
           return Effect.succeed(result)
         },
         onFailure: (error) => {
@@ -46,6 +46,6 @@ export class StepLimit {
  * again with fewer. Later runs of the same effect begin with the lower limit, which grows again as they succeed.
  */
 export const inSmallSteps = <A, R>(
-  most: number,
+  max: number,
   step: (limit: number) => Effect.Effect<A, StoreError, R>
-): Effect.Effect<A, StoreError, R> => new StepLimit(most).run(step)
+): Effect.Effect<A, StoreError, R> => new StepLimit(max).run(step)

@@ -63,13 +63,13 @@ interface PageReply extends ReadReply {
 }
 
 /** How a scan goes through each range. */
-interface Course {
+interface Traversal {
   readonly reverse?: boolean | undefined
   /** The maximum number of entries in the first page, for a reader that may need no more. */
   readonly firstPageItems?: number | undefined
 }
 
-const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Course): ScanPosition => ({
+const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Traversal): ScanPosition => ({
   range,
   from: reverse === true ? ranges[range]!.end : ranges[range]!.start
 })
@@ -78,16 +78,16 @@ const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Cou
  * Returns a function that reads the page at a position. It reads at the version `held`, if that is given. Otherwise it
  * reads the present state, and fails while the store is being restored.
  */
-const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, course: Course = {}) => {
-  const { firstPageItems = pageItems, reverse } = course
+const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal: Traversal = {}) => {
+  const { firstPageItems = pageItems, reverse } = traversal
   const steps = new StepLimit(pageItems)
   return ({ from, range }: ScanPosition, held?: HeldVersion): Effect.Effect<PageReply, StoreError> =>
     steps.run((most) => {
       const { end, start } = ranges[range]!
-      const limit = from === startOf(ranges, 0, course).from ? Math.min(most, firstPageItems) : most
+      const limit = from === startOf(ranges, 0, traversal).from ? Math.min(most, firstPageItems) : most
       const page = [reverse === true ? { start, end: from, limit, reverse } : { start: from, end, limit }]
       const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
-        if (entries.length < limit) return range + 1 < ranges.length ? startOf(ranges, range + 1, course) : undefined
+        if (entries.length < limit) return range + 1 < ranges.length ? startOf(ranges, range + 1, traversal) : undefined
         const { key } = entries.at(-1)!
         return { range, from: reverse === true ? key : successor(key) }
       }
@@ -161,7 +161,7 @@ export const scanToEnd = <A, R>(
     )
   )
 
-interface ScanOptions extends Course {
+interface ScanOptions extends Traversal {
   /** The name under which reports show this scan if it holds its snapshot for long. */
   readonly name: string
   readonly backend: Source
@@ -177,11 +177,11 @@ interface ScanOptions extends Course {
  */
 export const scan = (
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
-  { backend, least = -1, name, past, ...course }: ScanOptions
+  { backend, least = -1, name, past, ...traversal }: ScanOptions
 ): Stream.Stream<Page, StoreError> => {
-  const read = pagesOf(backend, ranges, course)
+  const read = pagesOf(backend, ranges, traversal)
   const pages = Effect.gen(function* () {
-    const start = startOf(ranges, 0, course)
+    const start = startOf(ranges, 0, traversal)
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
     let ahead = first.next
@@ -189,7 +189,7 @@ export const scan = (
     const mayRead = (key: Key): boolean => {
       const range = ranges.findIndex(({ end, start }) => start <= key && key < end)
       if (ahead === undefined) return false
-      const isInRest = course.reverse === true ? key < ahead.from : key >= ahead.from
+      const isInRest = traversal.reverse === true ? key < ahead.from : key >= ahead.from
       return range > ahead.range || (range === ahead.range && isInRest)
     }
     const open = Effect.sync(() => past.open(version, { name, ranges, mayRead }))
@@ -197,7 +197,7 @@ export const scan = (
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
       Effect.map(position === start ? Effect.succeed(first) : read(position, held), ({ next, ranges: [entries] }) => {
         const { from, range } = position
-        const isFirst = from === startOf(ranges, range, course).from
+        const isFirst = from === startOf(ranges, range, traversal).from
         ahead = next
         const page: Page = { version, range, isFirst, isLast: next?.range !== range, entries: entries! }
         return [[page], Option.fromUndefinedOr(next)] as const

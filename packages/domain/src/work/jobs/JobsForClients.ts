@@ -18,7 +18,7 @@ import type { ObservedRun } from "./worker/observeRun.ts"
 export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, ActiveJob<A>, B>, "complete" | "end"> {
   readonly take: (
     id: RequestId | undefined,
-    reader?: number
+    schemaDigest?: number
   ) => Effect.Effect<
     Option.Option<
       Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &

@@ -78,7 +78,7 @@ const late = (options?: MemoryBackend.Options) =>
   ).pipe(Layer.provide(MemoryBackend.layer(options)))
 
 /** A store that refuses responses of over 100 rows, as a server does if they exceed its frame size. */
-const brief = Layer.effect(
+const smallResponses = Layer.effect(
   Backend,
   Effect.map(Backend, ({ sync: _, ...backend }) =>
     Backend.of({
@@ -104,7 +104,7 @@ it("a large collection is streamed, exported, imported and cleared on a store wi
     expect(yield* map.size).toBe(entries.length)
     yield* map.clear
     expect(yield* map.size).toBe(0)
-  }).pipe(Effect.provide(Store.layer(brief)), Effect.runPromise))
+  }).pipe(Effect.provide(Store.layer(smallResponses)), Effect.runPromise))
 
 for (const { name, run } of [followLaws[0]!, archiveLaws.at(-1)!]) {
   it(`without old versions, ${name}`, () => run.pipe(Effect.provide(Store.layer(late())), Effect.runPromise))

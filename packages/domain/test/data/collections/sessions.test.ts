@@ -36,7 +36,7 @@ const queue = DQueue.make("jobs", { value: Schema.String, maxDeliveries: 3, rede
 let thaw: Deferred.Deferred<void> = Deferred.makeUnsafe()
 
 /** A store that can be partitioned and frozen per process. */
-const world = () => {
+const makeCluster = () => {
   const backend = MemoryBackend.make()
   const count = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) }).length
   const process = () => {
@@ -75,7 +75,7 @@ const world = () => {
   }
 }
 
-const virtual = <A, E>(effect: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
+const inTestTime = <A, E>(effect: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
   Effect.runPromise(
     Effect.suspend(() => {
       thaw = Deferred.makeUnsafe()
@@ -152,9 +152,9 @@ describe("observation", () => {
 
 describe("sessions", () => {
   it("live as long as they send heartbeats, and leave nothing behind when closed", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
         const session = yield* a.run(pinned)
         yield* b.run(pinned)
@@ -171,9 +171,9 @@ describe("sessions", () => {
     ))
 
   it("of a silent process are removed by others, and it is notified", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const silent = w.process()
         const [a, b] = [yield* start(silent.layer), yield* start(w.process().layer)]
         const session = yield* a.run(pinned)
@@ -198,9 +198,9 @@ describe("sessions", () => {
     ))
 
   it("survive an outage of the store that is longer than a lease", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const processes = [w.process(), w.process()]
         const running = [yield* start(processes[0]!.layer), yield* start(processes[1]!.layer)]
         for (const each of running) yield* each.run(Sessions.make())
@@ -215,9 +215,9 @@ describe("sessions", () => {
     ))
 
   it("can commit nothing after they were removed, however long the pause", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
         const session = yield* a.run(Sessions.current(Store))
         expect(yield* b.run(Sessions.remove(Store, session.id, 99))).toBe(false)
@@ -235,9 +235,9 @@ describe("sessions", () => {
 
 describe("acknowledged takes", () => {
   it("acknowledge on success, and return the item to its old position on failure or interruption", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const p = yield* start(w.process().layer)
         yield* p.run(queue.offerAll(["a", "b", "c"]))
         expect(yield* p.run(queue.process((value) => Effect.succeed(`${value}!`)))).toBe("a!")
@@ -259,9 +259,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("return their items if their process dies, until these are dead letters", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const witness = yield* start(w.process().layer)
         yield* witness.run(pinned)
         yield* witness.run(queue.offerAll(["poison", "good"]))
@@ -295,9 +295,9 @@ describe("acknowledged takes", () => {
     // A program that only takes has no session.
     { take: queue.take, taken: "x" }
   ])("wake a waiting taker when an item comes back", ({ take, taken }) =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const dying = w.process()
         const [a, b] = [yield* start(dying.layer), yield* start(w.process().layer)]
         yield* b.run(queue.offer("x"))
@@ -315,9 +315,9 @@ describe("acknowledged takes", () => {
   )
 
   it("requeue a dead process's item for a waiting taker whose change stream had a gap", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const [dying, deaf] = [w.process(), w.process()]
         const [a, b] = [yield* start(dying.layer), yield* start(deaf.layer)]
         yield* b.run(Effect.andThen(queue.offer("first"), queue.take))
@@ -342,9 +342,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("are ignored if they are acknowledged after the end of the session", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
         yield* b.run(queue.offerAll(["x", "y"]))
         const go = yield* Deferred.make<void>()
@@ -372,9 +372,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("are acknowledged later if the store is unreachable at first", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const { layer, state } = w.process()
         const p = yield* start(layer)
         const partition = Effect.sync(() => (state.down = true))
@@ -396,9 +396,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("of jobs run again in another process if the session ends, and a late complete fails", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
         const jobs = DJobs.make("work", { value: Schema.String })
         yield* b.run(jobs.add("x"))
@@ -419,9 +419,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("count towards the capacity of a queue until they are acknowledged", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const w = world()
+        const w = makeCluster()
         const p = yield* start(w.process().layer)
         const bounded = DQueue.make("bounded", { value: Schema.Number, capacity: 2 })
         yield* p.run(bounded.offerAll([1, 2]))
@@ -439,9 +439,9 @@ describe("acknowledged takes", () => {
     ))
 
   it("are rejected inside a transaction", () =>
-    virtual(
+    inTestTime(
       Effect.gen(function* () {
-        const p = yield* start(world().process().layer)
+        const p = yield* start(makeCluster().process().layer)
         const exit = yield* Effect.exit(p.run(Tx.transact(queue.process(() => Effect.void))))
         expect(String(exit)).toContain("can't run inside a transaction")
       })

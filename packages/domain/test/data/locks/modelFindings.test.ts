@@ -34,7 +34,7 @@ const tree = Cells.treePrefix("t")
 const sessionOf = (sid: string) => ({ id: sid, existsKey: SessionCells.existsKey(sid) })
 
 /** A model store on which the test runs the lock operations of clients, one after the other. */
-class Town {
+class LockStore {
   store = new ModelStore()
   private readonly waiting = new Map<Key, { readonly watch: Pending; readonly ahead: TicketsAhead }>()
   /** The cleanup actions of the requests whose waits a commit has ended. */
@@ -97,19 +97,19 @@ class Town {
 
 describe("known flaws of lock designs", () => {
   it("1: a session's heartbeat does not conflict with its own lock requests, but its removal does", () => {
-    const town = new Town()
-    town.commit((tx) => sessionOps.open(tx, "a"))
+    const locks = new LockStore()
+    locks.commit((tx) => sessionOps.open(tx, "a"))
     const nodes = Rules.expand([], [chain("/x")])
     const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: "a", nonce: "" } as const
-    const { request } = runOperation(town.store, (tx) => lockOps.append(tx, sessionOf("a"), cleanup))
-    const before = town.store.version
-    const beaten = runOperation(town.store, (tx) => sessionOps.heartbeat(tx, "a", 1))
-    const { changes } = applyRequest(town.store, { request: beaten.request, isStale: false })!
+    const { request } = runOperation(locks.store, (tx) => lockOps.append(tx, sessionOf("a"), cleanup))
+    const before = locks.store.version
+    const beaten = runOperation(locks.store, (tx) => sessionOps.heartbeat(tx, "a", 1))
+    const { changes } = applyRequest(locks.store, { request: beaten.request, isStale: false })!
     assert.isFalse(markStale({ request, isStale: false }, changes).isStale)
-    const ended = runOperation(town.store, (tx) => sessionOps.remove(tx, "a", 0))
-    const removal = applyRequest(town.store, { request: ended.request, isStale: false })!
+    const ended = runOperation(locks.store, (tx) => sessionOps.remove(tx, "a", 0))
+    const removal = applyRequest(locks.store, { request: ended.request, isStale: false })!
     assert.isTrue(markStale({ request, isStale: false }, removal.changes).isStale)
-    assert.strictEqual(town.store.version, before)
+    assert.strictEqual(locks.store.version, before)
   })
 
   it("2: a token is above those of all holders that the request waited for, upgrades included", () =>
@@ -140,51 +140,51 @@ describe("known flaws of lock designs", () => {
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
   it("6, 7: of 64 queued writers, a release wakes at most four on average, and a new request wakes none", () => {
-    const town = new Town()
-    const asked = Array.from({ length: 64 }, (_, i) => town.ask(`s${i}`, { write: ["/x"] }))
-    assert.deepStrictEqual(asked.map((key) => town.isGranted(key)).indexOf(true), 0)
-    town.ask("late", { write: ["/x"] })
-    assert.strictEqual(town.woken.length, 0)
+    const locks = new LockStore()
+    const asked = Array.from({ length: 64 }, (_, i) => locks.ask(`s${i}`, { write: ["/x"] }))
+    assert.deepStrictEqual(asked.map((key) => locks.isGranted(key)).indexOf(true), 0)
+    locks.ask("late", { write: ["/x"] })
+    assert.strictEqual(locks.woken.length, 0)
     // Release out of queue order. A waiter that watched its first blocker, or all of them, would wake many times.
     let wakeUps = 0
     for (let i = 0; i < 64; i++) {
-      town.release(asked[(i * 37) % 64]!)
-      for (const key of town.woken.splice(0)) {
-        if (town.store.cell(key) === undefined) continue
+      locks.release(asked[(i * 37) % 64]!)
+      for (const key of locks.woken.splice(0)) {
+        if (locks.store.cell(key) === undefined) continue
         wakeUps++
-        town.isGranted(key)
+        locks.isGranted(key)
       }
     }
     assert.isAtMost(wakeUps, 4 * 64)
   })
 
   it("8: a request waits behind an earlier one, even if that one waits for another path", () => {
-    const town = new Town()
-    const first = town.ask("a", { write: ["/a/b"] })
-    const second = town.ask("b", { write: ["/a/b"], read: ["/c"] })
-    const third = town.ask("c", { write: ["/c"] })
-    const fourth = town.ask("d", { read: ["/c/d"] })
+    const locks = new LockStore()
+    const first = locks.ask("a", { write: ["/a/b"] })
+    const second = locks.ask("b", { write: ["/a/b"], read: ["/c"] })
+    const third = locks.ask("c", { write: ["/c"] })
+    const fourth = locks.ask("d", { read: ["/c/d"] })
     assert.deepStrictEqual(
-      [first, second, third].map((key) => town.isGranted(key)),
+      [first, second, third].map((key) => locks.isGranted(key)),
       [true, false, false]
     )
-    assert.isFalse(town.isGranted(fourth))
-    town.release(first)
-    assert.isTrue(town.isGranted(second))
-    assert.isFalse(town.isGranted(third))
+    assert.isFalse(locks.isGranted(fourth))
+    locks.release(first)
+    assert.isTrue(locks.isGranted(second))
+    assert.isFalse(locks.isGranted(third))
   })
 
   it("9: each deadlock cycle is reported to its youngest request, even if another has a younger one", () => {
-    const town = new Town()
+    const locks = new LockStore()
     const claims = { read: ["/a"] }
-    const [a, b, c] = ["a", "b", "c"].map((sid) => town.ask(sid, claims)) as [Key, Key, Key]
+    const [a, b, c] = ["a", "b", "c"].map((sid) => locks.ask(sid, claims)) as [Key, Key, Key]
     const upgrade = (sid: string, base: Key) => {
       const stamp = Cells.stampOf(base)
-      return town.ask(sid, { write: ["/a"] }, { holding: [stamp], upgrades: stamp })
+      return locks.ask(sid, { write: ["/a"] }, { holding: [stamp], upgrades: stamp })
     }
     const [ofA, ofC, ofB] = [upgrade("a", a), upgrade("c", c), upgrade("b", b)]
-    assert.deepStrictEqual([town.cycle(ofB) !== undefined, town.cycle(ofC) !== undefined], [true, true])
-    assert.isUndefined(town.cycle(ofA))
+    assert.deepStrictEqual([locks.cycle(ofB) !== undefined, locks.cycle(ofC) !== undefined], [true, true])
+    assert.isUndefined(locks.cycle(ofA))
   })
 
   it("11: all sessions without heartbeats are found together, not one lease after the other", () => {
@@ -195,17 +195,17 @@ describe("known flaws of lock designs", () => {
   })
 
   it("12: a wait begins at the version of the check, so a release right after the check ends it", () => {
-    const town = new Town()
-    const first = town.ask("a", { write: ["/x"] })
-    const second = town.ask("b", { write: ["/x"] })
-    assert.isFalse(town.isGranted(second))
-    town.release(first)
-    assert.deepStrictEqual(town.woken, [second])
-    assert.isTrue(town.isGranted(second))
+    const locks = new LockStore()
+    const first = locks.ask("a", { write: ["/x"] })
+    const second = locks.ask("b", { write: ["/x"] })
+    assert.isFalse(locks.isGranted(second))
+    locks.release(first)
+    assert.deepStrictEqual(locks.woken, [second])
+    assert.isTrue(locks.isGranted(second))
   })
 
   it("13: requests that span two stores can deadlock, and neither store detects it", () => {
-    const [p, q] = [new Town(), new Town()]
+    const [p, q] = [new LockStore(), new LockStore()]
     const a1 = p.ask("a", { write: ["/x"] })
     const b1 = q.ask("b", { write: ["/x"] })
     const b2 = p.ask("b", { write: ["/x"] })
@@ -217,7 +217,7 @@ describe("known flaws of lock designs", () => {
     assert.deepStrictEqual([p.cycle(b2), q.cycle(a2)], [undefined, undefined])
     // So a request names paths of one tree, and a tree has one store. There, one request gets both paths and the other
     // waits.
-    const one = new Town()
+    const one = new LockStore()
     const both = [one.ask("a", { write: ["/p/x", "/q/x"] }), one.ask("b", { write: ["/q/x", "/p/x"] })]
     assert.deepStrictEqual(
       both.map((key) => one.isGranted(key)),

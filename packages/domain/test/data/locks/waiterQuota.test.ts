@@ -1,3 +1,4 @@
+/** `WaiterQuota` reserves a part of a lock's `maxWaiters` for one process. No reservation may leak. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"

@@ -49,20 +49,20 @@ describe.each([
       expect(yield* refusal(old.update(2, pay))).toContain("Undecodable")
       expect(yield* next.values()).toEqual([before[0], pay(before[1]), before[2]])
     })
-  const beside = (name: string, field: AnySchema, extra: unknown) =>
+  const deployNextTo = (name: string, field: AnySchema, extra: unknown) =>
     deploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
 
   for (const [name, sealed] of Object.entries(sealedStrings)) {
-    beside(name, Schema.Array(sealed), ["a", "b", "a"])
+    deployNextTo(name, Schema.Array(sealed), ["a", "b", "a"])
     const inJson = (more: {}) => sealed.pipe(Schema.decodeTo(Schema.fromJsonString(Schema.Struct({ state, ...more }))))
     deploy(`inside JSON text with ${name}`, inJson, { state: "open" })
   }
-  beside("JSON text", Schema.fromJsonString(Schema.String), "a")
-  beside("a field that normalizes", Lowercase, "Ada")
-  beside("an entity", Schema.NullOr(Entity), new Entity({ id: 1, card: "a" }))
-  beside("an Option", Schema.Option(Sealed), Option.some("a"))
-  beside("a Map", Schema.ReadonlyMap(Schema.Int, Sealed), new Map([[1, "a"]]))
-  beside("a private field", hiddenIn(Sealed), new Hidden("a"))
+  deployNextTo("JSON text", Schema.fromJsonString(Schema.String), "a")
+  deployNextTo("a field that normalizes", Lowercase, "Ada")
+  deployNextTo("an entity", Schema.NullOr(Entity), new Entity({ id: 1, card: "a" }))
+  deployNextTo("an Option", Schema.Option(Sealed), Option.some("a"))
+  deployNextTo("a Map", Schema.ReadonlyMap(Schema.Int, Sealed), new Map([[1, "a"]]))
+  deployNextTo("a private field", hiddenIn(Sealed), new Hidden("a"))
 })
 
 describe.each(Object.entries(sealedStrings))("with %s", (_, card) => {

@@ -30,7 +30,7 @@ const V3 = Schema.Struct({ first: Schema.String, last: Schema.String })
 const key = Schema.String
 
 /** One store that several programs open one after the other, each with an engine of its own, as after a deployment. */
-const world = (wrap: (layer: Layer.Layer<Backend>) => Layer.Layer<Backend> = (layer) => layer) => {
+const sharedStore = (wrap: (layer: Layer.Layer<Backend>) => Layer.Layer<Backend> = (layer) => layer) => {
   const backend = MemoryBackend.make()
   const program = <A, E>(effect: Effect.Effect<A, E, Store>): Promise<A> =>
     Effect.runPromise(
@@ -53,7 +53,7 @@ describe("schemas of a collection", () => {
   })
 
   it("are stored once, and values contain their number", async () => {
-    const { cells, program, schemas } = world()
+    const { cells, program, schemas } = sharedStore()
     for (let i = 0; i < 3; i++) await program(DMap.make("m", { key, value: V1 }).set(`k${i}`, { name: "x" }))
     expect(schemas()).toBe(1)
     await program(DMap.make("m", { key, value: V2 }).set("new", { name: "x", nick: "y" }))
@@ -63,7 +63,7 @@ describe("schemas of a collection", () => {
   })
 
   it("get no number from a transaction that fails", async () => {
-    const { cells, program } = world()
+    const { cells, program } = sharedStore()
     const one = DMap.make("m", { key, value: V1 })
     const two = DMap.make("m", { key, value: V2 })
     const failing = Effect.gen(function* () {
@@ -83,7 +83,7 @@ describe("schemas of a collection", () => {
   })
 
   it("may change compatibly: old values read as the same values", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     await program(DMap.make("m", { key, value: V1 }).set("k", { name: "x" }))
     const entries = await program(DMap.make("m", { key, value: V2 }).entries())
     expect(entries).toEqual([["k", { name: "x" }]])
@@ -91,7 +91,7 @@ describe("schemas of a collection", () => {
 
   for (const lane of ["with", "without"] as const) {
     it(`fail to open if they are incompatible, before the first read or write (${lane} the synchronous methods)`, async () => {
-      const { backend, program } = world(lane === "with" ? undefined : withoutSyncMethods)
+      const { backend, program } = sharedStore(lane === "with" ? undefined : withoutSyncMethods)
       await program(DMap.make("m", { key, value: V2 }).set("k", { name: "x" }))
       const before = backend.sync!.version
       const bad = DMap.make("m", { key, value: V3 })
@@ -112,7 +112,7 @@ describe("schemas of a collection", () => {
   }
 
   it("recommend a default if new fields are the only difference, and that fixes it", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     await program(DMap.make("m", { key, value: V1 }).set("k", { name: "x" }))
     const read = (fields: Record<string, Schema.Codec<unknown, unknown>>) =>
       DMap.make("m", { key, value: Schema.Struct(fields) }).get("k")
@@ -126,7 +126,7 @@ describe("schemas of a collection", () => {
   })
 
   it("migrate each old value from its own Schema, and leave new values alone", async () => {
-    const { program, schemas } = world()
+    const { program, schemas } = sharedStore()
     await program(DMap.make("m", { key, value: V1 }).set("a", { name: "Ada Lovelace" }))
     await program(DMap.make("m", { key, value: V2 }).set("b", { name: "Bob", nick: "B" }))
     const users = DMap.make("m", {
@@ -163,7 +163,7 @@ describe("schemas of a collection", () => {
   })
 
   it("fail a read with Undecodable if a migration returns an invalid value", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     await program(DMap.make("m", { key, value: Schema.Number }).set("a", 1))
     const codes = DMap.make("m", {
       key,
@@ -176,7 +176,7 @@ describe("schemas of a collection", () => {
   })
 
   it("reject a handle of another collection kind or key Schema", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     await program(DMap.make("x", { key, value: V1 }).set("a", { name: "x" }))
     const wrong: ReadonlyArray<readonly [Effect.Effect<unknown, StoreError, Store>, string]> = [
       [DRef.make("x", { value: V1, initial: { name: "" } }).get, "it is a DMap (format 1), not a DRef"],
@@ -188,7 +188,7 @@ describe("schemas of a collection", () => {
   })
 
   it("of a document may gain optional fields, and never lose one", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     const [a, b] = [Schema.Number, Schema.optionalKey(Schema.String)]
     const one = DDoc.make("s", { value: Schema.Struct({ a }), initial: { a: 0 } })
     const two = DDoc.make("s", { value: Schema.Struct({ a, b }), initial: { a: 0 } })
@@ -202,7 +202,7 @@ describe("schemas of a collection", () => {
   })
 
   it("registered by a newer version of the application while an older one runs: the older reads what is compatible and rejects the rest", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     const older = DMap.make("m", { key, value: V2 })
     const seen = await program(
       Effect.gen(function* () {
@@ -219,7 +219,7 @@ describe("schemas of a collection", () => {
   })
 
   it("migrated by a newer version of the application while an older one runs: the older fails for single values", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     const old = DMap.make("m", { key, value: V1 })
     const migrations = [Migrations.migration(V1, ({ name }) => ({ first: name, last: "" }))]
     const newer = DMap.make("m", { key, value: V3, migrations })
@@ -237,7 +237,7 @@ describe("schemas of a collection", () => {
   })
 
   it("are reported as `another schema`, not a newer one, if an old value fails a new check", async () => {
-    const { program } = world()
+    const { program } = sharedStore()
     await program(DMap.make("m", { key, value: V1 }).set("a", { name: "" }))
     const strict = DMap.make("m", { key, value: Schema.Struct({ name: Schema.NonEmptyString }) })
     const { message } = await program(reasonOf(strict.get("a")))
@@ -281,7 +281,7 @@ describe("schemas of a collection", () => {
   })
 
   it("are each stored once if many programs open them concurrently", async () => {
-    const { cells, program, schemas } = world(withoutSyncMethods)
+    const { cells, program, schemas } = sharedStore(withoutSyncMethods)
     const programs = Array.from({ length: 8 }, (_, i) =>
       program(DMap.make("m", { key, value: i % 2 === 0 ? V1 : V2 }).getAndSet(`k${i}`, { name: "x" }))
     )
@@ -308,6 +308,6 @@ describe("schemas of a collection", () => {
       collectGarbage()
       return opened.filter((each) => each.deref() !== undefined).length
     })
-    expect(await world().program(left)).toBeLessThan(10)
+    expect(await sharedStore().program(left)).toBeLessThan(10)
   })
 })

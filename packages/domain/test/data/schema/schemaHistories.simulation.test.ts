@@ -1,3 +1,4 @@
+/** Runs generated histories of Schema changes on the store in memory. */
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as SchemaHistories from "../../support/SchemaHistories.ts"
 

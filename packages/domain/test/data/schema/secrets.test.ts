@@ -23,7 +23,7 @@ const samplesOf = (Hidden: Any): ReadonlyArray<readonly [Any, unknown]> => {
   class Account extends Schema.Class<Account>("Account")(Login.fields) {}
   const Tree: Any = Struct({ login: Login, below: Schema.Array(Schema.suspend(() => Tree)) })
   const Tagged = Union([TaggedStruct("A", { it: Hidden }), TaggedStruct("B", { it: Text })])
-  const beside = (schema: Any, value: unknown) => [Schema.Tuple([Text, schema]), ["OPEN", value]] as const
+  const afterOpenText = (schema: Any, value: unknown) => [Schema.Tuple([Text, schema]), ["OPEN", value]] as const
   return [
     [Account, new Account(login)],
     [Schema.Record(Text, Schema.Array(Login)), { a: [login, login] }],
@@ -40,10 +40,10 @@ const samplesOf = (Hidden: Any): ReadonlyArray<readonly [Any, unknown]> => {
       ]
     ],
     [Union([Schema.Record(Text, Schema.Int), Login]), login],
-    beside(Login.pipe(Schema.encodeKeys({ token: "t" })), login),
-    beside(Union([Text, Hidden]), secret),
-    beside(Schema.fromJsonString(Schema.toCodecJson(Login)), login),
-    beside(Schema.Exit(Login, Text, Schema.Defect()), Exit.succeed(login))
+    afterOpenText(Login.pipe(Schema.encodeKeys({ token: "t" })), login),
+    afterOpenText(Union([Text, Hidden]), secret),
+    afterOpenText(Schema.fromJsonString(Schema.toCodecJson(Login)), login),
+    afterOpenText(Schema.Exit(Login, Text, Schema.Defect()), Exit.succeed(login))
   ]
 }
 

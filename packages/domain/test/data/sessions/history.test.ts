@@ -1,3 +1,4 @@
+/** Runs `HistorySuite` in memory: how sessions, locks and streams react when a store loses commits. */
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as HistorySuite from "../../support/HistorySuite.ts"
 

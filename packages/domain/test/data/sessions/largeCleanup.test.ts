@@ -15,16 +15,16 @@ import { Sim } from "../../../testing/Sim.ts"
 type Work = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
 const lock = Lock.write("/a").withLock
-const way = Effect.sleep(10)
+const oneWayDelay = Effect.sleep(10)
 
 /** One process does `hold`, and dies. Returns how long another one then needs for `recover`, in milliseconds. */
 const millisToRecover = (hold: Work, recover: Work): Promise<number> =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     let isDead = false
-    const there = Effect.suspend(() => (isDead ? Effect.fail(unavailable("the process is dead")) : way))
-    const mortal = yield* FarStore.openProcess(FarStore.remote(server, { there, back: way }))
-    const survivor = yield* FarStore.openProcess(FarStore.remote(server, { there: way, back: way }))
+    const there = Effect.suspend(() => (isDead ? Effect.fail(unavailable("the process is dead")) : oneWayDelay))
+    const mortal = yield* FarStore.openProcess(FarStore.remote(server, { there, back: oneWayDelay }))
+    const survivor = yield* FarStore.openProcess(FarStore.remote(server, { there: oneWayDelay, back: oneWayDelay }))
     yield* Effect.forkScoped(mortal.run(Effect.scoped(hold)))
     yield* Effect.sleep(2000)
     isDead = true

@@ -20,7 +20,9 @@ const refused: Record<string, Body> = {
   "a take with a time limit": Effect.timeoutOption(orders.take, 100),
   "a wrapped take with a time limit": Effect.timeoutOption(Tx.transact(orders.take), 100),
   "a time limit in a nested transaction": Tx.transact(Effect.timeout(orders.take, 100)),
-  "a time limit inside a transaction's own timeout": Tx.transactWith(Effect.timeout(orders.take, 100), { timeout: "1 day" }),
+  "a time limit inside a transaction's own timeout": Tx.transactWith(Effect.timeout(orders.take, 100), {
+    timeout: "1 day"
+  }),
   "a take whose bailout is caught": Effect.timeout(Effect.exit(orders.take), 100),
   "a time limit whose defect is caught": Effect.exit(Effect.timeout(orders.take, 100)),
   "a time limit on a join": Effect.flatMap(Effect.forkChild(orders.take), (fiber) =>
@@ -62,7 +64,10 @@ const accepted: Record<string, Body> = {
   "an alternative to a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () =>
     Effect.succeed("tea")
   ),
-  "a take under the timeout of Tx.transactWith": Effect.orElseSucceed(Tx.transactWith(orders.take, { timeout: 100 }), () => "tea"),
+  "a take under the timeout of Tx.transactWith": Effect.orElseSucceed(
+    Tx.transactWith(orders.take, { timeout: 100 }),
+    () => "tea"
+  ),
   "a time limit outside": Tx.outside(Effect.timeout(returns.take, "1 minute"))
 }
 

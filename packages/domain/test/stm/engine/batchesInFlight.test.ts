@@ -33,7 +33,7 @@ interface Setup {
   readonly failingOutcomes?: number
 }
 
-const takes = (there: number, back: number) => (call: Call) =>
+const withLatency = (there: number, back: number) => (call: Call) =>
   FarStore.send(() => call, { there: Effect.sleep(there), back: Effect.sleep(back) })
 const failsWith = (error: StoreError.StoreError) => () => Effect.delay(Effect.fail(error), 200)
 const lost = commitUnknown("The reply was lost.", { client: "", sequence: 0 })
@@ -57,7 +57,7 @@ const open = Effect.fnUntraced(function* (setup: Setup = {}) {
     outcome: (id) => Effect.suspend(() => (outcomes++ < failingOutcomes ? Effect.fail(away) : far.outcome(id))),
     commit: (requests) =>
       Effect.flatMap(now, (millis) => {
-        const route = routes[calls.push([millis, requests.length])] ?? takes(100, 100)
+        const route = routes[calls.push([millis, requests.length])] ?? withLatency(100, 100)
         return route(Effect.suspend(() => server.commit(requests)))
       })
   })
@@ -71,12 +71,12 @@ const open = Effect.fnUntraced(function* (setup: Setup = {}) {
       (fibers) => Fiber.awaitAll(fibers)
     )
   /** Runs transactions in one iteration after some milliseconds, and returns their exits. */
-  const atOnce = (millis: number, bodies: ReadonlyArray<Body>) =>
+  const inOneBatch = (millis: number, bodies: ReadonlyArray<Body>) =>
     Effect.delay(
       process.run(Effect.forEach(bodies, (body) => Effect.exit(raw.run(body)), { concurrency: "unbounded" })),
       millis
     )
-  return { ...process, server, calls, now, at, atOnce, inSteps, times: () => calls.map(([millis]) => millis) }
+  return { ...process, server, calls, now, at, inOneBatch, inSteps, times: () => calls.map(([millis]) => millis) }
 })
 
 const simulate = <A, E>(program: () => Generator<Effect.Effect<any, E, Scope.Scope>, A>) =>
@@ -188,7 +188,7 @@ it.each([64, 2048])("%i callers that begin one after the other share few batches
 describe("a batch that is overtaken by the next one", () => {
   it("takes effect, and the next one is resolved only after it", () =>
     simulate(function* () {
-      const { at, now, stats } = yield* open({ routes: { 1: takes(300, 100) } })
+      const { at, now, stats } = yield* open({ routes: { 1: withLatency(300, 100) } })
       yield* at(0, set("a"))
       yield* Fiber.join(yield* at(10, set("b")))
       expect([yield* now, stats.commits, stats.attempts]).toEqual([400, 2, 2])
@@ -196,7 +196,7 @@ describe("a batch that is overtaken by the next one", () => {
 
   it("takes effect once if its reply is lost, and nothing more is sent until then", () =>
     simulate(function* () {
-      const losesReply = (call: Call) => Effect.andThen(takes(1, 14)(call), Effect.fail(lost))
+      const losesReply = (call: Call) => Effect.andThen(withLatency(1, 14)(call), Effect.fail(lost))
       const { inSteps, run, times } = yield* open({ routes: { 1: losesReply } })
       expect((yield* inSteps([add, add, add])).every(Exit.isSuccess)).toBe(true)
       expect(times()).toEqual([0, 10, 17, 217])
@@ -205,19 +205,21 @@ describe("a batch that is overtaken by the next one", () => {
 
   it("stays within the store's limit outcomesPerClient, so it needs no retry", () =>
     simulate(function* () {
-      const { inSteps, stats } = yield* open({ limits: { outcomesPerClient: 4 }, routes: { 1: takes(300, 100) } })
+      const { inSteps, stats } = yield* open({ limits: { outcomesPerClient: 4 }, routes: { 1: withLatency(300, 100) } })
       yield* inSteps(sets(6))
       expect([stats.commits, stats.attempts]).toEqual([6, 6])
     }))
 
   it("is sent again commit by commit if the store refuses it as a whole", () =>
     simulate(function* () {
-      const { at, atOnce, calls, run } = yield* open({ routes: { 2: failsWith(corrupted), 5: failsWith(corrupted) } })
+      const { at, inOneBatch, calls, run } = yield* open({
+        routes: { 2: failsWith(corrupted), 5: failsWith(corrupted) }
+      })
       const increment: Body = (tx) => tx.set("n", number(toNumber(tx.get("n")) + 1))
       yield* run(raw.get("n"))
       yield* at(0, set("a"))
       yield* at(20, set("b"))
-      const exits = yield* atOnce(10, [increment, set("bad"), increment])
+      const exits = yield* inOneBatch(10, [increment, set("bad"), increment])
       expect(exits.map(Exit.isFailure)).toEqual([false, true, false])
       expect(calls).toEqual([
         [0, 1],
@@ -240,13 +242,13 @@ describe("a batch that is overtaken by the next one", () => {
 
   it("does not let a store that has evicted its client apply the next one twice", () =>
     simulate(function* () {
-      const losesReply = (call: Call) => Effect.andThen(takes(1, 1000)(call), Effect.fail(lost))
+      const losesReply = (call: Call) => Effect.andThen(withLatency(1, 1000)(call), Effect.fail(lost))
       const routes = { 1: failsWith(corrupted), 2: losesReply }
-      const { at, atOnce, run, server } = yield* open({ limits: { clients: 1 }, routes })
+      const { at, inOneBatch, run, server } = yield* open({ limits: { clients: 1 }, routes })
       const other = yield* FarStore.openProcess(server)
       const added = yield* at(10, add)
       yield* Effect.forkChild(Effect.delay(other.run(raw.set("other", 1)), 50))
-      yield* atOnce(0, sets(2))
+      yield* inOneBatch(0, sets(2))
       yield* Fiber.await(added)
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(1)
     }))
@@ -262,7 +264,7 @@ describe("a batch that is overtaken by the next one", () => {
 
   it("counts as a change since the version of the next one", () =>
     simulate(function* () {
-      const { at, engine } = yield* open({ routes: { 1: takes(300, 100) } })
+      const { at, engine } = yield* open({ routes: { 1: withLatency(300, 100) } })
       const { speculativeReads } = engine.groupCommit!
       yield* at(0, set("a"))
       yield* Fiber.join(yield* at(10, set("z")))
@@ -277,9 +279,9 @@ describe("on a server", () => {
 
   it("no more commits are in flight than one batch may have", () =>
     simulate(function* () {
-      const { at, atOnce, times } = yield* open({ capabilities })
+      const { at, inOneBatch, times } = yield* open({ capabilities })
       yield* at(0, set("a"))
-      yield* atOnce(10, sets(16))
+      yield* inOneBatch(10, sets(16))
       expect(times()[1]).toBe(200)
     }))
 

@@ -51,7 +51,12 @@ test("a reply does not move the snapshot of a body that has ended", function* ({
   assert.deepStrictEqual([link.reads, attempt.snapshot.state], [1, "empty"])
 })
 
-test("a validation of the read set also covers what is read while it is in flight", function* ({ engine, link, other, run }) {
+test("a validation of the read set also covers what is read while it is in flight", function* ({
+  engine,
+  link,
+  other,
+  run
+}) {
   const { reader } = engine
   assert(AsyncReader.is(reader))
   let attempts = 0

@@ -18,10 +18,10 @@ import { replay, scale, seedOf } from "./support/scale.ts"
 const file = "exactlyOnce.test.ts"
 
 /** What the caller of one commit learned: success, failure, or the id of an unknown commit. */
-type Heard = "ok" | "failed" | CommitId
+type Reported = "ok" | "failed" | CommitId
 
 /** One commit that shows whether it was applied, and how often: an item of a log, and one more in a counter. */
-const commit = (item: number): Effect.Effect<Heard, never, Store> =>
+const commit = (item: number): Effect.Effect<Reported, never, Store> =>
   Effect.map(Effect.exit(Tx.transact(Effect.andThen(Cells.append("log", item), Cells.add("count", 1)))), (exit) => {
     if (Exit.isSuccess(exit)) return "ok"
     for (const reason of exit.cause.reasons) {
@@ -49,7 +49,7 @@ const run = (options: Run) => {
   faults.heal()
   const program = Effect.gen(function* () {
     faults.resume()
-    const heard = new Map<number, Heard>()
+    const heard = new Map<number, Reported>()
     const client = (c: number) =>
       Effect.gen(function* () {
         for (let i = 0; i < options.commits; i++) {

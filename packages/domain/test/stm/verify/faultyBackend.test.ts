@@ -25,11 +25,13 @@ const request = (sequence: number, writes: ReadonlyArray<Write>): CommitRequest 
 })
 
 /** Resends the same ids until there is a response, as every client of the contract does. */
-const insist = (batch: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError, Backend> =>
+const commitWithRetries = (
+  batch: ReadonlyArray<CommitRequest>
+): Effect.Effect<ReadonlyArray<Reply>, StoreError, Backend> =>
   Effect.flatMap(Backend, (backend) =>
     backend.commit(batch).pipe(
-      Effect.catchReason("StoreError", "CommitUnknown", () => insist(batch)),
-      Effect.catchReason("StoreError", "Unavailable", () => insist(batch))
+      Effect.catchReason("StoreError", "CommitUnknown", () => commitWithRetries(batch)),
+      Effect.catchReason("StoreError", "Unavailable", () => commitWithRetries(batch))
     )
   )
 
@@ -57,7 +59,7 @@ const faults: ReadonlyArray<FaultyBackend.Fault> = [
 describe("single faults at chosen commits", () => {
   const rounds = 5
   const program = Effect.gen(function* () {
-    for (let n = 1; n <= rounds; n++) yield* insist([request(n, [{ _tag: "Add", key: `n${n}`, delta: 1 }])])
+    for (let n = 1; n <= rounds; n++) yield* commitWithRetries([request(n, [{ _tag: "Add", key: `n${n}`, delta: 1 }])])
     // Late and doubled requests are in flight for as long as the longest delay.
     yield* Effect.sleep("1 second")
     return yield* counters(rounds)
@@ -97,7 +99,8 @@ describe("random faults", () => {
   const run = (seed: number) => {
     const faulty = FaultyBackend.make({ seed, rates: FaultyBackend.badNetwork })
     const program = Effect.gen(function* () {
-      for (let n = 1; n <= 300; n++) yield* insist([request(n, [{ _tag: "Add", key: `n${1 + (n % 7)}`, delta: 1 }])])
+      for (let n = 1; n <= 300; n++)
+        yield* commitWithRetries([request(n, [{ _tag: "Add", key: `n${1 + (n % 7)}`, delta: 1 }])])
       return yield* Effect.retry(counters(7), { times: 100 })
     })
     const sim = Sim.make({ seed })
@@ -151,7 +154,7 @@ describe("faults of the change feed", () => {
         Effect.catchReason("StoreError", "Unavailable", () => Effect.sync(() => seen.push("Unavailable")))
       )
       const fiber = yield* Effect.forkChild(follow)
-      for (let n = 1; n <= 3; n++) yield* insist([request(n, [{ _tag: "Add", key: "n1", delta: 1 }])])
+      for (let n = 1; n <= 3; n++) yield* commitWithRetries([request(n, [{ _tag: "Add", key: "n1", delta: 1 }])])
       yield* Effect.sleep("1 second")
       yield* Fiber.interrupt(fiber)
       return seen.filter((line) => !line.startsWith("Progress"))

@@ -123,16 +123,16 @@ const program =
     }).pipe(Effect.orDie)
 
 const explore = async (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>, maxSchedules: number) => {
-  const withinQuota = Programs.serialOutcomes(bodies, start)
+  const serialOutcomes = Programs.serialOutcomes(bodies, start)
   return Interleavings.explore(
     program(setup, bodies),
     (outcome, schedule) => {
-      if (withinQuota.has(outcome)) return
+      if (serialOutcomes.has(outcome)) return
       throw new Error(
         [
           `${setup.name}: ${JSON.stringify(bodies)}`,
           `came to   ${outcome}`,
-          ...[...withinQuota].map((serial) => `serial    ${serial}`),
+          ...[...serialOutcomes].map((serial) => `serial    ${serial}`),
           `steps     ${schedule.steps.join(", ")}`,
           `choices   [${schedule.choices.join(",")}]`
         ].join("\n")
@@ -225,11 +225,11 @@ describe("the check can fail", () => {
       { op: "read", key: "x1" },
       { op: "write", key: "x1", plus: 1 }
     ]
-    const withinQuota = Programs.serialOutcomes([increment, increment], start)
+    const serialOutcomes = Programs.serialOutcomes([increment, increment], start)
     const torn = { ...start, cells: new Map([...start.cells, ["x1", 2]]) }
     const end = { end: "ok", log: ["x1=1"] } as const
-    expect(withinQuota.has(Programs.outcomeText([end, end], torn))).toBe(false)
-    expect(withinQuota.size).toBe(2)
+    expect(serialOutcomes.has(Programs.outcomeText([end, end], torn))).toBe(false)
+    expect(serialOutcomes.size).toBe(2)
   })
   it("a body that can continue must not wait", () => {
     const waiter: Programs.Body = [{ op: "await", key: "x1" }]

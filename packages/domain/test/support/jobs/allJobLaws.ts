@@ -20,7 +20,7 @@ import { jobRunLaws } from "./jobRunLaws.ts"
 import { nameLaws } from "./nameLaws.ts"
 import { optionLaws } from "./optionLaws.ts"
 import { pauseLaws } from "./pauseLaws.ts"
-import { reportLaws } from "./reportLaws.ts"
+import { outputLaws } from "./outputLaws.ts"
 import { runEndLaws } from "./runEndLaws.ts"
 import { scheduleLaws } from "./scheduleLaws.ts"
 
@@ -45,7 +45,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...nameLaws,
   ...optionLaws,
   ...pauseLaws,
-  ...reportLaws,
+  ...outputLaws,
   ...runEndLaws,
   ...scheduleLaws
 ]

@@ -1,7 +1,7 @@
 /**
  * A client in the model checker's simulation of locks. It requests locks, uses them and releases them, as its script
  * says. It calls the same functions as a real client. Only the order of the calls is reimplemented here, and a test
- * (`modelOrder.test.ts`) compares it with the order of the real client.
+ * (`modelConformance.test.ts`) compares it with the order of the real client.
  */
 import type { KeyChange } from "../../../src/core/commits/Commit.ts"
 import type { Version } from "../../../src/core/commits/Version.ts"
@@ -201,17 +201,17 @@ export const checkGrant = (store: ModelStore, client: Client): Client => {
  * Notifies a waiting request of the commit that has led to `store`. A real change feed would lag. But the waiter then
  * comes to the same result, and whatever it does next in the model may take any time.
  */
-export const hear = (store: ModelStore, client: Client, changes: ReadonlyArray<KeyChange>): Client => {
+export const notifyWaiter = (store: ModelStore, client: Client, changes: ReadonlyArray<KeyChange>): Client => {
   const { watch } = client
   const keys = watch?.ahead === undefined ? [] : keysRead(watch, changes)
   if (keys.length === 0) return client
   const ahead = watch!.ahead!.copy()
   const requestState = ahead.strikeOff(keys)
   if (requestState === "granted") return onGranted(store, client)
-  return requestState === "waits" ? { ...client, watch: { ...watch!, ahead } } : lookAgain(client)
+  return requestState === "waits" ? { ...client, watch: { ...watch!, ahead } } : checkAgain(client)
 }
 
-export const lookAgain = (client: Client): Client => ({ ...client, phase: "look", watch: undefined })
+export const checkAgain = (client: Client): Client => ({ ...client, phase: "look", watch: undefined })
 
 const onGranted = (store: ModelStore, client: Client): Client => {
   const { asking, sid } = client

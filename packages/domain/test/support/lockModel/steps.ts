@@ -56,7 +56,7 @@ const withCommit = (state: State, store: ModelStore, changes: ReadonlyArray<KeyC
     )
   }
   return committed.clients.reduce((before, client, i) => {
-    const next = Clients.hear(store, client, changes)
+    const next = Clients.notifyWaiter(store, client, changes)
     if (next === client) return before
     const violation = before.violation ?? findOvertaken(before, i, next)
     return recordOvertaken({ ...withClient(before, i, next), violation }, before, i)
@@ -149,7 +149,7 @@ const addFaultSteps = (state: State, client: Client, i: number, found: Array<Ste
     })
   }
   if (state.gaps > 0 && client.watch?.ahead !== undefined) {
-    const to = { ...withClient(state, i, Clients.lookAgain(client)), gaps: state.gaps - 1 }
+    const to = { ...withClient(state, i, Clients.checkAgain(client)), gaps: state.gaps - 1 }
     found.push({ isOptional: true, name: `the feed of ${client.name} has a gap`, to })
   }
   if (state.crashes === 0 || !client.mayCrash) return

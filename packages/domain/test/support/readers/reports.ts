@@ -32,22 +32,22 @@ const refill = (world: World): Effect.Effect<void> =>
  */
 export const startReport = Effect.fnUntraced(function* (world: World, { after, before, mode, restarts = 0 }: Report) {
   const { random } = world
-  const [hasStopped, mayGoOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+  const [hasStopped, mayContinue] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
   const overtake = Effect.suspend(() => {
-    if (mayGoOn.isOpen()) return Effect.void
+    if (mayContinue.isOpen()) return Effect.void
     return Effect.flatMap(world.fork(Effect.andThen(world.pass(100), refill(world))), Fiber.join)
   })
   const body = all([
     manyKeys,
     pausing(overtake),
     everything([plainMap, ...before], random),
-    pausing(Effect.andThen(hasStopped.open, mayGoOn.await)),
+    pausing(Effect.andThen(hasStopped.open, mayContinue.await)),
     everything(after, random)
   ])
   const maxRuns = (mode.isReadOnly === true ? 1 : 2) + restarts
   const fiber = yield* Effect.forkScoped(check(world, { mode, body, maxRuns }))
   yield* Effect.raceFirst(hasStopped.await, Fiber.join(fiber))
-  return Effect.andThen(mayGoOn.open, Fiber.join(fiber))
+  return Effect.andThen(mayContinue.open, Fiber.join(fiber))
 })
 
 export interface Fault {

@@ -1,3 +1,4 @@
+/** `JobKeys` reuses the key under which it has found a job, but only while that key is still right. */
 import { expect, it } from "vitest"
 import { idSuffix } from "../../../src/work/jobs/stored/generatedIds.ts"
 import { JobKeys } from "../../../src/work/jobs/stored/JobKeys.ts"

@@ -8,7 +8,7 @@ import { encodeString } from "../../../src/core/values/ValueCodec.ts"
 const metadata: JobMetadata = { state: "waiting", priority: 0, added: 5, ready: 5.5 }
 const value = new Value(encodeString("hi", 258))
 
-const again = (content: JobContent): JobContent => {
+const roundTrip = (content: JobContent): JobContent => {
   const stored = encodeJob(content)
   expect(stored.size).toBe(stored.bytes.length)
   // Within a larger buffer, as a store may return it.
@@ -23,16 +23,16 @@ describe("a stored job", () => {
 
   it("round-trips through encoding and decoding", () => {
     for (const failure of [undefined, "ascii", "Zeichen für ☃ und 𝄞"]) {
-      const read = again({ metadata: { ...metadata, failure }, value })
+      const read = roundTrip({ metadata: { ...metadata, failure }, value })
       expect(read.metadata).toEqual(JSON.parse(JSON.stringify({ ...metadata, failure })))
       expect([...read.value!.bytes]).toEqual([...value.bytes])
     }
-    expect(again({ metadata, value: undefined })).toEqual({ metadata, value: undefined })
+    expect(roundTrip({ metadata, value: undefined })).toEqual({ metadata, value: undefined })
   })
 
   it("decodes its own metadata right after a job with similar metadata", () => {
     for (const name of ["ab", "ab", "ac", "acd", "ac"])
-      expect(again({ metadata: { name }, value }).metadata).toEqual({ name })
+      expect(roundTrip({ metadata: { name }, value }).metadata).toEqual({ name })
   })
 
   it("fails to decode from bytes with another codec byte", () => {

@@ -6,7 +6,7 @@ import { Clock, Effect, Latch, Layer, Queue } from "effect"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { DJobs, Store } from "../../../src/index.ts"
-import { addRow, mails, second, test, value, warmUp, type World } from "./restingWorld.ts"
+import { addRow, mails, second, test, value, warmUp, type World } from "./workerWorld.ts"
 
 /** Starts workers, of which the first is the nearest to the store. A job is a number of milliseconds. */
 const startWorkers = Effect.fnUntraced(function* ({ openAt }: World, count: number, jobs = mails) {

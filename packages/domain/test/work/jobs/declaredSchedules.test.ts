@@ -14,7 +14,7 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { unavailable } from "../../../src/backend/errors.ts"
 import { DJobs, Migrations, Store } from "../../../src/index.ts"
-import { keepDeclared, type Look, maxUncontestedLooks } from "../../../src/work/jobs/operations/keepDeclared.ts"
+import { keepDeclared, type Look, maxUncontestedPolls } from "../../../src/work/jobs/operations/keepDeclared.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { remote } from "../../support/FarStore.ts"
 import { makeProcesses } from "./model/processes.ts"
@@ -115,7 +115,7 @@ test("after an outage, the other processes have five minutes again to respond to
       (loop) => loop
     )
     yield* Effect.sleep("15 minutes")
-    expect(overdue.indexOf(true)).toBeGreaterThanOrEqual(failingLook + maxUncontestedLooks)
+    expect(overdue.indexOf(true)).toBeGreaterThanOrEqual(failingLook + maxUncontestedPolls)
   }))
 
 it("a set in force needs no timer, and is declared again when its cell is gone", () => {

@@ -24,7 +24,7 @@ const schemaOf = (kinds: ReadonlyArray<Kind>): Schema.Codec<Task> =>
   Schema.Struct({ kind: Schema.Literals(kinds), n: Schema.Int, text: Schema.String })
 
 const all = schemaOf(["both", "old", "new"])
-const before = schemaOf(["both", "old"])
+const oldSchema = schemaOf(["both", "old"])
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 
 /** A collection with one way to work on it. The first attempt that counts is also the last. */
@@ -115,7 +115,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
   test("old workers leave new work to an idle new worker immediately", function* () {
     const start = cluster()
     const { attempts, handler, starts } = recorder()
-    for (const value of [before, before, before, all, before]) {
+    for (const value of [oldSchema, oldSchema, oldSchema, all, oldSchema]) {
       yield* Effect.forkScoped((yield* start)(work(value, handler)))
       yield* Effect.sleep(100)
     }
@@ -132,11 +132,11 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     const start = cluster()
     const { attempts, ends, handler } = recorder()
     const [old, next] = [yield* start, yield* start]
-    yield* old(add(before, one))
-    yield* Effect.forkScoped(old(work(before, handler)))
+    yield* old(add(oldSchema, one))
+    yield* Effect.forkScoped(old(work(oldSchema, handler)))
     for (const n of upTo(140)) yield* next(add(all, { kind: "new", n: 5 * n + 1, text: "" }))
     yield* Effect.sleep("35 seconds")
-    yield* old(add(before, { ...one, n: 5 }))
+    yield* old(add(oldSchema, { ...one, n: 5 }))
     yield* Effect.sleep("1 second")
     expect(ends).toEqual([0, 5])
     yield* Effect.forkScoped(next(work(all, handler)))
@@ -236,7 +236,7 @@ test("each old worker tries an execution that it can't read once, and then leave
     workflowOf(all)
       .execute({ task: { kind: "new", n, text: "" } }, { discard: true })
       .pipe(Effect.provide(WeftWorkflow.layer()), run)
-  yield* Effect.forEach([before, before, before], startWorker)
+  yield* Effect.forEach([oldSchema, oldSchema, oldSchema], startWorker)
   yield* Effect.andThen(execute(0), Effect.sleep("1 second"))
   const [stalled] = yield* run(executions.queue("Task").list("delayed"))
   // The fourth attempt has followed the backoff.

@@ -11,7 +11,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DJobs, DMap, Sessions, Store, Tx } from "../../../src/index.ts"
-import { maxQuietLeases } from "../../../src/work/jobs/worker/Pace.ts"
+import { maxIdleLeases } from "../../../src/work/jobs/worker/IdlePolicy.ts"
 import { badNetwork } from "../../../testing/FaultyBackend.ts"
 import * as SimCluster from "../../../testing/SimCluster.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -21,7 +21,7 @@ import { makeEdgeFinder, type SessionEdge } from "../../support/sessionEdges.ts"
 const runs = isFullScale ? 200 : 2
 const jobsPerNode = 20
 /** With this lease, workers park and wake up while the cluster still has its kills and partitions. */
-const restLeaseMillis = 1_000
+const parkLeaseMillis = 1_000
 const nodes = ["node1", "node2", "node3"]
 
 const jobs = DJobs.make("jobs", { value: Schema.String, retry: Schedule.spaced(50) })
@@ -52,7 +52,7 @@ const produce = Effect.fnUntraced(function* (node: string, idles: boolean) {
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })
     if (i % 4 === 0) yield* persist(Tx.transact(meddle))
-    if (idles && i % 3 === 0) yield* pause(2 * maxQuietLeases * restLeaseMillis)
+    if (idles && i % 3 === 0) yield* pause(2 * maxIdleLeases * parkLeaseMillis)
     else if (!idles && i % 3 === 0) yield* pause(3_000)
   }
 })
@@ -130,7 +130,7 @@ const scenario =
           ),
           work(1),
           work(3)
-        ]).pipe(Effect.provideService(Sessions.Lease, idles ? restLeaseMillis : undefined), (node) =>
+        ]).pipe(Effect.provideService(Sessions.Lease, idles ? parkLeaseMillis : undefined), (node) =>
           idles ? withEdgeKills(node, killsLeft) : node
         ),
       check: Effect.gen(function* () {

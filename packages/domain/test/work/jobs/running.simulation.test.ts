@@ -19,7 +19,7 @@ import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import { Situations } from "../../support/Situations.ts"
-import { anHour, endsRunIn, minute, none, type Process, second, simulate, type World } from "./restingWorld.ts"
+import { anHour, endsRunIn, minute, none, type Process, second, simulate, type World } from "./workerWorld.ts"
 
 const oneWayMillis = [0.15, 0.6, 1]
 /** The delay of a busy worker, and ten round trips for a take that conflicts. */

@@ -54,7 +54,7 @@ const makeJobs = (options: Partial<typeof threeAMinute & typeof everyMinute> = {
   DJobs.make("jobs", { value: Schema.Int, ...options })
 
 /** Starts a worker in each process. Returns the seconds at which handlers start. */
-const work = Effect.fnUntraced(function* (
+const startWorkers = Effect.fnUntraced(function* (
   { seconds }: World,
   processes: ReadonlyArray<Process>,
   jobs: ReturnType<typeof makeJobs>,
@@ -97,7 +97,7 @@ describe("a store with a clock", () => {
       const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
       const jobs = makeJobs(threeAMinute)
       yield* right.run(jobs.addMany(many))
-      const starts = yield* work(world, [right, fast], jobs)
+      const starts = yield* startWorkers(world, [right, fast], jobs)
       yield* Effect.sleep(130 * second)
       expect(starts).toEqual(thrice(0, 60, 120))
       expect(world.warnings).toEqual([expect.stringContaining("this process is 2m ahead of that of the store")])
@@ -107,7 +107,7 @@ describe("a store with a clock", () => {
     Effect.gen(function* () {
       const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
       const jobs = makeJobs(everyMinute)
-      const starts = yield* work(world, [right, fast], jobs, Effect.fail("no"))
+      const starts = yield* startWorkers(world, [right, fast], jobs, Effect.fail("no"))
       yield* right.run(jobs.add(1))
       yield* Effect.sleep(130 * second)
       expect(starts).toEqual([0, 60, 120])
@@ -122,7 +122,7 @@ describe("a store with a clock", () => {
       yield* slow.run(jobs.add(2, { at: new Date(start + 30 * second) }))
       yield* slow.run(Effect.andThen(jobs.hold("10 seconds"), jobs.add(3)))
       yield* slow.run(jobs.repeat("often", "1 minute", 4, { start: new Date(start - 20 * second) }))
-      const starts = yield* work(world, [right], jobs)
+      const starts = yield* startWorkers(world, [right], jobs)
       yield* Effect.sleep(50 * second)
       expect(starts).toEqual([10, 20, 30, 40])
     }))
@@ -208,7 +208,7 @@ describe("a store without a clock", () => {
         const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
         const jobs = makeJobs(threeAMinute)
         yield* right.run(jobs.addMany(many))
-        const starts = yield* work(world, [right, fast], jobs)
+        const starts = yield* startWorkers(world, [right, fast], jobs)
         yield* Effect.sleep(190 * second)
         expect(starts).toEqual(thrice(0, 0, 60, 120, 180))
         expect(world.warnings).toEqual([expect.stringContaining("this process is 2m behind a clock that has written")])
@@ -268,7 +268,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
   test("a queue's rate limit recovers", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs(threeAMinute)
-      const starts = yield* work(world, [process], jobs)
+      const starts = yield* startWorkers(world, [process], jobs)
       yield* whileAhead(process.run(jobs.addMany(many)))
       yield* Effect.sleep(175 * second)
       // The worker learns of the jump when its wait ends, and then waits one period.
@@ -285,7 +285,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
   test("a hold ends, also for a later process", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
-      const starts = yield* work(world, [process], jobs)
+      const starts = yield* startWorkers(world, [process], jobs)
       yield* wake(process, jobs)
       yield* whileAhead(process.run(Effect.andThen(jobs.hold("20 seconds"), jobs.add(1))))
       yield* Effect.sleep(25 * second)
@@ -300,7 +300,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs()
       yield* whileAhead(process.run(jobs.hold("20 seconds")))
-      yield* work(world, [yield* world.open(0)], jobs)
+      yield* startWorkers(world, [yield* world.open(0)], jobs)
       yield* Effect.sleep(25 * second)
       expect(yield* (yield* world.open(0)).run(jobs.controls)).toEqual({ isPaused: false })
     }))
@@ -309,7 +309,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs()
       const at = new Date((yield* trueMillis) + 2 * hour + minute)
-      const starts = yield* work(world, [process], jobs)
+      const starts = yield* startWorkers(world, [process], jobs)
       yield* whileAhead(
         process.run(
           jobs.addMany([
@@ -334,7 +334,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const jobs = makeJobs()
       const start = yield* trueMillis
       yield* process.run(jobs.repeat("often", "1 minute", 1, { start: new Date(start - 30 * second) }))
-      const starts = yield* work(world, [process], jobs)
+      const starts = yield* startWorkers(world, [process], jobs)
       yield* wake(process, jobs)
       const later = new Date(start + hour)
       yield* whileAhead(Effect.void)
@@ -348,7 +348,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs(everyMinute)
       const date = (yield* trueMillis) + 3 * hour
-      const starts = yield* work(world, [process], jobs, Effect.fail("no"))
+      const starts = yield* startWorkers(world, [process], jobs, Effect.fail("no"))
       yield* wake(process, jobs)
       const delayed = Array.from({ length: 300 }, (_, value) => ({ value, delay: "10 minutes" as const }))
       yield* whileAhead(
@@ -365,7 +365,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs()
       yield* whileAhead(process.run(jobs.add(1, { delay: "20 seconds" })))
-      const starts = yield* work(world, [yield* world.open(0)], jobs)
+      const starts = yield* startWorkers(world, [yield* world.open(0)], jobs)
       yield* Effect.sleep(25 * second)
       expect(starts).toEqual([30])
     }))

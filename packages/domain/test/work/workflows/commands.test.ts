@@ -26,44 +26,44 @@ import { all, aWhile, fails, law, resumeWith } from "./laws.ts"
 const [Law, found] = [workflowNamed("Law"), inspect.of(executions, "Law")]
 
 law("`list` of failed executions ends, although they fail again and new ones fail meanwhile", function* () {
-  const it = yield* scenario(() => fails, { halts: true })
+  const app = yield* scenario(() => fails, { halts: true })
   const start = (key: string) => Law.execute({ key }, { discard: true })
-  yield* it.call(Tx.transact(all(...Array.from({ length: 102 }, (_, i) => start(`${i}`)))))
-  yield* all(it.work, aWhile)
+  yield* app.call(Tx.transact(all(...Array.from({ length: 102 }, (_, i) => start(`${i}`)))))
+  yield* all(app.work, aWhile)
   const count = WeftWorkflow.list(Law, { state: "failed" }).pipe(
     Stream.tap(({ id }) => Effect.when(all(WeftWorkflow.resume(Law, id), start(id), aWhile), Effect.succeed(id < "1"))),
     Stream.runCount
   )
-  assert.strictEqual(yield* it.call(count), 102)
+  assert.strictEqual(yield* app.call(count), 102)
 })
 
 law("a resume during a run does not retry the failure of that run", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), aWhile, Effect.fail("no")))
-  const it = yield* scenario(() => all(note("run"), charge), { halts: true })
-  yield* all(it.work, it.start, Effect.sleep("1 second"))
-  assert.isFalse(yield* resumeWith(it))
-  yield* all(it.resume, aWhile, aWhile, aWhile)
-  assert.deepStrictEqual([yield* it.state, log], ["failed", ["run", "charge"]])
+  const app = yield* scenario(() => all(note("run"), charge), { halts: true })
+  yield* all(app.work, app.start, Effect.sleep("1 second"))
+  assert.isFalse(yield* resumeWith(app))
+  yield* all(app.resume, aWhile, aWhile, aWhile)
+  assert.deepStrictEqual([yield* app.state, log], ["failed", ["run", "charge"]])
 })
 
 law("a resume with an old `failureId` does not retry a later failure", function* ({ log, note }) {
-  const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
-  yield* all(it.work, it.start, aWhile)
-  const { failureId } = (yield* inspect.show(found, it.id))!
-  assert.isTrue((yield* inspect.resume(found, it.id, { failureId })).isResumed)
+  const app = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
+  yield* all(app.work, app.start, aWhile)
+  const { failureId } = (yield* inspect.show(found, app.id))!
+  assert.isTrue((yield* inspect.resume(found, app.id, { failureId })).isResumed)
   yield* aWhile
-  assert.include((yield* inspect.resume(found, it.id, { failureId })).idle, "has failed again")
+  assert.include((yield* inspect.resume(found, app.id, { failureId })).idle, "has failed again")
   yield* aWhile
   assert.lengthOf(log, 2)
 })
 
 law("a resume during a backoff does nothing, and logs why", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
-  const it = yield* scenario(() => Activity.retry(charge, { schedule: Schedule.spaced("10 minutes") }))
-  yield* all(it.work, it.start, aWhile)
-  assert.isFalse(yield* it.call(WeftWorkflow.resume(Law, it.id)))
+  const app = yield* scenario(() => Activity.retry(charge, { schedule: Schedule.spaced("10 minutes") }))
+  yield* all(app.work, app.start, aWhile)
+  assert.isFalse(yield* app.call(WeftWorkflow.resume(Law, app.id)))
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
-  yield* all(aWhile, Effect.provide(it.resume, logger), aWhile)
+  yield* all(aWhile, Effect.provide(app.resume, logger), aWhile)
   assert.match(log.join("\n"), /^charge\n.*backoffs keep their end times$/)
 })
 
@@ -72,8 +72,8 @@ law("each compensation sends its own resume, although a replay skips the finishe
   const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
   const undo = () => Effect.andThen(sleep("nap", 2_000), other.workflow.resume(other.id))
   const book = (name: string) => Workflow.withCompensation(step(name, Effect.void), undo)
-  const it = yield* scenario(() => all(book("a"), book("b"), fails))
-  yield* all(other.work, other.start, it.work, Effect.flip(it.result), aWhile)
+  const app = yield* scenario(() => all(book("a"), book("b"), fails))
+  yield* all(other.work, other.start, app.work, Effect.flip(app.result), aWhile)
   assert.lengthOf(log, 3)
 })
 
@@ -82,8 +82,8 @@ law("a workflow resumes another once for each call, however often it is replayed
   const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
   const resume = other.workflow.resume(other.id)
   const calls = [resume, resume, step("resume", resume), WeftWorkflow.resume(other.workflow, other.id)]
-  const it = yield* scenario(() => all(...calls.flatMap((call, i) => [call, sleep(`${i}`, 5_000)])))
-  yield* all(other.work, other.start, aWhile, it.work, it.result, aWhile)
+  const app = yield* scenario(() => all(...calls.flatMap((call, i) => [call, sleep(`${i}`, 5_000)])))
+  yield* all(other.work, other.start, aWhile, app.work, app.result, aWhile)
   assert.lengthOf(log, 1 + calls.length)
 })
 
@@ -94,9 +94,9 @@ law("a replay gets the first response to a resume, also a refusal", function* ({
       onSuccess: (isResumed) => note(`${isResumed}`),
       onFailure: ({ reason }) => note(reason._tag)
     })
-  const it = yield* scenario(() => all(resume("typo"), resume("fails"), signal("go"), other.workflow.resume(other.id)))
-  yield* all(other.work, other.start, aWhile, it.work, it.start, aWhile, other.interrupt, aWhile)
-  yield* all(it.send("go"), it.result)
+  const app = yield* scenario(() => all(resume("typo"), resume("fails"), signal("go"), other.workflow.resume(other.id)))
+  yield* all(other.work, other.start, aWhile, app.work, app.start, aWhile, other.interrupt, aWhile)
+  yield* all(app.send("go"), app.result)
   assert.deepStrictEqual(log, ["InvalidInput", "true", "InvalidInput", "true"])
 })
 
@@ -104,28 +104,28 @@ law("a workflow resumes an execution of another engine only in a step", function
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const other = yield* scenario(() => charge, { name: "other", halts: true })
   let resume: ReturnType<typeof all> = other.resume
-  const it = yield* scenario(() => all(resume, sleep("rest", 5_000)))
-  yield* all(other.work, other.start, aWhile, it.work, it.start, aWhile)
-  assert.include((yield* it.job)?.failure, "outside a step")
+  const app = yield* scenario(() => all(resume, sleep("rest", 5_000)))
+  yield* all(other.work, other.start, aWhile, app.work, app.start, aWhile)
+  assert.include((yield* app.job)?.failure, "outside a step")
   resume = step("resume", resume)
-  yield* all(it.resume, it.result, aWhile)
+  yield* all(app.resume, app.result, aWhile)
   assert.lengthOf(log, 2)
 })
 
 law("`get` returns the same execution as `list`, in each state", function* () {
-  const it = yield* scenario(() => all(signal("go"), fails), { halts: true })
-  const get = it.call(WeftWorkflow.get(Law, it.id))
+  const app = yield* scenario(() => all(signal("go"), fails), { halts: true })
+  const get = app.call(WeftWorkflow.get(Law, app.id))
   assert.deepStrictEqual(yield* get, Option.none())
   for (const [state, action] of [
-    ["ready", it.start],
-    ["suspended", it.work],
-    ["failed", it.send("go")],
-    ["ended", it.interrupt]
+    ["ready", app.start],
+    ["suspended", app.work],
+    ["failed", app.send("go")],
+    ["ended", app.interrupt]
   ] as const) {
     yield* all(action, aWhile)
     const execution = Option.getOrThrow(yield* get)
     assert.deepStrictEqual([execution.state, execution.payload], [state, Option.some({ key: "a" })])
-    assert.deepStrictEqual(yield* it.call(Stream.runCollect(WeftWorkflow.list(Law, { state }))), [execution])
+    assert.deepStrictEqual(yield* app.call(Stream.runCollect(WeftWorkflow.list(Law, { state }))), [execution])
   }
 })
 
@@ -134,26 +134,28 @@ law(
   function* ({ does, log }) {
     const present = DMap.make("present", { key: Schema.String, value: Schema.String })
     const startAt = (id: string, key: string) =>
-      Effect.flatMap(Law.execute({ key }, { discard: true, detached: true }), (it) => present.set(id, it))
+      Effect.flatMap(Law.execute({ key }, { discard: true, detached: true }), (executionId) =>
+        present.set(id, executionId)
+      )
     const cancel = Tx.fn("cancel")(function* (id: string) {
       const executionId = Option.getOrThrow(yield* present.get(id))
       yield* all(present.remove(id), Law.interrupt(executionId))
       return executionId
     })
-    const it = yield* scenario((key) => {
+    const app = yield* scenario((key) => {
       const id = key.split(" ")[0]!
       // The pause keeps the transaction open after its read.
-      const goOn = Effect.when(all(Tx.outside(Effect.sleep(10)), startAt(id, `${key} next`)), present.has(id))
-      return all(sleep("day", 120_000), does(`charge ${key}`), transactional("go on", Effect.asVoid(goOn)))
+      const proceed = Effect.when(all(Tx.outside(Effect.sleep(10)), startAt(id, `${key} next`)), present.has(id))
+      return all(sleep("day", 120_000), does(`charge ${key}`), transactional("go on", Effect.asVoid(proceed)))
     })
     const cancelsFirst = Effect.fnUntraced(function* (millis: number) {
       yield* Tx.transact(startAt(`${millis}`, `${millis}`))
       yield* Effect.sleep(120_000 + millis)
       return (yield* cancel(`${millis}`)) === (yield* Law.executionId({ key: `${millis}` }))
     })
-    yield* it.work
+    yield* app.work
     const offsets = Array.from({ length: 16 }, (_, i) => 6 * i)
-    const winners = yield* it.call(Effect.forEach(offsets, cancelsFirst))
+    const winners = yield* app.call(Effect.forEach(offsets, cancelsFirst))
     yield* Effect.sleep("5 minutes")
     assert.sameMembers([...new Set(winners)], [true, false])
     assert.notInclude(log.join(), "next")
@@ -162,14 +164,14 @@ law(
 )
 
 law("`resumeFailed` skips an execution that fails again meanwhile", function* ({ log, note }) {
-  const it = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
-  yield* all(it.work, it.start, aWhile)
+  const app = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
+  yield* all(app.work, app.start, aWhile)
   // Each commit of the command is late. Another operator resumes the execution before it arrives.
   const { backend } = (yield* Store).engine
   const commit: typeof backend.commit = (requests) =>
     Effect.andThen(Effect.sleep("5 seconds"), backend.commit(requests))
   const slow = yield* openProcess({ ...backend, commit })
-  const [{ resumed }] = yield* Effect.all([slow.run(inspect.resumeFailed(found)), Effect.delay(it.resume, 1_000)], {
+  const [{ resumed }] = yield* Effect.all([slow.run(inspect.resumeFailed(found)), Effect.delay(app.resume, 1_000)], {
     concurrency: 2
   })
   yield* aWhile

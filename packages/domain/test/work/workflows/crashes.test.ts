@@ -59,7 +59,7 @@ const history = Effect.fnUntraced(function* (decision: string, crashAt: number, 
   const backend = yield* Backend
   const [crashed, mayInterrupt] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
   let commits = 0
-  const mortal = Layer.succeed(Backend, {
+  const crashingBackend = Layer.succeed(Backend, {
     ...backend,
     commit: (requests) =>
       Effect.gen(function* () {
@@ -70,16 +70,16 @@ const history = Effect.fnUntraced(function* (decision: string, crashAt: number, 
       })
   })
   const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
-  const it = yield* scenario(() => order(child.workflow.execute({ key: "a" })))
-  const doomed = Context.get(yield* Layer.build(Layer.fresh(Store.layer(mortal))), Store)
-  yield* Effect.all([child.work, it.start, Effect.provideService(it.work, Store, doomed)])
-  yield* Effect.forkChild(Effect.andThen(Deferred.await(crashed), it.work))
-  yield* Effect.forkChild(Effect.andThen(Deferred.await(mayInterrupt), it.interrupt))
+  const app = yield* scenario(() => order(child.workflow.execute({ key: "a" })))
+  const doomed = Context.get(yield* Layer.build(Layer.fresh(Store.layer(crashingBackend))), Store)
+  yield* Effect.all([child.work, app.start, Effect.provideService(app.work, Store, doomed)])
+  yield* Effect.forkChild(Effect.andThen(Deferred.await(crashed), app.work))
+  yield* Effect.forkChild(Effect.andThen(Deferred.await(mayInterrupt), app.interrupt))
   yield* Effect.forkChild(Effect.delay(stock.add(1), 2_000))
-  yield* Effect.forkChild(Effect.delay(it.send("decision", decision), 4_000))
-  const exit = yield* Effect.exit(it.result)
+  yield* Effect.forkChild(Effect.delay(app.send("decision", decision), 4_000))
+  const exit = yield* Effect.exit(app.result)
   const log = Option.getOrElse(yield* books.get("log"), () => "")
-  return { exit, log, job: yield* executions.queue("Law").get(it.id) }
+  return { exit, log, job: yield* executions.queue("Law").get(app.id) }
 })
 
 const settle = Effect.replicateEffect(Effect.yieldNow, 30, { discard: true })

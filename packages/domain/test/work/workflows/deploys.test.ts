@@ -6,7 +6,7 @@ import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, fails, law, millisOf, type Code } from "./laws.ts"
+import { all, aWhile, inParallel, fails, law, millisOf, type Code } from "./laws.ts"
 
 const grace = "10 seconds"
 
@@ -14,46 +14,46 @@ for (const where of ["function", "compensations"] as const)
   law(`a worker that stops finishes its step in the ${where}, and begins no other`, function* ({ log, slow }) {
     const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
     const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
-    const it = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
-    const { stop } = yield* it.work
-    yield* Effect.all([it.start, aWhile])
+    const app = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
+    const { stop } = yield* app.work
+    yield* Effect.all([app.start, aWhile])
     assert.isBelow(yield* millisOf(stop), 3_000)
-    assert.deepStrictEqual([log, (yield* it.job)?.failure], [["a begins", "a"], undefined])
-    assert.isBelow(yield* millisOf(Effect.all([it.work, Effect.exit(it.result)])), 11_000)
+    assert.deepStrictEqual([log, (yield* app.job)?.failure], [["a begins", "a"], undefined])
+    assert.isBelow(yield* millisOf(Effect.all([app.work, Effect.exit(app.result)])), 11_000)
     assert.deepStrictEqual(log, ["a begins", "a", "b begins", "b", "c begins", "c"])
   })
 
 law("a worker that stops lets a running step run its nested steps", function* ({ does, log, slow }) {
-  const it = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
-  const { stop } = yield* it.work
-  yield* Effect.all([it.start, aWhile, stop])
+  const app = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
+  const { stop } = yield* app.work
+  yield* Effect.all([app.start, aWhile, stop])
   assert.deepStrictEqual(log, ["a begins", "a", "b"])
 })
 
 law("a time limit still ends a step while its worker stops", function* ({ does, log, slow }) {
   const limited = race(slow("late"), sleep("limit", 4_500))
-  const it = yield* scenario(() => beside(limited, all(sleep("nap", 3_500), does("next"))), { grace })
-  const { stop } = yield* it.work
-  yield* Effect.all([it.start, aWhile, stop, it.work, it.result])
+  const app = yield* scenario(() => inParallel(limited, all(sleep("nap", 3_500), does("next"))), { grace })
+  const { stop } = yield* app.work
+  yield* Effect.all([app.start, aWhile, stop, app.work, app.result])
   assert.deepStrictEqual(log, ["late begins", "next"])
 })
 
 for (const change of ["added", "renamed"] as const)
   law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
     let middle: Code = does("charge")
-    const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
-    yield* Effect.all([it.work, it.start, aWhile])
+    const app = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
+    yield* Effect.all([app.work, app.start, aWhile])
     middle = change === "added" ? all(does("pay"), sleep("pause", 500), middle) : does("pay")
-    yield* Effect.all([it.send("go"), it.result])
+    yield* Effect.all([app.send("go"), app.result])
     assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
   })
 
 law("the workflow body sees only the real result of a step that was added", function* ({ log, note }) {
   let added: Code = Effect.void
-  const it = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
-  yield* Effect.all([it.work, it.start, aWhile])
+  const app = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
+  yield* Effect.all([app.work, app.start, aWhile])
   added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : fails))
-  yield* Effect.all([it.send("go"), it.result])
+  yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["low"])
 })
 
@@ -62,20 +62,20 @@ law("another execution gets only the real result of a step that was added", func
   const price = DurableDeferred.make("price", { success: Schema.String })
   const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
   let added: Code = Effect.void
-  const it = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
-  yield* Effect.all([other.work, other.start, it.work, it.start, aWhile])
+  const app = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
+  yield* Effect.all([other.work, other.start, app.work, app.start, aWhile])
   added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
     DurableDeferred.succeed(price, { token, value })
   )
-  yield* it.send("go")
+  yield* app.send("go")
   assert.strictEqual(yield* other.result, "new")
 })
 
 law("a later step still runs after an earlier one was removed", function* ({ does, log }) {
   let removed: Code = does("old")
-  const it = yield* scenario(() => all(removed, signal("go"), does("ship")))
-  yield* Effect.all([it.work, it.start, aWhile])
+  const app = yield* scenario(() => all(removed, signal("go"), does("ship")))
+  yield* Effect.all([app.work, app.start, aWhile])
   removed = Effect.void
-  yield* Effect.all([it.send("go"), it.result])
+  yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["old", "ship"])
 })

@@ -59,45 +59,45 @@ describe("errors that stall an execution instead of failing it", () => {
         "flaky",
         Effect.suspend((): Effect.Effect<unknown, unknown> => left.shift() ?? Effect.succeed("done"))
       )
-      const it = yield* scenario(() =>
+      const app = yield* scenario(() =>
         Effect.andThen(
           Workflow.withCompensation(Effect.void, () => logged(log, "undo")),
           flaky
         )
       )
-      yield* it.work
-      const exit = yield* asTimePasses(Effect.exit(it.result))
+      yield* app.work
+      const exit = yield* asTimePasses(Effect.exit(app.result))
       assert.deepStrictEqual([exit._tag, log], stalls ? ["Success", []] : ["Failure", ["undo"]])
     })
 
   law("an outage that another error wraps stalls the execution", function* () {
     const left = [Effect.die(new Error("Can't get the key", { cause: failures[0][1] }))]
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       step(
         "get",
         Effect.suspend(() => left.shift() ?? Effect.succeed("done"))
       )
     )
-    yield* it.work
-    assert.strictEqual(yield* asTimePasses(it.result), "done")
+    yield* app.work
+    assert.strictEqual(yield* asTimePasses(app.result), "done")
   })
 
   law("a defect that is not captured runs no compensation, until the execution is interrupted", function* () {
     const log: Array<string> = []
     const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
-    const it = yield* scenario(() => Effect.andThen(undoable, Effect.die("a bug")), { escapes: true })
-    const hasStalled = Effect.map(it.job, (job) => job?.failure !== undefined)
-    yield* Effect.all([it.work, it.start, waitUntil("it stalls", hasStalled)])
+    const app = yield* scenario(() => Effect.andThen(undoable, Effect.die("a bug")), { escapes: true })
+    const hasStalled = Effect.map(app.job, (job) => job?.failure !== undefined)
+    yield* Effect.all([app.work, app.start, waitUntil("it stalls", hasStalled)])
     assert.deepStrictEqual(log, ["reserve"])
-    yield* Effect.all([it.interrupt, it.reaches("ended")])
+    yield* Effect.all([app.interrupt, app.reaches("ended")])
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
   law("a transactor that fails after its commit does not fail the step", function* () {
     const transact: Transactor = (body) => Effect.andThen(Tx.transact(body), Effect.die("can't release the connection"))
-    const it = yield* scenario(() => step("add", Effect.as(counter.add(1), "added")).annotate(Transact, transact))
-    yield* it.work
-    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["added", 1])
+    const app = yield* scenario(() => step("add", Effect.as(counter.add(1), "added")).annotate(Transact, transact))
+    yield* app.work
+    assert.deepStrictEqual([yield* app.result, yield* counter.get], ["added", 1])
   })
 
   law("a shutdown runs no compensation, and the next worker continues", function* () {
@@ -105,9 +105,16 @@ describe("errors that stall an execution instead of failing it", () => {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const slow = step("slow", Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd)))
     const undo = () => Effect.sync(() => void log.push("undo"))
-    const it = yield* scenario(() => Effect.andThen(Workflow.withCompensation(logged(log, "first"), undo), slow))
-    const { stop } = yield* it.work
-    yield* Effect.all([it.start, Deferred.await(began), stop, Deferred.succeed(mayEnd, undefined), it.work, it.result])
+    const app = yield* scenario(() => Effect.andThen(Workflow.withCompensation(logged(log, "first"), undo), slow))
+    const { stop } = yield* app.work
+    yield* Effect.all([
+      app.start,
+      Deferred.await(began),
+      stop,
+      Deferred.succeed(mayEnd, undefined),
+      app.work,
+      app.result
+    ])
     assert.deepStrictEqual(log, ["first"])
   })
 })
@@ -125,25 +132,25 @@ describe("an execution that has failed", () => {
         })
       )
     const invoice = Activity.retry(tries("invoice"), { schedule: Schedule.recurs(1) })
-    const it = yield* scenario(() => Effect.catch(Activity.retry(tries("card"), { times: 1 }), () => invoice), {
+    const app = yield* scenario(() => Effect.catch(Activity.retry(tries("card"), { times: 1 }), () => invoice), {
       halts: true
     })
-    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.send("a signal resumes nothing")])
-    assert.strictEqual(yield* it.state, "failed")
+    yield* Effect.all([app.work, app.start, app.reaches("failed"), app.send("a signal resumes nothing")])
+    assert.strictEqual(yield* app.state, "failed")
     assert.match(
-      (yield* it.job)!.failure!,
+      (yield* app.job)!.failure!,
       /waits to be resumed or interrupted. The step "invoice" has failed.*declined/
     )
     isRepaired = true
-    yield* it.resume
-    assert.deepStrictEqual([yield* it.result, log], ["invoice", ["card", "card", "invoice", "invoice", "invoice"]])
+    yield* app.resume
+    assert.deepStrictEqual([yield* app.result, log], ["invoice", ["card", "card", "invoice", "invoice", "invoice"]])
   })
 
   law("runs its compensations when it is interrupted", function* () {
     const log: Array<string> = []
     const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
-    const it = yield* scenario(() => Effect.andThen(undoable, step("pay", Effect.fail("no"))), { halts: true })
-    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.interrupt, it.reaches("ended")])
+    const app = yield* scenario(() => Effect.andThen(undoable, step("pay", Effect.fail("no"))), { halts: true })
+    yield* Effect.all([app.work, app.start, app.reaches("failed"), app.interrupt, app.reaches("ended")])
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
@@ -153,33 +160,33 @@ describe("an execution that has failed", () => {
       "mail",
       Effect.suspend((): Effect.Effect<unknown, string> => left.shift() ?? Effect.void)
     )
-    const it = yield* scenario(() => Workflow.addFinalizer(() => Effect.orDie(mail)), { halts: true })
-    yield* Effect.all([it.work, it.start, it.reaches("failed")])
-    assert.match((yield* it.job)!.failure!, /no mail/)
-    yield* Effect.all([it.resume, it.result])
+    const app = yield* scenario(() => Workflow.addFinalizer(() => Effect.orDie(mail)), { halts: true })
+    yield* Effect.all([app.work, app.start, app.reaches("failed")])
+    assert.match((yield* app.job)!.failure!, /no mail/)
+    yield* Effect.all([app.resume, app.result])
   })
 
   law("keeps its payload if its job is removed and it is started again", function* () {
-    const it = yield* scenario(() => signal("go"))
+    const app = yield* scenario(() => signal("go"))
     const payload = Effect.map(
-      executions.journal.get(["Law", it.id, "start", ""]),
+      executions.journal.get(["Law", app.id, "start", ""]),
       Option.map(({ value }) => value)
     )
     const startWith = (key: string) =>
-      it.engine.execute(it.workflow, { executionId: it.id, payload: { key }, discard: true })
-    yield* Effect.all([startWith("first"), executions.queue("Law").remove(it.id), startWith("second")])
-    assert.deepStrictEqual([yield* payload, (yield* it.job)?.state], [Option.some({ key: "first" }), "waiting"])
+      app.engine.execute(app.workflow, { executionId: app.id, payload: { key }, discard: true })
+    yield* Effect.all([startWith("first"), executions.queue("Law").remove(app.id), startWith("second")])
+    assert.deepStrictEqual([yield* payload, (yield* app.job)?.state], [Option.some({ key: "first" }), "waiting"])
   })
 
   law("at maxJournalEntries can be resumed under a higher limit", function* () {
     const log: Array<string> = []
     const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
-    const it = yield* scenario(body, { maxJournalEntries: 3 })
-    const { stop } = yield* it.work
-    yield* Effect.all([it.start, it.reaches("failed"), stop])
-    assert.match((yield* it.job)!.failure!, /maxJournalEntries is 3/)
+    const app = yield* scenario(body, { maxJournalEntries: 3 })
+    const { stop } = yield* app.work
+    yield* Effect.all([app.start, app.reaches("failed"), stop])
+    assert.match((yield* app.job)!.failure!, /maxJournalEntries is 3/)
     assert.deepStrictEqual(log, ["a", "b"])
-    yield* Effect.all([(yield* scenario(body)).work, it.resume, it.result])
+    yield* Effect.all([(yield* scenario(body)).work, app.resume, app.result])
     assert.deepStrictEqual(log, ["a", "b", "c", "d"])
   })
 })
@@ -217,14 +224,14 @@ describe("compensations", () => {
         undo(Effect.catch(card, () => logged(log, "voucher"))),
         last
       ])
-      const it = yield* scenario(() => body, options)
-      yield* Effect.all([it.work, it.start])
-      if (what.startsWith("an interrupt")) yield* Effect.all([it.reaches("suspended"), it.interrupt])
-      yield* it.reaches("failed")
-      assert.match((yield* it.job)!.failure!, /A compensation is not done. The step "refund" .* no refund/)
+      const app = yield* scenario(() => body, options)
+      yield* Effect.all([app.work, app.start])
+      if (what.startsWith("an interrupt")) yield* Effect.all([app.reaches("suspended"), app.interrupt])
+      yield* app.reaches("failed")
+      assert.match((yield* app.job)!.failure!, /A compensation is not done. The step "refund" .* no refund/)
       assert.deepStrictEqual(log.splice(0), ["card", "voucher", "refund", "refund", "release"])
       isRepaired = true
-      const exit = yield* Effect.andThen(it.resume, Effect.exit(it.result))
+      const exit = yield* Effect.andThen(app.resume, Effect.exit(app.result))
       assert.deepStrictEqual(log, ["refund"])
       assert.isTrue(what.startsWith("an interrupt") ? Exit.hasInterrupts(exit) : Exit.hasFails(exit))
       assert.isFalse(Exit.hasDies(exit))
@@ -235,9 +242,9 @@ describe("compensations", () => {
     const left = [Effect.die("a bug")]
     const throws = undo(Effect.suspend(() => left.shift() ?? Effect.void))
     const pay = tries(log, "pay", () => false)
-    const it = yield* scenario(() => Effect.andThen(throws, pay))
-    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.resume])
-    assert.strictEqual(yield* Effect.flip(it.result), "no pay")
+    const app = yield* scenario(() => Effect.andThen(throws, pay))
+    yield* Effect.all([app.work, app.start, app.reaches("failed"), app.resume])
+    assert.strictEqual(yield* Effect.flip(app.result), "no pay")
     assert.deepStrictEqual(log, ["pay"])
   })
 
@@ -245,23 +252,23 @@ describe("compensations", () => {
     law(`once they have begun, the execution fails although fixed code ${mended}`, function* () {
       const log: Array<string> = []
       let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
-      const it = yield* scenario(() =>
+      const app = yield* scenario(() =>
         Effect.all([undo(Effect.andThen(signal("back"), logged(log, "release"))), undo(logged(log, "refund")), rest])
       )
-      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      yield* Effect.all([app.work, app.start, app.reaches("suspended")])
       rest = mended === "returns" ? Effect.void : logged(log, "ship")
-      const exit = yield* Effect.andThen(it.send("back"), Effect.exit(it.result))
+      const exit = yield* Effect.andThen(app.send("back"), Effect.exit(app.result))
       assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
     })
 
   law("none runs if the workflow body interrupts itself, because it is retried", function* () {
     const log: Array<string> = []
     const left = [Effect.interrupt]
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       Effect.andThen(undo(logged(log, "refund")), left.shift() ?? Effect.succeed("sent"))
     )
-    yield* it.work
-    assert.deepStrictEqual([yield* asTimePasses(it.result), log], ["sent", []])
+    yield* app.work
+    assert.deepStrictEqual([yield* asTimePasses(app.result), log], ["sent", []])
   })
 
   law("an interrupt during a short sleep starts no further step, which would go uncompensated", function* () {
@@ -269,11 +276,11 @@ describe("compensations", () => {
     const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
     const charge = Workflow.withCompensation(logged(log, "charge"), refund)
     const began = Deferred.makeUnsafe<void>()
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       Effect.all([Deferred.succeed(began, undefined), sleep("nap", 500), charge, signal("never")])
     )
-    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.interrupt])
-    yield* Effect.all([it.send("back"), asTimePasses(Effect.exit(it.result))])
+    yield* Effect.all([app.work, app.start, Deferred.await(began), TestClock.adjust(100), app.interrupt])
+    yield* Effect.all([app.send("back"), asTimePasses(Effect.exit(app.result))])
     assert.deepStrictEqual(log, [])
   })
 })
@@ -284,7 +291,7 @@ describe("steps that wait for data", () => {
 
   law("one item wakes one of many executions", function* () {
     let runs = 0
-    const it = yield* scenario(
+    const app = yield* scenario(
       () => {
         runs++
         return takes
@@ -296,8 +303,8 @@ describe("steps that wait for data", () => {
         `${delayed} wait`,
         Effect.map(executions.queue("Law").counts, (all) => all.delayed === delayed && all.waiting + all.active === 0)
       )
-    yield* it.work
-    for (let i = 0; i < 20; i++) yield* it.call(it.workflow.execute({ key: `${i}` }, { discard: true }))
+    yield* app.work
+    for (let i = 0; i < 20; i++) yield* app.call(app.workflow.execute({ key: `${i}` }, { discard: true }))
     yield* Effect.all([has(20), counter.add(1), has(19), counter.add(2), has(17)])
     assert.deepStrictEqual([runs, yield* counter.get], [23, 0])
   })
@@ -309,24 +316,24 @@ describe("steps that wait for data", () => {
       () => Effect.replicateEffect(Effect.yieldNow, 10),
       () => Effect.sync(() => trying--)
     )
-    const it = yield* scenario(() => transactional("slow", Effect.tap(whenPositive, slow)), { concurrency: 2 })
+    const app = yield* scenario(() => transactional("slow", Effect.tap(whenPositive, slow)), { concurrency: 2 })
     const all = (discard: boolean) =>
-      Effect.forEach("abcdefgh", (key) => it.call(it.workflow.execute({ key }, { discard })))
+      Effect.forEach("abcdefgh", (key) => app.call(app.workflow.execute({ key }, { discard })))
     const allWait = Effect.map(executions.queue("Law").counts, ({ delayed }) => delayed === 8)
-    yield* Effect.all([it.work, all(true), waitUntil("all wait", allWait), counter.add(1), all(false)])
+    yield* Effect.all([app.work, all(true), waitUntil("all wait", allWait), counter.add(1), all(false)])
     assert.strictEqual(most, 2)
   })
 
   law("one that has committed in time wins, although the next run comes after the limit", function* () {
     const other = Deferred.makeUnsafe<void>()
     const limit = Effect.as(sleep("limit", 1_200), "limit")
-    const it = yield* scenario((key) => (key === "a" ? race(limit, takes) : Deferred.await(other)), { concurrency: 1 })
+    const app = yield* scenario((key) => (key === "a" ? race(limit, takes) : Deferred.await(other)), { concurrency: 1 })
     const isBusy = Effect.map(executions.queue("Law").counts, ({ active }) => active === 1)
-    yield* Effect.all([it.work, it.start, it.reaches("suspended")])
-    yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+    yield* Effect.all([app.work, app.start, app.reaches("suspended")])
+    yield* Effect.all([app.call(app.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
     yield* Effect.all([counter.add(1), waitUntil("it is taken", isTaken), TestClock.adjust(1_300)])
     yield* Deferred.succeed(other, undefined)
-    assert.strictEqual(yield* it.result, "paid")
+    assert.strictEqual(yield* app.result, "paid")
   })
 
   for (const first of ["signal", "interrupt", "limit", "pause"] as const)
@@ -338,26 +345,26 @@ describe("steps that wait for data", () => {
         Effect.all([whenPositive, counter.add(-1), Effect.sync(() => tries++)], { discard: true })
       )
       const sides = race(counted, signal("go"), sleep("limit", 1_200))
-      const it = yield* scenario((key) => (key === "a" ? sides : Deferred.await(other)), { concurrency: 1 })
+      const app = yield* scenario((key) => (key === "a" ? sides : Deferred.await(other)), { concurrency: 1 })
       const queue = executions.queue("Law")
       const isBusy = Effect.map(queue.counts, ({ active }) => active === 1)
-      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
-      yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
-      yield* { signal: it.send("go"), interrupt: it.interrupt, limit: TestClock.adjust(1_200), pause: queue.pause }[
+      yield* Effect.all([app.work, app.start, app.reaches("suspended")])
+      yield* Effect.all([app.call(app.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+      yield* { signal: app.send("go"), interrupt: app.interrupt, limit: TestClock.adjust(1_200), pause: queue.pause }[
         first
       ]
-      const hasTried = Effect.map(it.job, (job) => tries > 0 && job?.state === "waiting")
+      const hasTried = Effect.map(app.job, (job) => tries > 0 && job?.state === "waiting")
       yield* Effect.all([counter.add(1), waitUntil("it has tried", hasTried), Deferred.succeed(other, undefined)])
-      if (first !== "pause") yield* Effect.exit(it.result)
+      if (first !== "pause") yield* Effect.exit(app.result)
       assert.strictEqual(yield* counter.get, 1)
     })
 
   law("one that fails when its data has changed fails the execution", function* () {
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       transactional("pay", Effect.all([whenPositive, counter.add(5), Effect.fail("no")]))
     )
-    yield* Effect.all([it.work, it.start, it.reaches("suspended"), counter.add(1)])
-    assert.deepStrictEqual([yield* asTimePasses(Effect.flip(it.result)), yield* counter.get], ["no", 1])
+    yield* Effect.all([app.work, app.start, app.reaches("suspended"), counter.add(1)])
+    assert.deepStrictEqual([yield* asTimePasses(Effect.flip(app.result)), yield* counter.get], ["no", 1])
   })
 })
 
@@ -375,11 +382,16 @@ describe("races", () => {
     const all = yield* Effect.forEach(Object.entries(sides), ([workflow, side]) =>
       scenario(() => race(side, endless), { workflow })
     )
-    for (const it of [...all, child]) yield* it.work
-    for (const it of all) yield* it.start
+    for (const app of [...all, child]) yield* app.work
+    for (const app of all) yield* app.start
     yield* child.reaches("suspended")
     yield* Effect.all([all[0]!.send("go"), counter.add(1), child.send("go", "born")])
-    assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (it) => it.result)), ["go", "woke", "paid", "born"])
+    assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (app) => app.result)), [
+      "go",
+      "woke",
+      "paid",
+      "born"
+    ])
   })
 
   law("signals and a sleep don't interrupt a parallel step, and take effect in time order", function* () {
@@ -394,81 +406,81 @@ describe("races", () => {
     )
     const first = Effect.tap(race(signal("late"), signal("early")), (name) => logged(log, String(name)))
     const nap = Effect.andThen(sleep("nap", 1_500), logged(log, "woke"))
-    const it = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
+    const app = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
     const has = (count: number, stepMillis?: number) =>
       waitUntil(
         `${count} steps have run`,
         Effect.sync(() => log.length >= count),
         stepMillis
       )
-    yield* Effect.all([it.work, it.start, has(1)])
-    yield* Tx.transact(Effect.all([it.send("early"), TestClock.adjust(1), it.send("late")]))
-    yield* Effect.all([has(2), has(3, 100), Deferred.succeed(mayEnd, undefined), it.result])
+    yield* Effect.all([app.work, app.start, has(1)])
+    yield* Tx.transact(Effect.all([app.send("early"), TestClock.adjust(1), app.send("late")]))
+    yield* Effect.all([has(2), has(3, 100), Deferred.succeed(mayEnd, undefined), app.result])
     assert.deepStrictEqual(log, ["slow", "early", "woke"])
   })
 
   law("a signal wins against a branch that has no step", function* () {
     const began = Deferred.makeUnsafe<void>()
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       race(signal("go"), Effect.andThen(Deferred.succeed(began, undefined), Effect.never))
     )
-    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.send("go")])
-    assert.strictEqual(yield* it.result, "go")
+    yield* Effect.all([app.work, app.start, Deferred.await(began), TestClock.adjust(100), app.send("go")])
+    assert.strictEqual(yield* app.result, "go")
   })
 
   law("the earlier of two signals wins, if both came before the race", function* () {
-    const it = yield* scenario(() => race(signal("approved"), signal("rejected")))
-    yield* Effect.all([it.send("rejected"), TestClock.adjust(1), it.send("approved"), it.work])
-    assert.strictEqual(yield* it.result, "rejected")
+    const app = yield* scenario(() => race(signal("approved"), signal("rejected")))
+    yield* Effect.all([app.send("rejected"), TestClock.adjust(1), app.send("approved"), app.work])
+    assert.strictEqual(yield* app.result, "rejected")
   })
 
   law("a child that has ended in time wins, although its branch awaits it later", function* () {
     const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
     const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
-    const it = yield* scenario(() => race(sleep("limit", 1_200), later))
-    const { stop } = yield* it.work
+    const app = yield* scenario(() => race(sleep("limit", 1_200), later))
+    const { stop } = yield* app.work
     yield* Effect.all([
-      it.start,
-      it.reaches("suspended"),
+      app.start,
+      app.reaches("suspended"),
       stop,
       child.work,
       child.result,
       TestClock.adjust(1_300),
-      it.work
+      app.work
     ])
-    assert.strictEqual(yield* it.result, "born")
+    assert.strictEqual(yield* app.result, "born")
   })
 
   law("a step that waits for data writes nothing once its time limit has ended", function* () {
     const takes = transactional("pay", Effect.tap(whenPositive, counter.add(-1)))
-    const it = yield* scenario(() => race(takes, Effect.as(sleep("limit", 1_200), "limit")))
-    const { stop } = yield* it.work
-    yield* Effect.all([it.start, it.reaches("suspended"), stop, TestClock.adjust(1_300), counter.add(1), it.work])
-    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["limit", 1])
+    const app = yield* scenario(() => race(takes, Effect.as(sleep("limit", 1_200), "limit")))
+    const { stop } = yield* app.work
+    yield* Effect.all([app.start, app.reaches("suspended"), stop, TestClock.adjust(1_300), counter.add(1), app.work])
+    assert.deepStrictEqual([yield* app.result, yield* counter.get], ["limit", 1])
   })
 
   law("a signal that comes while the run suspends is not lost", function* () {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const unwind = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       Effect.andThen(
         Effect.addFinalizer(() => unwind),
         signal("go")
       )
     )
-    yield* Effect.all([it.work, it.start, Deferred.await(began), it.send("go"), Deferred.succeed(mayEnd, undefined)])
-    assert.strictEqual(yield* it.result, "go")
+    yield* Effect.all([app.work, app.start, Deferred.await(began), app.send("go"), Deferred.succeed(mayEnd, undefined)])
+    assert.strictEqual(yield* app.result, "go")
   })
 })
 
 describe("steps", () => {
   law("a sleep of up to a second needs no replay", function* () {
     let runs = 0
-    const it = yield* scenario(() => {
+    const app = yield* scenario(() => {
       runs++
       return Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))
     })
-    yield* Effect.all([it.work, asTimePasses(it.result)])
+    yield* Effect.all([app.work, asTimePasses(app.result)])
     assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
   })
 
@@ -484,8 +496,8 @@ describe("steps", () => {
     const logs = Logger.layer([
       Logger.make(({ cause, message }) => void lines.push(`${String(message)} ${Cause.pretty(cause)}`))
     ])
-    const it = yield* scenario(() => buggy)
-    yield* Effect.all([Effect.provide(it.work, logs), Effect.exit(it.result)])
+    const app = yield* scenario(() => buggy)
+    yield* Effect.all([Effect.provide(app.work, logs), Effect.exit(app.result)])
     yield* waitUntil(
       "the end is logged",
       Effect.sync(() => lines.length === 2)
@@ -494,19 +506,19 @@ describe("steps", () => {
   })
 
   law("a defect that stops an execution is stored with its step and its stack", function* () {
-    const it = yield* scenario(() => buggy, { halts: true })
-    yield* Effect.all([it.work, it.start, it.reaches("failed")])
-    assert.match(JSON.stringify(yield* executions.queue("Law").failures(it.id)), /step \\"buggy.*readsTheBasket/)
+    const app = yield* scenario(() => buggy, { halts: true })
+    yield* Effect.all([app.work, app.start, app.reaches("failed")])
+    assert.match(JSON.stringify(yield* executions.queue("Law").failures(app.id)), /step \\"buggy.*readsTheBasket/)
   })
 
   law("a transactional step whose run has lost its job commits nothing", function* () {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const waits = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
-    const it = yield* scenario(() => transactional("add", Effect.andThen(waits, counter.add(1))))
-    yield* Effect.all([it.work, it.start, Deferred.await(began), executions.queue("Law").cancel(it.id)])
-    yield* Effect.all([Deferred.succeed(mayEnd, undefined), it.reaches("failed")])
+    const app = yield* scenario(() => transactional("add", Effect.andThen(waits, counter.add(1))))
+    yield* Effect.all([app.work, app.start, Deferred.await(began), executions.queue("Law").cancel(app.id)])
+    yield* Effect.all([Deferred.succeed(mayEnd, undefined), app.reaches("failed")])
     assert.strictEqual(yield* counter.get, 0)
-    yield* Effect.all([it.resume, it.result])
+    yield* Effect.all([app.resume, app.result])
     assert.strictEqual(yield* counter.get, 1)
   })
 
@@ -540,15 +552,15 @@ describe("steps", () => {
       idempotencyKey: ({ n }) => `${n}`
     })
     const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
-    const it = yield* scenario(() => Effect.provideContext(DurableQueue.process(squares, { n: 7 }), queues))
+    const app = yield* scenario(() => Effect.provideContext(DurableQueue.process(squares, { n: 7 }), queues))
     const worker = DurableQueue.makeWorker(squares, ({ n }) => Effect.succeed(n * n))
-    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues)))])
-    assert.strictEqual(yield* it.result, 49)
+    yield* Effect.all([app.work, Effect.forkScoped(app.call(Effect.provideContext(worker, queues)))])
+    assert.strictEqual(yield* app.result, 49)
   })
 
   law("the end of an execution is measured", function* () {
-    const it = yield* scenario(() => Effect.fail("no"), { workflow: "Measured" })
-    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => Effect.fail("no"), { workflow: "Measured" })
+    yield* Effect.all([app.work, Effect.flip(app.result)])
     const isMeasured = ({ attributes, id }: Metric.Metric.Snapshot) =>
       id === "weft_workflow_millis" && attributes?.["workflow"] === "Measured" && attributes["ending"] === "failure"
     yield* waitUntil(

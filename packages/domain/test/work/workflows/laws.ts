@@ -17,7 +17,8 @@ import { logged, type scenario, step } from "../../support/workflows/support.ts"
 export type Code = Effect.Effect<unknown, unknown, any>
 
 export const all = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { discard: true })
-export const beside = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
+export const inParallel = (...parts: ReadonlyArray<Code>) =>
+  Effect.all(parts, { concurrency: "unbounded", discard: true })
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
 export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>

@@ -8,14 +8,14 @@ import { Effect, Option, Schedule, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, law, millisOf } from "./laws.ts"
+import { all, aWhile, inParallel, type Code, law, millisOf } from "./laws.ts"
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
 const range = (length: number) => Array.from({ length }, (_, i) => i)
 
 /** The cheapest way to a long journal. */
-const longJournal = beside(...range(61).map((i) => sleep(`fill ${i}`, 1)))
+const longJournal = inParallel(...range(61).map((i) => sleep(`fill ${i}`, 1)))
 
 const polls = (look: Code, millis: number, rounds = 1_000) =>
   Effect.forEach(range(rounds), (i) => all(step(`look ${i}`, look), sleep(`poll ${i}`, millis)))
@@ -32,47 +32,47 @@ for (const [what, loop] of Object.entries({
   "a long retry": Activity.retry(step("call", inAttempt36), { schedule: Schedule.spaced("5 seconds") })
 }))
   law(`${what} is not replayed once its journal is long`, function* ({ log, note }) {
-    const it = yield* scenario(() => all(note("run"), loop))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => all(note("run"), loop))
+    yield* Effect.all([app.work, app.result])
     assert.isAtMost(log.length, 31)
   })
 
 law("a long journal suspends for a sleep of more than a minute", function* () {
-  const it = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
-  yield* Effect.all([it.work, it.start, aWhile])
-  assert.strictEqual((yield* it.job)?.state, "delayed")
+  const app = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
+  yield* Effect.all([app.work, app.start, aWhile])
+  assert.strictEqual((yield* app.job)?.state, "delayed")
 })
 
 law("a run that has lent its slot gets a signal and an interrupt immediately", function* ({ does, log }) {
-  const it = yield* scenario(() =>
+  const app = yield* scenario(() =>
     all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("went"), sleep("nap", 60_000))
   )
-  yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
-  assert.deepStrictEqual([log, (yield* it.job)?.state], [["went"], "active"])
-  assert.isBelow(yield* millisOf(all(it.interrupt, Effect.exit(it.result)) as Effect.Effect<void>), 1_000)
+  yield* Effect.all([app.work, app.start, aWhile, app.send("go"), aWhile])
+  assert.deepStrictEqual([log, (yield* app.job)?.state], [["went"], "active"])
+  assert.isBelow(yield* millisOf(all(app.interrupt, Effect.exit(app.result)) as Effect.Effect<void>), 1_000)
 })
 
 law("a run stores its sleep and its waits before it lends its slot", function* () {
-  const it = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
-  yield* Effect.all([it.work, it.start, aWhile])
-  assert.isDefined(yield* executions.entry(["Law", it.id], "clock", "DurableClock/limit"))
-  const awaited = yield* executions.journal.keys({ prefix: ["Law", it.id, "awaited"] })
+  const app = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
+  yield* Effect.all([app.work, app.start, aWhile])
+  assert.isDefined(yield* executions.entry(["Law", app.id], "clock", "DurableClock/limit"))
+  const awaited = yield* executions.journal.keys({ prefix: ["Law", app.id, "awaited"] })
   assert.isTrue(awaited.some(([, , , label]) => label.endsWith("go")))
 })
 
 law("a repeated step name fails the execution, although a parallel loop keeps running", function* ({ does }) {
-  const it = yield* scenario(() => all(longJournal, beside(polls(Effect.void, 5_000), all(does("a"), does("a")))))
-  yield* Effect.all([it.work, it.start, aWhile])
-  assert.strictEqual(yield* it.state, "failed")
+  const app = yield* scenario(() => all(longJournal, inParallel(polls(Effect.void, 5_000), all(does("a"), does("a")))))
+  yield* Effect.all([app.work, app.start, aWhile])
+  assert.strictEqual(yield* app.state, "failed")
 })
 
 law("runs that have lent their slots delay neither a new one nor a stop, and keep their times", function* () {
   const nap = all(longJournal, sleep("nap", 30_000))
-  const it = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
-  const { stop } = yield* it.work
-  yield* Effect.all([startMany(it, 3), aWhile])
+  const app = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
+  const { stop } = yield* app.work
+  yield* Effect.all([startMany(app, 3), aWhile])
   assert.strictEqual((yield* queue.counts).active, 3)
-  assert.isBelow(yield* millisOf(it.result), 1_000)
+  assert.isBelow(yield* millisOf(app.result), 1_000)
   assert.isBelow(yield* millisOf(stop), 1_000)
   assert.strictEqual((yield* queue.counts).delayed, 3)
 })
@@ -83,52 +83,62 @@ for (const cause of ["its time", "a signal", "an interrupt"])
   law(`a run that ${cause} wakes in a full worker continues in another`, function* ({ does, log }) {
     const waits = Effect.raceFirst(signal("go"), sleep("nap", cause === "its time" ? 7_000 : 60_000))
     const code = all(longJournal, Effect.ensuring(waits, does("next")))
-    const it = yield* scenario((key) => (key === "a" ? code : blocks), { concurrency: 1 })
-    yield* Effect.all([it.work, it.start, aWhile, startMany(it, 1), aWhile, it.work])
-    if (cause !== "its time") yield* cause === "a signal" ? it.send("go") : it.interrupt
+    const app = yield* scenario((key) => (key === "a" ? code : blocks), { concurrency: 1 })
+    yield* Effect.all([app.work, app.start, aWhile, startMany(app, 1), aWhile, app.work])
+    if (cause !== "its time") yield* cause === "a signal" ? app.send("go") : app.interrupt
     yield* Effect.sleep("6 seconds")
-    assert.deepStrictEqual([yield* it.state, log], ["ended", ["next"]])
+    assert.deepStrictEqual([yield* app.state, log], ["ended", ["next"]])
   })
 
 law("an idle worker whose slots have gone back to lenders hands over its wake-up", function* ({ does, log }) {
   const fills = all(longJournal, sleep("nap", 5_000), blocks)
-  const it = yield* scenario(
+  const app = yield* scenario(
     (key) => (key === "a" ? does("next") : key === "0" ? fills : all(longJournal, sleep("nap", 60_000))),
     { concurrency: 1 }
   )
   // Each worker has one active job, so the older one is woken first.
-  yield* Effect.all([it.work, startMany(it, 1), aWhile, it.work, aWhile, startMany(it, 2), aWhile, it.start, aWhile])
+  yield* Effect.all([
+    app.work,
+    startMany(app, 1),
+    aWhile,
+    app.work,
+    aWhile,
+    startMany(app, 2),
+    aWhile,
+    app.start,
+    aWhile
+  ])
   assert.deepStrictEqual(log, ["next"])
 })
 
 for (const [what, busy] of Object.entries({ "a step": blocks, "a timer in memory": Effect.sleep("1 minute") }))
   law(`list, get and poll show each sleep of a run, until a signal leads to ${what}`, function* () {
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       all(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)
     )
     const shown = Effect.gen(function* () {
-      const row = Option.getOrThrow(yield* WeftWorkflow.get(it.workflow, it.id))
-      assert.deepStrictEqual(yield* Stream.runCollect(WeftWorkflow.list(it.workflow, { state: "running" })), [row])
-      return [yield* it.state, ...row.waitsFor!.map(({ kind, name }) => `${kind} ${name}`).sort()]
-    }).pipe(it.call)
-    yield* Effect.all([it.work, it.start, aWhile])
+      const row = Option.getOrThrow(yield* WeftWorkflow.get(app.workflow, app.id))
+      assert.deepStrictEqual(yield* Stream.runCollect(WeftWorkflow.list(app.workflow, { state: "running" })), [row])
+      return [yield* app.state, ...row.waitsFor!.map(({ kind, name }) => `${kind} ${name}`).sort()]
+    }).pipe(app.call)
+    yield* Effect.all([app.work, app.start, aWhile])
     assert.deepStrictEqual(yield* shown, ["suspended", "sleep first"])
     yield* aWhile
     assert.deepStrictEqual(yield* shown, ["suspended", "signal go", "sleep second"])
-    yield* Effect.all([it.send("go"), Effect.sleep(busy === blocks ? 500 : 1_500)])
+    yield* Effect.all([app.send("go"), Effect.sleep(busy === blocks ? 500 : 1_500)])
     assert.deepStrictEqual(yield* shown, ["none"])
   })
 
 law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker", function* () {
-  const it = yield* scenario(() => all(longJournal, sleep("nap", 60_000)))
+  const app = yield* scenario(() => all(longJournal, sleep("nap", 60_000)))
   const fewRetries = Workflow.make("Law", {
-    payload: it.workflow.payloadSchema,
+    payload: app.workflow.payloadSchema,
     idempotencyKey: ({ key }) => key,
     suspendedRetrySchedule: Schedule.recurs(2)
   })
-  yield* it.work
+  yield* app.work
   assert.include(
-    String(yield* Effect.exit(it.call(fewRetries.execute({ key: "a" })))),
+    String(yield* Effect.exit(app.call(fewRetries.execute({ key: "a" })))),
     "suspendedRetrySchedule exhausted"
   )
 })
@@ -145,9 +155,9 @@ law("loops and a batch share the slots, and never exceed them", function* () {
       })
     })
   const loop = all(longJournal, polls(work("loop"), 1_100))
-  const it = yield* scenario((key) => (key.startsWith("loop") ? loop : step("one", work("batch"))), { concurrency: 2 })
-  for (const i of range(6)) yield* it.call(it.workflow.execute({ key: `loop ${i}` }, { discard: true }))
-  yield* Effect.all([it.work, Effect.sleep("8 seconds"), startMany(it, 30)])
+  const app = yield* scenario((key) => (key.startsWith("loop") ? loop : step("one", work("batch"))), { concurrency: 2 })
+  for (const i of range(6)) yield* app.call(app.workflow.execute({ key: `loop ${i}` }, { discard: true }))
+  yield* Effect.all([app.work, Effect.sleep("8 seconds"), startMany(app, 30)])
   done.loop = done.batch = 0
   yield* Effect.sleep("12 seconds")
   assert.strictEqual(most, 2)
@@ -159,29 +169,29 @@ for (const [what, limits] of Object.entries({
   "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
 }))
   law(`under ${what}, a long journal suspends`, function* ({ log, note }) {
-    const it = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.strictEqual((yield* it.job)?.state, "delayed")
-    yield* it.result
+    const app = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.strictEqual((yield* app.job)?.state, "delayed")
+    yield* app.result
     assert.deepStrictEqual(log, ["run", "run"])
   })
 
 law("a pause suspends a run that has lent its slot, until the queue is resumed", function* ({ does, log }) {
-  const it = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
-  yield* Effect.all([it.work, it.start, aWhile, queue.pause, aWhile])
-  assert.strictEqual((yield* it.job)?.state, "delayed")
+  const app = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
+  yield* Effect.all([app.work, app.start, aWhile, queue.pause, aWhile])
+  assert.strictEqual((yield* app.job)?.state, "delayed")
   yield* Effect.sleep("1 minute")
   assert.deepStrictEqual(log, [])
-  yield* Effect.all([queue.resume, it.result])
+  yield* Effect.all([queue.resume, app.result])
 })
 
 law("a pause holds back a run that waits for a slot, and loses no wake-up", function* ({ does, log }) {
   const waits = all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
-  const it = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
-  yield* Effect.all([it.work, it.start, aWhile, startMany(it, 1), aWhile, it.send("go"), aWhile, queue.pause])
+  const app = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
+  yield* Effect.all([app.work, app.start, aWhile, startMany(app, 1), aWhile, app.send("go"), aWhile, queue.pause])
   yield* Effect.sleep("10 seconds")
   assert.deepStrictEqual(log, [])
-  assert.isBelow(yield* millisOf(Effect.andThen(queue.resume, it.result)), 1_000)
+  assert.isBelow(yield* millisOf(Effect.andThen(queue.resume, app.result)), 1_000)
 })
 
 for (const [where, options] of Object.entries({
@@ -193,16 +203,16 @@ for (const [where, options] of Object.entries({
 
   law(`with ${where}, neither a sleep nor a signal waits for a batch`, function* () {
     const waits = all(sleep("nap", 2_000), signal("go"))
-    const it = yield* scenario((key) => (key === "a" ? waits : step("one", slow)), options)
-    yield* Effect.all([it.start, startMany(it, 40), it.work, Effect.sleep("6 seconds")])
-    assert.strictEqual(yield* it.state, "suspended")
-    assert.isBelow(yield* millisOf(Effect.andThen(it.send("go"), it.result)), 2_500)
+    const app = yield* scenario((key) => (key === "a" ? waits : step("one", slow)), options)
+    yield* Effect.all([app.start, startMany(app, 40), app.work, Effect.sleep("6 seconds")])
+    assert.strictEqual(yield* app.state, "suspended")
+    assert.isBelow(yield* millisOf(Effect.andThen(app.send("go"), app.result)), 2_500)
   })
 
   law(`with ${where}, endless wake-ups don't starve a new execution`, function* () {
-    const it = yield* scenario((key) => (key === "a" ? Effect.void : polls(slow, 1_100)), options)
-    yield* Effect.all([startMany(it, 10), it.work, Effect.sleep("12 seconds")])
+    const app = yield* scenario((key) => (key === "a" ? Effect.void : polls(slow, 1_100)), options)
+    yield* Effect.all([startMany(app, 10), app.work, Effect.sleep("12 seconds")])
     assert.isAbove((yield* queue.counts).waiting, 2)
-    assert.isBelow(yield* millisOf(it.result), 2_500)
+    assert.isBelow(yield* millisOf(app.result), 2_500)
   })
 }

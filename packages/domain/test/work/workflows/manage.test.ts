@@ -12,20 +12,20 @@ const whyNot = (self: Code) => Effect.map(Effect.flip(Effect.sandbox(self)), (ca
 
 law("`list` returns all executions in a state, and only those of its engine", function* () {
   const body = (key: string) => (key === "a" ? fails : signal("go"))
-  const [it, other] = [yield* scenario(body), yield* scenario(body, { name: "other" })]
+  const [app, other] = [yield* scenario(body), yield* scenario(body, { name: "other" })]
   const keys = Array.from({ length: 101 }, (_, i) => `${i}`)
-  yield* Effect.forEach(keys, (key) => it.call(it.workflow.execute({ key }, { discard: true })))
-  yield* Effect.all([it.work, it.start, aWhile])
-  const list = (state: inspect.State) => Stream.runCollect(WeftWorkflow.list(it.workflow, { state }))
+  yield* Effect.forEach(keys, (key) => app.call(app.workflow.execute({ key }, { discard: true })))
+  yield* Effect.all([app.work, app.start, aWhile])
+  const list = (state: inspect.State) => Stream.runCollect(WeftWorkflow.list(app.workflow, { state }))
   assert.sameMembers(
-    (yield* it.call(list("suspended"))).map(({ payload }) => Option.getOrThrow(payload).key),
+    (yield* app.call(list("suspended"))).map(({ payload }) => Option.getOrThrow(payload).key),
     keys
   )
   assert.deepStrictEqual(
-    (yield* it.call(list("ended"))).map(({ id, outcome }) => [id, outcome]),
-    [[it.id, "failure"]]
+    (yield* app.call(list("ended"))).map(({ id, outcome }) => [id, outcome]),
+    [[app.id, "failure"]]
   )
-  assert.deepStrictEqual([yield* it.call(list("failed")), yield* other.call(list("suspended"))], [[], []])
+  assert.deepStrictEqual([yield* app.call(list("failed")), yield* other.call(list("suspended"))], [[], []])
   assert.deepStrictEqual(yield* inspect.recentErrors(inspect.of(executions, "Law")), { count: 1, among: 1 })
 })
 
@@ -34,24 +34,24 @@ law("a removal frees the key of an ended execution, and joins a transaction", fu
     "pay",
     Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key))
   )
-  const it = yield* scenario(() => all(pay, signal("go"), fails))
-  const remove = it.call(WeftWorkflow.remove(it.workflow, it.id))
+  const app = yield* scenario(() => all(pay, signal("go"), fails))
+  const remove = app.call(WeftWorkflow.remove(app.workflow, app.id))
   assert.isFalse(yield* remove)
-  yield* Effect.all([it.work, it.start, aWhile])
+  yield* Effect.all([app.work, app.start, aWhile])
   assert.include(yield* whyNot(remove), "has not ended")
-  yield* Effect.all([it.send("go"), aWhile, Effect.flip(Tx.transact(all(remove, Effect.fail("no"))))])
-  assert.include(yield* whyNot(it.resume), `weft workflow remove Law ${it.id}`)
-  yield* Effect.all([Tx.transact(all(remove, it.start)), aWhile])
-  assert.deepStrictEqual([yield* it.state, log], ["suspended", [log[0], log[0]]])
+  yield* Effect.all([app.send("go"), aWhile, Effect.flip(Tx.transact(all(remove, Effect.fail("no"))))])
+  assert.include(yield* whyNot(app.resume), `weft workflow remove Law ${app.id}`)
+  yield* Effect.all([Tx.transact(all(remove, app.start)), aWhile])
+  assert.deepStrictEqual([yield* app.state, log], ["suspended", [log[0], log[0]]])
 })
 
 law("a caller whose execution is removed meanwhile does not wait forever", function* () {
-  const it = yield* scenario(() => Effect.void)
-  const outcome = Effect.catchDefect(Effect.as(it.result, "ok"), (defect) => Effect.succeed(String(defect)))
-  const remove = it.call(WeftWorkflow.remove(it.workflow, it.id))
-  yield* it.work
+  const app = yield* scenario(() => Effect.void)
+  const outcome = Effect.catchDefect(Effect.as(app.result, "ok"), (defect) => Effect.succeed(String(defect)))
+  const remove = app.call(WeftWorkflow.remove(app.workflow, app.id))
+  yield* app.work
   for (const millis of [1, 2, 3, 4, 5]) {
-    yield* it.result
+    yield* app.result
     const [text] = yield* Effect.all([Effect.timeout(Effect.delay(outcome, millis), 5_000), remove], { concurrency: 2 })
     assert.match(text, /^ok$|was removed/)
   }
@@ -60,15 +60,15 @@ law("a caller whose execution is removed meanwhile does not wait forever", funct
 law("a refused resume shows a shell command, and fixed code resumes without `--step`", function* ({ does, log }) {
   let rest: Code = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))
-  const it = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })
-  yield* Effect.all([it.work, it.start, aWhile])
-  const command = `weft workflow resume shop/Law ${it.id} --step 'Ada'\\''s card'`
-  for (const resume of [it.resume, resumeWith(it, "invoice")]) assert.include(yield* whyNot(resume), command)
+  const app = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })
+  yield* Effect.all([app.work, app.start, aWhile])
+  const command = `weft workflow resume shop/Law ${app.id} --step 'Ada'\\''s card'`
+  for (const resume of [app.resume, resumeWith(app, "invoice")]) assert.include(yield* whyNot(resume), command)
   const [found] = inspect.among(["shop/journal", "shop/runs/Law"])
-  const [failed] = yield* it.call(Stream.runCollect(WeftWorkflow.list(it.workflow, { state: "failed" })))
+  const [failed] = yield* app.call(Stream.runCollect(WeftWorkflow.list(app.workflow, { state: "failed" })))
   assert.include(failed!.failure, command)
-  assert.deepStrictEqual(yield* inspect.resumeFailed(found!), { resumed: 0, left: [it.id] })
+  assert.deepStrictEqual(yield* inspect.resumeFailed(found!), { resumed: 0, left: [app.id] })
   rest = does("ship")
-  yield* Effect.all([resumeWith(it), it.result])
+  yield* Effect.all([resumeWith(app), app.result])
   assert.deepStrictEqual(log, ["invoice", "ship"])
 })

@@ -24,7 +24,7 @@ const invoice = (id: string) => {
   const payment = (number: number) =>
     transactional(
       `payment ${number}`,
-      Effect.flatMap(payments.get([id, number]), (it) => Tx.check(Option.isSome(it)))
+      Effect.flatMap(payments.get([id, number]), (found) => Tx.check(Option.isSome(found)))
     )
   const untilPaid = Effect.forEach([0, 1, 2, 3, 4, 5, 6, 7], payment)
   const count = Effect.map(payments.keys({ prefix: [id] }), ({ length }) => length)
@@ -33,18 +33,18 @@ const invoice = (id: string) => {
 }
 
 law("payments that came in time count, although no worker ran before the limit", function* () {
-  const it = yield* scenario(invoice)
-  const { stop } = yield* it.work
-  yield* Effect.all([it.start, aWhile, pay("a"), aWhile, stop])
+  const app = yield* scenario(invoice)
+  const { stop } = yield* app.work
+  yield* Effect.all([app.start, aWhile, pay("a"), aWhile, stop])
   yield* Effect.all([pay("a"), pay("a"), pay("b")], { concurrency: 3 })
-  yield* Effect.all([Effect.sleep(limitMillis), it.work])
-  assert.deepStrictEqual([yield* it.result, yield* pay("a")], [3, false])
+  yield* Effect.all([Effect.sleep(limitMillis), app.work])
+  assert.deepStrictEqual([yield* app.result, yield* pay("a")], [3, false])
 })
 
 law("each payment around the limit either counts or is refused", function* () {
-  const it = yield* scenario(invoice)
-  yield* Effect.all([it.work, it.start])
+  const app = yield* scenario(invoice)
+  yield* Effect.all([app.work, app.start])
   const around = (millis: number) => Effect.delay(pay("a"), limitMillis + millis)
   const results = yield* Effect.forEach([-50, 0, 10, 20, 30, 40, 2_000], around, { concurrency: "unbounded" })
-  assert.deepStrictEqual([results[0], results.at(-1), yield* it.result], [true, false, results.filter(Boolean).length])
+  assert.deepStrictEqual([results[0], results.at(-1), yield* app.result], [true, false, results.filter(Boolean).length])
 })

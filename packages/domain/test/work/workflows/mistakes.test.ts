@@ -15,7 +15,7 @@ import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, fails, law, type Code } from "./laws.ts"
+import { all, aWhile, inParallel, fails, law, type Code } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const queue = DQueue.make("queue", { value: Schema.Int })
@@ -24,8 +24,8 @@ const adds = counter.add(1)
 const twice = (part: Code) => all(part, part)
 const nothing = step("nothing", Effect.void)
 
-const takeToken = RateLimiterStore.use((it) =>
-  it.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
+const takeToken = RateLimiterStore.use((limits) =>
+  limits.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
 )
 
 const onlyInSteps: Record<string, Code> = {
@@ -44,13 +44,16 @@ const onlyInSteps: Record<string, Code> = {
 for (const [what, part] of Object.entries(onlyInSteps))
   law(`${what} stops the execution, until it is in a step`, function* () {
     let code = part
-    const it = yield* scenario(() => all(counter.get, code))
-    yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
-    assert.match((yield* it.job)!.failure!, /lock|permit|election|leased/.test(what) ? /asks for/ : /writes to a store/)
-    assert.deepStrictEqual([yield* it.state, yield* counter.get], ["failed", 0])
+    const app = yield* scenario(() => all(counter.get, code))
+    yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
+    assert.match(
+      (yield* app.job)!.failure!,
+      /lock|permit|election|leased/.test(what) ? /asks for/ : /writes to a store/
+    )
+    assert.deepStrictEqual([yield* app.state, yield* counter.get], ["failed", 0])
     assert.deepStrictEqual([yield* queue.size, yield* latch.count], [1, 1])
     code = step("inside", Effect.asVoid(part))
-    yield* Effect.all([it.resume, it.result])
+    yield* Effect.all([app.resume, app.result])
     assert.strictEqual(yield* counter.get, 1)
   })
 
@@ -67,7 +70,7 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
   ],
   "a repeated step": [twice(nothing), /the step "nothing" twice/],
   "a step inside one of the same name": [step("nothing", nothing), /twice/],
-  "one step in two parallel branches": [beside(nothing, nothing), /twice/],
+  "one step in two parallel branches": [inParallel(nothing, nothing), /twice/],
   "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry with Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
@@ -75,11 +78,11 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
   law(`${what} stops the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {
-    const it = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.match((yield* it.job)!.failure!, message)
-    assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
-    yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+    const app = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.match((yield* app.job)!.failure!, message)
+    assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
+    yield* Effect.all([app.interrupt, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
@@ -107,11 +110,11 @@ const expectedOf = (what: string, where: string, message: RegExp): RegExp => {
 for (const [where, inContext] of Object.entries(contexts)) {
   for (const [what, [part, message]] of Object.entries(mistakes))
     law(`${what} in ${where} ends the same way after a replay`, function* () {
-      const it = yield* scenario(() => inContext(part))
-      yield* it.work
-      for (const run of [Effect.asVoid(it.start), Effect.ignoreCause(it.resume)]) {
+      const app = yield* scenario(() => inContext(part))
+      yield* app.work
+      for (const run of [Effect.asVoid(app.start), Effect.ignoreCause(app.resume)]) {
         yield* Effect.andThen(run, aWhile)
-        const end = (yield* it.job)?.failure ?? String(yield* Effect.exit(it.result))
+        const end = (yield* app.job)?.failure ?? String(yield* Effect.exit(app.result))
         assert.match(end, expectedOf(what, where, message))
       }
     })
@@ -119,9 +122,9 @@ for (const [where, inContext] of Object.entries(contexts)) {
   if (where !== "the function")
     for (const [what, part] of Object.entries(onlyInSteps))
       law(`${what} in ${where} counts once, or is refused`, function* () {
-        const it = yield* scenario(() => all(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
-        yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
-        const end = (yield* it.job)?.failure ?? String(yield* Effect.exit(it.result))
+        const app = yield* scenario(() => all(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
+        yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
+        const end = (yield* app.job)?.failure ?? String(yield* Effect.exit(app.result))
         const needsSession = /^a lock|permit|election|leased/.test(what)
         const isAllowed = where === "a plain step" || (where === "a transactional step" && !needsSession)
         assert.match(end, isAllowed ? /^Success/ : /outside a step|inside a transaction/)
@@ -131,10 +134,10 @@ for (const [where, inContext] of Object.entries(contexts)) {
 
 law("a loop that is fixed as its error says charges no iteration twice", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"
-  const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
-  yield* Effect.all([it.work, it.start, aWhile])
+  const app = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
+  yield* Effect.all([app.work, app.start, aWhile])
   nameOf = (i) => (i === 0 ? "charge" : `charge ${i}`)
-  yield* Effect.all([it.resume, it.result])
+  yield* Effect.all([app.resume, app.result])
   assert.deepStrictEqual(log, ["0", "1"])
 })
 
@@ -150,15 +153,15 @@ const insideRetry: Record<string, (index: string, work: Code) => Code> = {
 }
 for (const [what, inner] of Object.entries(insideRetry))
   law(`the error's advice fixes ${what} inside a retry`, function* () {
-    let [isMended, calls] = [false, 0]
+    let [isFixed, calls] = [false, 0]
     const failures = what === "a retry" ? 3 : 2
     const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))
-    const attempt = Activity.CurrentAttempt.use((n) => inner(isMended && n > 1 ? ` ${n}` : "", work))
-    const it = yield* scenario(() => Activity.retry(attempt, { times: 2 }))
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.match((yield* it.job)!.failure!, /twice.*Activity.CurrentAttempt/)
-    isMended = true
-    yield* Effect.all([it.resume, it.result])
+    const attempt = Activity.CurrentAttempt.use((n) => inner(isFixed && n > 1 ? ` ${n}` : "", work))
+    const app = yield* scenario(() => Activity.retry(attempt, { times: 2 }))
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.match((yield* app.job)!.failure!, /twice.*Activity.CurrentAttempt/)
+    isFixed = true
+    yield* Effect.all([app.resume, app.result])
     assert.strictEqual(calls, failures + 1)
   })
 
@@ -166,17 +169,17 @@ law(
   "an unknown id is a defect for a caller, but not in a workflow, whose replay may come after the expiry",
   function* () {
     const other = yield* scenario(() => nothing, { workflow: "Other" })
-    const it = yield* scenario(() => other.workflow.interrupt("a"))
+    const app = yield* scenario(() => other.workflow.interrupt("a"))
     for (const unknown of [other.resume, other.interrupt])
       assert.match(String(yield* Effect.exit(unknown)), /has no execution/)
-    yield* Effect.all([it.work, it.result, it.resume, it.interrupt])
+    yield* Effect.all([app.work, app.result, app.resume, app.interrupt])
   }
 )
 
 law("the log says once that a failed execution waits, and has no advice for jobs", function* ({ log }) {
-  const it = yield* scenario(() => fails, { halts: true })
+  const app = yield* scenario(() => fails, { halts: true })
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
-  yield* Effect.all([Effect.provide(it.work, logger), it.start, aWhile])
+  yield* Effect.all([Effect.provide(app.work, logger), app.start, aWhile])
   assert.lengthOf(log, 1)
   assert.match(log[0]!, /waits to be resumed or interrupted/)
 })
@@ -187,9 +190,9 @@ law("finalizers may share the names of their steps and backoffs", function* ({ l
       "cancel",
       Effect.flatMap(Activity.CurrentAttempt, (n) => (n === 1 ? Effect.fail("busy") : note(`${i}`)))
     ).pipe(Activity.retry({ schedule: Schedule.spaced("2 minutes") }), Effect.orDie)
-  const it = yield* scenario(() =>
+  const app = yield* scenario(() =>
     all(...[1, 2, 3].map((i) => Workflow.withCompensation(Effect.void, () => cancel(i))), fails)
   )
-  yield* Effect.all([it.work, Effect.flip(it.result)])
+  yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["3", "2", "1"])
 })

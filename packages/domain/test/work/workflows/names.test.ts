@@ -8,7 +8,7 @@ import { Activity, DurableDeferred } from "effect/workflow"
 import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, law, type Code } from "./laws.ts"
+import { all, aWhile, inParallel, law, type Code } from "./laws.ts"
 
 const inRace = (wait: Code, i: number) =>
   DurableDeferred.raceAll({
@@ -37,29 +37,29 @@ for (const [where, inContext] of Object.entries(contexts)) {
       let nameOf = (_: number) => "payment"
       const iteration = (i: number) =>
         all(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
-      const it = yield* scenario(() => all(iteration(0), iteration(1)))
-      yield* Effect.all([it.work, it.start, it.send("payment"), aWhile, it.resume, aWhile])
-      assert.match((yield* it.job)!.failure!, /received the signal "payment" already.*add the index/)
+      const app = yield* scenario(() => all(iteration(0), iteration(1)))
+      yield* Effect.all([app.work, app.start, app.send("payment"), aWhile, app.resume, aWhile])
+      assert.match((yield* app.job)!.failure!, /received the signal "payment" already.*add the index/)
       nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
-      yield* Effect.all([it.resume, aWhile])
-      assert.deepStrictEqual([yield* it.state, log], ["suspended", ["book 0"]])
-      yield* Effect.all([it.send("payment 1"), it.result])
+      yield* Effect.all([app.resume, aWhile])
+      assert.deepStrictEqual([yield* app.state, log], ["suspended", ["book 0"]])
+      yield* Effect.all([app.send("payment 1"), app.result])
       assert.deepStrictEqual(log, ["book 0", "book 1"])
     })
 
   law(`parallel branches each get a signal in ${where}, one long after the other`, function* () {
     const late = all(sleep("nap", 5_000), inContext(signal("go"), 1))
-    const it = yield* scenario(() => all(beside(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
-    yield* Effect.all([it.work, it.start, it.send("go"), it.result])
+    const app = yield* scenario(() => all(inParallel(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
+    yield* Effect.all([app.work, app.start, app.send("go"), app.result])
   })
 }
 
 law("a loop may wait for one signal until it has come", function* ({ log, note }) {
   const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
-  const it = yield* scenario(() =>
+  const app = yield* scenario(() =>
     all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
   )
-  yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), it.result])
+  yield* Effect.all([app.work, app.start, aWhile, app.send("cancel"), app.result])
   assert.deepStrictEqual(log, ["day", "cancel"])
 })
 
@@ -70,10 +70,10 @@ for (const [seconds, expected] of [
   law(`two races share one deadline of 10 seconds, and the second signal comes after ${seconds}`, function* ({ does }) {
     const limit = Effect.as(sleep("limit", 10_000), "late")
     const first = all(Effect.raceFirst(signal("a"), limit), does("ask b"))
-    const it = yield* scenario(() => Effect.andThen(first, Effect.raceFirst(signal("b"), limit)))
-    yield* Effect.all([it.work, it.start, Effect.delay(it.send("a"), 5_000)])
-    yield* Effect.delay(it.send("b"), (seconds - 5) * 1_000)
-    assert.strictEqual(yield* it.result, expected)
+    const app = yield* scenario(() => Effect.andThen(first, Effect.raceFirst(signal("b"), limit)))
+    yield* Effect.all([app.work, app.start, Effect.delay(app.send("a"), 5_000)])
+    yield* Effect.delay(app.send("b"), (seconds - 5) * 1_000)
+    assert.strictEqual(yield* app.result, expected)
   })
 
 interface Rewrite {
@@ -113,7 +113,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
   },
   "one deadline in parallel races": (work) => {
     const races = (limit: Code) =>
-      all(beside(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
+      all(inParallel(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
     return {
       refused: races(sleep("limit", 10_000)),
       advice: "fork the wait once",
@@ -124,9 +124,9 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
   "one step in two branches": (work) => {
     const [user, a, b] = [step("user", work("user")), step("a", work("a")), step("b", work("b"))]
     return {
-      refused: beside(all(user, a), all(user, b)),
+      refused: inParallel(all(user, a), all(user, b)),
       advice: "Effect.flatMap(step, rest)",
-      mended: Effect.flatMap(user, () => beside(a, b)),
+      mended: Effect.flatMap(user, () => inParallel(a, b)),
       work: ["user", "a", "b"]
     }
   },
@@ -158,10 +158,10 @@ for (const [what, rewriteOf] of Object.entries(rewrites))
       )
     )
     let code = refused
-    const it = yield* scenario(() => code)
-    yield* Effect.all([it.work, it.start, it.send("hook"), aWhile])
-    assert.include((yield* it.job)!.failure!, advice)
+    const app = yield* scenario(() => code)
+    yield* Effect.all([app.work, app.start, app.send("hook"), aWhile])
+    assert.include((yield* app.job)!.failure!, advice)
     code = mended
-    yield* Effect.all([it.resume, it.result])
+    yield* Effect.all([app.resume, app.result])
     assert.deepStrictEqual(log, work)
   })

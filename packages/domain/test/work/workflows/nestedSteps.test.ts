@@ -12,7 +12,7 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { race, scenario, signal, sleep, step, workflowNamed } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, law } from "./laws.ts"
+import { all, aWhile, inParallel, type Code, law } from "./laws.ts"
 
 const [wallet, invoiced] = [DCounter.make("wallet"), DCounter.make("invoiced")]
 const balances = Effect.all([wallet.get, invoiced.get])
@@ -37,8 +37,8 @@ const debits: Record<string, Code> = {
 for (const [where, outer] of Object.entries({ "a plain step": step, "a transactional step": atomic })) {
   for (const [how, debit] of Object.entries(debits))
     law(`in ${where}, a transactional step that ${how} writes nothing`, function* () {
-      const it = yield* scenario(() => outer("pay", orInvoice(debit)))
-      yield* Effect.all([it.work, it.result])
+      const app = yield* scenario(() => outer("pay", orInvoice(debit)))
+      yield* Effect.all([app.work, app.result])
       assert.deepStrictEqual(yield* balances, [0, 30])
     })
 
@@ -54,8 +54,8 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     })
     const fail = Activity.make({ name: "fail", error: Id, execute: Effect.fail(value) })
     const noteResult = (code: Code) => Effect.flatMap(code, (result) => note(JSON.stringify(result)))
-    const it = yield* scenario(() => outer("outer", all(noteResult(load), noteResult(Effect.flip(fail)))))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => outer("outer", all(noteResult(load), noteResult(Effect.flip(fail)))))
+    yield* Effect.all([app.work, app.result])
     assert.deepStrictEqual(log, ["closed", '{"id":1}', '{"id":1}'])
   })
 
@@ -63,34 +63,34 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     let outages = 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const debit = Effect.suspend(() => (outages-- > 0 ? Effect.fail(away) : wallet.add(-30)))
-    const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))))
+    yield* Effect.all([app.work, app.result])
     assert.deepStrictEqual(yield* balances, [-30, 0])
   })
 
   law(`in ${where}, a step waits for data although a library wraps its Tx.retry in an error`, function* () {
     const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
-    const inOwnFiber = beside(funded, invoiced.get)
+    const inOwnFiber = inParallel(funded, invoiced.get)
     const execute = Effect.catchDefect(inOwnFiber, (cause) => Effect.fail(new Cause.UnknownError(cause)))
-    const it = yield* scenario(() => outer("pay", atomic("outer", step("check", execute))))
-    yield* all(it.work, it.start, aWhile)
-    assert.strictEqual(yield* it.state, "suspended")
-    yield* all(wallet.add(1), it.result)
+    const app = yield* scenario(() => outer("pay", atomic("outer", step("check", execute))))
+    yield* all(app.work, app.start, aWhile)
+    assert.strictEqual(yield* app.state, "suspended")
+    yield* all(wallet.add(1), app.result)
   })
 
   law(`in ${where}, a defect runs no fallback without CaptureDefects`, function* () {
     let debit: Code = Effect.die("bug")
-    const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))), { escapes: true })
-    yield* all(it.work, it.start, aWhile)
+    const app = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))), { escapes: true })
+    yield* all(app.work, app.start, aWhile)
     debit = wallet.add(-30)
-    yield* it.result
+    yield* app.result
     assert.deepStrictEqual(yield* balances, [-30, 0])
   })
 
   law(`in ${where}, steps wait for data, and change one key concurrently`, function* () {
     const debit = Effect.flatMap(wallet.addAndGet(-30), (left) => Tx.check(left >= 0))
-    const it = yield* scenario(() => outer("pay", beside(atomic("a", debit), atomic("b", debit))))
-    yield* Effect.all([it.work, it.start, aWhile, wallet.add(70), it.result])
+    const app = yield* scenario(() => outer("pay", inParallel(atomic("a", debit), atomic("b", debit))))
+    yield* Effect.all([app.work, app.start, aWhile, wallet.add(70), app.result])
     assert.strictEqual(yield* wallet.get, 10)
   })
 }
@@ -102,29 +102,29 @@ for (const [what, work] of Object.entries({
   law(`a transactional step that has waited for data can't compensate ${what}`, function* ({ log, undone }) {
     const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
     let code: Code = atomic("pay", all(funded, orInvoice(undone(work, "refund"))))
-    const it = yield* scenario(() => all(code, Effect.fail("no")))
-    yield* Effect.all([it.work, it.start, aWhile, wallet.add(30), aWhile])
-    assert.match((yield* it.job)!.failure!, /Move withCompensation out/)
+    const app = yield* scenario(() => all(code, Effect.fail("no")))
+    yield* Effect.all([app.work, app.start, aWhile, wallet.add(30), aWhile])
+    assert.match((yield* app.job)!.failure!, /Move withCompensation out/)
     assert.deepStrictEqual(yield* balances, [30, 0])
     code = undone(atomic("pay", work), "refund")
-    yield* Effect.all([it.resume, Effect.flip(it.result)])
+    yield* Effect.all([app.resume, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["refund"])
   })
 
 law("a race in a transactional step never gets an earlier winner", function* () {
   const bill = (i: number) => Effect.tap(atomic(`bill ${i}`, race(Effect.succeed(i))), sleep(`nap ${i}`, 1_500))
-  const it = yield* scenario(() => Effect.all([bill(1), bill(2), race(Effect.succeed(3))]))
-  yield* it.work
-  assert.deepStrictEqual(yield* it.result, [1, 2, 3])
+  const app = yield* scenario(() => Effect.all([bill(1), bill(2), race(Effect.succeed(3))]))
+  yield* app.work
+  assert.deepStrictEqual(yield* app.result, [1, 2, 3])
 })
 
 law("a race in a transaction needs a step around it", function* () {
   const read = Tx.transact(race(wallet.get))
-  const it = yield* scenario(() =>
+  const app = yield* scenario(() =>
     Effect.all([Effect.catchDefect(read, (error) => Effect.succeed(String(error))), step("read", read)])
   )
-  yield* it.work
-  assert.match(String(yield* it.result), /Put the transaction into an Activity,0$/)
+  yield* app.work
+  assert.match(String(yield* app.result), /Put the transaction into an Activity,0$/)
 })
 
 const wrappers: Record<string, (name: string, code: Code) => Code> = {
@@ -145,35 +145,35 @@ for (const [where, wrap] of Object.entries(wrappers))
       let second = "charge"
       const month = (i: number, name: string) =>
         all(wrap(`month ${i}`, all(wait(name), does(`book ${i}`))), sleep(`nap ${i}`, 1_500))
-      const it = yield* scenario(() => all(month(1, "charge"), month(2, second)))
-      yield* Effect.all([it.work, it.start, Effect.sleep(75_000)])
-      assert.include((yield* it.job)?.failure, `the ${kind} "charge" twice`)
+      const app = yield* scenario(() => all(month(1, "charge"), month(2, second)))
+      yield* Effect.all([app.work, app.start, Effect.sleep(75_000)])
+      assert.include((yield* app.job)?.failure, `the ${kind} "charge" twice`)
       assert.deepStrictEqual(log, ["book 1"])
       second = "charge 2"
-      yield* Effect.all([it.resume, it.result])
+      yield* Effect.all([app.resume, app.result])
       assert.deepStrictEqual(log, ["book 1", "book 2"])
     })
 
 law("a name stays used while the step around it is suspended", function* ({ does, log }) {
   const later = all(sleep("nap", 1_500), does("charge"), does("ship"))
-  const it = yield* scenario(() => beside(step("bill", all(does("charge"), signal("go"))), later))
-  yield* Effect.all([it.work, it.start, aWhile])
-  assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
+  const app = yield* scenario(() => inParallel(step("bill", all(does("charge"), signal("go"))), later))
+  yield* Effect.all([app.work, app.start, aWhile])
+  assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
 })
 
 law("a deadline that has lost a race may end inside another branch's race", function* () {
   const limit = sleep("limit", 4_000)
   const first = Effect.raceFirst(limit, sleep("a", 1_500))
-  const it = yield* scenario(() =>
-    all(beside(race(all(sleep("b", 3_000), limit)), all(sleep("c", 1), first)), sleep("rest", 1_500))
+  const app = yield* scenario(() =>
+    all(inParallel(race(all(sleep("b", 3_000), limit)), all(sleep("c", 1), first)), sleep("rest", 1_500))
   )
-  yield* Effect.all([it.work, it.result])
+  yield* Effect.all([app.work, app.result])
 })
 
 law("compensations may share the names of their nested steps across a replay", function* ({ does, log }) {
   const undo = () => Effect.orDie(all(step("undo", does("mail")), sleep("nap", 1_500)))
   const book = (name: string) => Workflow.withCompensation(step(name, Effect.void), undo)
-  const it = yield* scenario(() => all(step("greet", does("mail")), book("a"), book("b"), Effect.fail("no")))
-  yield* Effect.all([it.work, Effect.flip(it.result)])
+  const app = yield* scenario(() => all(step("greet", does("mail")), book("a"), book("b"), Effect.fail("no")))
+  yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["mail", "mail", "mail"])
 })

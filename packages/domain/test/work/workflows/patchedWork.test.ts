@@ -43,10 +43,10 @@ for (const kind of ["child", "item"] as const) {
         const mail = Effect.when(does(`mail ${i}`), patched(`mail ${i}`, { before: { [kind]: `${prefix}bill/${i}` } }))
         return all(isNew ? mail : Effect.void, bill(`bill/${i}`), sleep(`month ${i}`, 10_000))
       }
-      const it = yield* scenario(() => Effect.forEach([1, 2, 3], month, { discard: true }))
-      yield* Effect.all([it.work, it.start, Effect.sleep(15_000)])
+      const app = yield* scenario(() => Effect.forEach([1, 2, 3], month, { discard: true }))
+      yield* Effect.all([app.work, app.start, Effect.sleep(15_000)])
       isNew = true
-      yield* it.result
+      yield* app.result
       assert.deepStrictEqual(log, ["mail 3"])
     })
 
@@ -54,11 +54,11 @@ for (const kind of ["child", "item"] as const) {
     const [pay, ship] = [(yield* others(log, "Payment"))[kind], (yield* others(log, "Shipping"))[kind]]
     let name = "A17"
     const check = Effect.suspend(() => Effect.when(does("check"), patched("check", { before: { [kind]: name } })))
-    const it = yield* scenario(() => all(pay("A17"), check, ship("A17")))
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.include((yield* it.job)!.failure, '"NAME/A17"')
+    const app = yield* scenario(() => all(pay("A17"), check, ship("A17")))
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.include((yield* app.job)!.failure, '"NAME/A17"')
     name = "Shipping/A17"
-    yield* Effect.all([it.resume, it.result])
+    yield* Effect.all([app.resume, app.result])
     assert.deepStrictEqual(log, ["A17", "check", "A17"])
   })
 }
@@ -85,14 +85,14 @@ for (const [what, [before, payout]] of Object.entries(payouts))
   law(`after a rollback, old code does not begin ${what} that follows a taken patch`, function* ({ log, does }) {
     const old = payout(does("pay"), yield* others(log))
     let code = all(approval(before), old)
-    const it = yield* scenario(() => code)
-    yield* Effect.all([it.work, it.start, it.send("verdict 2"), aWhile])
+    const app = yield* scenario(() => code)
+    yield* Effect.all([app.work, app.start, app.send("verdict 2"), aWhile])
     code = old
-    yield* Effect.all([it.send("verdict"), aLongWhile])
+    yield* Effect.all([app.send("verdict"), aLongWhile])
     assert.deepStrictEqual(log, [])
-    assert.include((yield* it.job)!.failure, 'without the patch "verdict"')
+    assert.include((yield* app.job)!.failure, 'without the patch "verdict"')
     code = all(approval(before), old)
-    yield* Effect.all([it.resume, it.result, aWhile])
+    yield* Effect.all([app.resume, app.result, aWhile])
     assert.deepStrictEqual(log, ["pay"])
   })
 
@@ -118,11 +118,11 @@ law("after a stop in a replacement step, old code does not run the replaced step
 /** Runs `first` until it waits, and then `second` with the signal "go". Returns the state of the execution. */
 const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, outcome: "go" | "interrupt" = "go") {
   let code = first
-  const it = yield* scenario(() => code)
-  yield* Effect.all([it.work, it.start, aWhile])
+  const app = yield* scenario(() => code)
+  yield* Effect.all([app.work, app.start, aWhile])
   code = second
-  yield* Effect.all([outcome === "go" ? it.send("go") : it.interrupt, aLongWhile])
-  return yield* it.state
+  yield* Effect.all([outcome === "go" ? app.send("go") : app.interrupt, aLongWhile])
+  return yield* app.state
 })
 
 const mail = (log: Array<string>, before: Next) =>
@@ -137,12 +137,12 @@ law("old code continues if what follows the patch has begun", function* ({ log, 
 law("a skipped patch does not stall old code", function* ({ log, does }) {
   const old = all(does("book"), signal("go"), signal("end"), does("pay"))
   let code = old
-  const it = yield* scenario(() => code)
-  yield* Effect.all([it.work, it.start, aWhile])
+  const app = yield* scenario(() => code)
+  yield* Effect.all([app.work, app.start, aWhile])
   code = all(mail(log, { step: ["book", "pay"] }), old)
-  yield* Effect.all([it.send("go"), aWhile])
+  yield* Effect.all([app.send("go"), aWhile])
   code = old
-  yield* Effect.all([it.send("end"), it.result])
+  yield* Effect.all([app.send("end"), app.result])
   assert.deepStrictEqual(log, ["book", "pay"])
 })
 
@@ -194,9 +194,9 @@ law("an interrupt does not let a step of old code pass the patch", function* ({ 
   const [book, pay] = [undone(does("book"), "cancel"), does("pay")]
   const slowly = step("outer", all(aWhile, pay))
   const next = all(book, patched("check", { before: { step: "pay" } }), step("outer", Effect.never))
-  const [old, it] = [yield* scenario(() => all(book, slowly)), yield* scenario(() => next)]
-  const { stop } = yield* it.work
-  yield* Effect.all([it.start, aWhile, stop, it.interrupt, old.work, aLongWhile])
+  const [old, app] = [yield* scenario(() => all(book, slowly)), yield* scenario(() => next)]
+  const { stop } = yield* app.work
+  yield* Effect.all([app.start, aWhile, stop, app.interrupt, old.work, aLongWhile])
   assert.deepStrictEqual(log, ["book"])
 })
 

@@ -10,7 +10,7 @@ import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, fails, law } from "./laws.ts"
+import { all, aWhile, inParallel, type Code, fails, law } from "./laws.ts"
 
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
 const withVault = Effect.provideService(Vault, { iv: 0 })
@@ -29,23 +29,23 @@ const approval = DurableDeferred.await(approved)
 const salary = (cents: number) => withVault(Salary.execute({ cents }))
 const begin = (cents: number, detached = false) => withVault(Salary.execute({ cents }, { discard: true, detached }))
 
-const payroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: number) => Code, halts = false) {
-  const it = yield* scenario(parent, { halts })
+const startPayroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: number) => Code, halts = false) {
+  const app = yield* scenario(parent, { halts })
   const executionId = yield* Salary.executionId({ cents: 0 })
   const token = DurableDeferred.tokenFromExecutionId(approved, { workflow: Salary, executionId })
   yield* all(
-    it.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))),
-    it.work,
-    it.start,
+    app.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))),
+    app.work,
+    app.start,
     aWhile
   )
   return {
-    ...it,
-    anew: all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile),
-    approve: all(it.call(DurableDeferred.succeed(approved, { token, value: undefined })), aWhile),
-    keep: all(it.call(WeftWorkflow.resume(it.workflow, it.id, { keepPayload: true })), aWhile),
-    removeChild: it.call(WeftWorkflow.remove(Salary, executionId)),
-    isRefused: Effect.map(it.job, (job) => {
+    ...app,
+    anew: all(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, aWhile),
+    approve: all(app.call(DurableDeferred.succeed(approved, { token, value: undefined })), aWhile),
+    keep: all(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), aWhile),
+    removeChild: app.call(WeftWorkflow.remove(Salary, executionId)),
+    isRefused: Effect.map(app.job, (job) => {
       assert.strictEqual(job?.state, "dead")
       assert.match(job!.failure!, new RegExp(`"cents" differs.*step "tax".*weft workflow remove Salary ${executionId}`))
     })
@@ -74,127 +74,130 @@ const starts: Record<string, (cents: number) => Code> = {
 for (const [how, start] of Object.entries(starts))
   law(`a new parent that ${how} a changed child fails until the child is removed`, function* ({ does, log, undone }) {
     let code = start(100_000)
-    const it = yield* payroll(() => code, taxed(log))
+    const app = yield* startPayroll(() => code, taxed(log))
     code = all(
       undone(does("fee"), "refund"),
       Effect.catchCause(start(1_000), () => does("handler"))
     )
-    yield* all(it.anew, it.isRefused, it.resume, aWhile, it.isRefused)
-    yield* all(it.removeChild, it.resume, it.result)
+    yield* all(app.anew, app.isRefused, app.resume, aWhile, app.isRefused)
+    yield* all(app.removeChild, app.resume, app.result)
     assert.deepStrictEqual(log, ["fee", "pay 800"])
   })
 
 for (const [how, start] of Object.entries(starts))
   law(`a new parent that ${how} a changed child continues with keepPayload`, function* ({ log }) {
     let cents = 100
-    const it = yield* payroll(() => start(cents), taxed(log))
+    const app = yield* startPayroll(() => start(cents), taxed(log))
     cents = 200
-    yield* all(it.anew, it.isRefused, it.keep, it.result)
+    yield* all(app.anew, app.isRefused, app.keep, app.result)
     assert.deepStrictEqual(log, ["pay 80"])
   })
 
 law("a refused parent finishes its running step, and can be interrupted", function* ({ log, slow, undone }) {
   let code: Code = salary(100)
-  const it = yield* payroll(() => code, taxed(log))
-  code = beside(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
-  yield* all(it.anew, aWhile, it.isRefused, it.interrupt, Effect.exit(it.result))
+  const app = yield* startPayroll(() => code, taxed(log))
+  code = inParallel(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
+  yield* all(app.anew, aWhile, app.isRefused, app.interrupt, Effect.exit(app.result))
   assert.deepStrictEqual(log, ["fee begins", "fee", "refund"])
 })
 
 for (const advice of ["the old payload", "a removal"])
   law(`a resume with a changed payload is refused, and succeeds with ${advice}`, function* ({ log }) {
     let cents = 100
-    const it = yield* payroll(() => salary(cents), taxed(log), true)
-    assert.include((yield* Effect.flip(it.removeChild)).message, "has not ended")
+    const app = yield* startPayroll(() => salary(cents), taxed(log), true)
+    assert.include((yield* Effect.flip(app.removeChild)).message, "has not ended")
     cents = 200
-    yield* all(it.resume, aWhile, it.isRefused)
-    if (advice === "a removal") yield* it.removeChild
+    yield* all(app.resume, aWhile, app.isRefused)
+    if (advice === "a removal") yield* app.removeChild
     else cents = 100
-    yield* all(it.resume, it.result)
+    yield* all(app.resume, app.result)
     assert.deepStrictEqual(log, [`pay ${cents * 0.8}`])
   })
 
 law("a stopped child with a finished step refuses a detached start with a new payload", function* ({ does }) {
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), begin(2, true)),
     () => all(does("tax"), approval)
   )
-  yield* all(Effect.flip(it.removeChild), aWhile, it.isRefused)
+  yield* all(Effect.flip(app.removeChild), aWhile, app.isRefused)
 })
 
 for (const by of ["its parent", "itself"])
   for (const second of [100, 90_000])
-    law(`a child undone by ${by} keeps its signal only for the same payload: 100, ${second}`, function* ({ does, log, undone }) {
-      let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
-      const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
-      const it = yield* payroll(
-        () => undoing("its parent", salary(cents)),
-        (amount) => all(approval, undoing("itself", does(`pay ${amount}`)))
-      )
-      yield* it.approve
-      cents = second
-      rest = Effect.void
-      yield* it.anew
-      assert.lengthOf(log, second === 100 ? 3 : 2)
-      yield* all(it.approve, it.result)
-      assert.deepStrictEqual(log, ["pay 100", "refund", `pay ${second}`])
-    })
+    law(
+      `a child undone by ${by} keeps its signal only for the same payload: 100, ${second}`,
+      function* ({ does, log, undone }) {
+        let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
+        const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
+        const app = yield* startPayroll(
+          () => undoing("its parent", salary(cents)),
+          (amount) => all(approval, undoing("itself", does(`pay ${amount}`)))
+        )
+        yield* app.approve
+        cents = second
+        rest = Effect.void
+        yield* app.anew
+        assert.lengthOf(log, second === 100 ? 3 : 2)
+        yield* all(app.approve, app.result)
+        assert.deepStrictEqual(log, ["pay 100", "refund", `pay ${second}`])
+      }
+    )
 
 law("a stopped child that has only waited accepts a new payload, and drops old signals", function* ({ does, log }) {
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
     (cents) => all(sleep("nap", 10), approval, does(`pay ${cents}`))
   )
-  yield* it.approve
+  yield* app.approve
   assert.deepStrictEqual(log, [])
-  yield* all(it.approve, it.result)
+  yield* all(app.approve, app.result)
   assert.deepStrictEqual(log, ["pay 2"])
 })
 
 law("a compensated child drops its results, even if aborted before its next run", function* ({ log, note, undone }) {
   let code = all(undone(salary(100), "refund"), Effect.fail("no"))
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => code,
     (cents) => step("pay", note(`pay ${cents}`))
   )
   const [runs, id] = [executions.queue("Salary"), yield* Salary.executionId({ cents: 0 })]
   code = salary(200)
-  yield* all(runs.pause, it.anew, inspect.stop(inspect.of(executions, "Salary"), id, "abort"), aWhile)
-  yield* all(runs.resume, it.anew)
+  yield* all(runs.pause, app.anew, inspect.stop(inspect.of(executions, "Salary"), id, "abort"), aWhile)
+  yield* all(runs.resume, app.anew)
   assert.deepStrictEqual(log, ["pay 100", "refund", "pay 200"])
 })
 
 law("a running or successful child ignores a changed payload", function* ({ does, log }) {
   let code = all(begin(1), salary(2))
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => code,
     (cents) => all(approval, does(`pay ${cents}`))
   )
-  yield* it.approve
+  yield* app.approve
   code = salary(3)
-  yield* all(it.anew, it.result)
+  yield* all(app.anew, app.result)
   assert.deepStrictEqual(log, ["pay 1"])
 })
 
 law("keepPayload has no effect on a child that was removed after the refusal", function* ({ log }) {
   let cents = 100
-  const it = yield* payroll(() => salary(cents), taxed(log))
+  const app = yield* startPayroll(() => salary(cents), taxed(log))
   cents = 200
-  yield* all(it.anew, it.isRefused, it.removeChild, it.keep, it.result)
+  yield* all(app.anew, app.isRefused, app.removeChild, app.keep, app.result)
   assert.deepStrictEqual(log, ["pay 160"])
 })
 
 law("keepPayload applies to only one resume", function* () {
   let cents = 100
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => salary(cents),
     () => step("tax", Effect.fail("no")),
     true
   )
   cents = 200
-  yield* all(it.resume, aWhile, it.isRefused, it.keep)
-  assert.include((yield* it.job)?.failure, 'The child "Salary" has failed')
-  yield* all(it.resume, aWhile, it.isRefused)
+  yield* all(app.resume, aWhile, app.isRefused, app.keep)
+  assert.include((yield* app.job)?.failure, 'The child "Salary" has failed')
+  yield* all(app.resume, aWhile, app.isRefused)
 })
 
 law("keepPayload covers only payloads that differ in the reported fields", function* ({ does, log }) {
@@ -203,14 +206,14 @@ law("keepPayload covers only payloads that differ in the reported fields", funct
   const Ship = Workflow.make("Ship", { payload, error: Schema.Any, idempotencyKey: ({ key }) => key })
   let [cents, carrier]: [number, Code] = [1, Effect.fail("down")]
   const ship = (key: string, cents: number) => Effect.ignore(Ship.execute({ key, cents }))
-  const it = yield* scenario(() => beside(ship("x", 1), ship("y", 1), ship("z", cents)))
+  const app = yield* scenario(() => inParallel(ship("x", 1), ship("y", 1), ship("z", cents)))
   const children = Ship.toLayer(({ cents, key }) =>
     all(does(`charge ${key}`), step("ship", carrier), does(`${key} ${cents}`))
   )
-  const anew = all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile)
-  const keep = all(it.call(WeftWorkflow.resume(it.workflow, it.id, { keepPayload: true })), aWhile)
-  const failure = Effect.map(it.job, (job) => job?.failure)
-  yield* all(it.call(Layer.build(children)), it.work, it.result)
+  const anew = all(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, aWhile)
+  const keep = all(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), aWhile)
+  const failure = Effect.map(app.job, (job) => job?.failure)
+  yield* all(app.call(Layer.build(children)), app.work, app.result)
   ;[cents, carrier] = [2, Effect.void]
   yield* anew
   assert.match((yield* failure)!, /: "requestedAt" differs.*--keep-payload \(keepPayload\)/)
@@ -222,13 +225,13 @@ law("keepPayload covers only payloads that differ in the reported fields", funct
 law("a refusal that lists many steps is shortened without losing its advice", function* ({ does }) {
   const reserve = Effect.forEach(["the stock", "the truck", "the driver"], (what) => does(`reserve ${what}`))
   let cents = 100
-  const it = yield* payroll(
+  const app = yield* startPayroll(
     () => salary(cents),
     () => all(reserve, does("charge the card"), fails)
   )
   cents = 200
-  yield* it.anew
-  assert.match((yield* it.job)!.failure!, /"cents" differs.*\.\.\..*keepPayload.*remove Salary.*old idempotency keys/)
+  yield* app.anew
+  assert.match((yield* app.job)!.failure!, /"cents" differs.*\.\.\..*keepPayload.*remove Salary.*old idempotency keys/)
 })
 
 const amounts = new WeakMap<object, number>()
@@ -249,7 +252,7 @@ class Money {
   }
 }
 
-const asMoney = SchemaTransformation.transform({ decode: (it: number) => new Money(it), encode: (it) => it.cents })
+const asMoney = SchemaTransformation.transform({ decode: (n: number) => new Money(n), encode: (money) => money.cents })
 const MoneyFromInt = Schema.Int.pipe(Schema.decodeTo(Schema.instanceOf(Money), asMoney))
 
 law("one field of a payload may contain both encrypted data and a class", function* () {

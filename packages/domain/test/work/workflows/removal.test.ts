@@ -13,31 +13,31 @@ const Law = workflowNamed("Law")
 const child = (key: string) => Law.execute({ key })
 
 /** Runs a workflow whose body depends on its key. The key "a" is the root. */
-const family = Effect.fnUntraced(function* (bodies: Record<string, () => Code>) {
-  const it = yield* scenario((key) => bodies[key]!())
-  yield* it.work
+const startWorkflows = Effect.fnUntraced(function* (bodies: Record<string, () => Code>) {
+  const app = yield* scenario((key) => bodies[key]!())
+  yield* app.work
   const remove = (key: string) =>
-    it.call(Effect.flatMap(Law.executionId({ key }), (id) => WeftWorkflow.remove(Law, id)))
-  return { ...it, remove, anew: all(remove("a"), Effect.exit(it.result)) }
+    app.call(Effect.flatMap(Law.executionId({ key }), (id) => WeftWorkflow.remove(Law, id)))
+  return { ...app, remove, anew: all(remove("a"), Effect.exit(app.result)) }
 })
 
 law("after a removal, children and their children repeat only what has failed", function* ({ does, log }) {
   let account: Code = Effect.fail("no account")
-  const it = yield* family({
+  const app = yield* startWorkflows({
     a: () => all(child("ada"), child("team")),
     ada: () => does("ada"),
     team: () => all(does("fee"), child("bob"), step("account", account), does("cyd")),
     bob: () => does("bob")
   })
-  yield* all(Effect.flip(it.result), it.anew)
+  yield* all(Effect.flip(app.result), app.anew)
   account = Effect.void
-  yield* all(it.anew, it.result, it.anew, it.result)
+  yield* all(app.anew, app.result, app.anew, app.result)
   assert.deepStrictEqual(log, ["ada", "fee", "bob", "cyd"])
 })
 
 law("a child runs again if the removed parent has compensated it, and only then", function* ({ does, log }) {
   let rest: Code = Effect.void
-  const it = yield* family({
+  const app = yield* startWorkflows({
     a: () =>
       all(
         Workflow.withCompensation(child("ada"), () => does("refund")),
@@ -45,12 +45,12 @@ law("a child runs again if the removed parent has compensated it, and only then"
       ),
     ada: () => does("pay")
   })
-  yield* it.result
+  yield* app.result
   rest = fails
-  yield* it.anew
+  yield* app.anew
   assert.deepStrictEqual(log, ["pay", "refund"])
   rest = Effect.void
-  yield* all(it.anew, it.anew)
+  yield* all(app.anew, app.anew)
   assert.deepStrictEqual(log, ["pay", "refund", "pay"])
 })
 
@@ -60,7 +60,7 @@ for (const keys of [
 ])
   law(`a compensated child's children run again after removing ${keys.join(", ")}`, function* ({ does, log }) {
     let rest: Code = fails
-    const it = yield* family({
+    const app = yield* startWorkflows({
       a: () =>
         all(
           Workflow.withCompensation(child("team"), () => does("refund")),
@@ -69,14 +69,14 @@ for (const keys of [
       team: () => child("bob"),
       bob: () => does("pay")
     })
-    yield* all(Effect.flip(it.result), Effect.forEach(keys, it.remove))
+    yield* all(Effect.flip(app.result), Effect.forEach(keys, app.remove))
     rest = Effect.void
-    yield* it.result
+    yield* app.result
     assert.deepStrictEqual(log, ["pay", "refund", "pay"])
   })
 
 law("an interrupted removal still records which child was compensated", function* ({ does, log }) {
-  const it = yield* family({
+  const app = yield* startWorkflows({
     a: () =>
       all(
         Workflow.withCompensation(child("ada"), () => does("refund")),
@@ -84,48 +84,48 @@ law("an interrupted removal still records which child was compensated", function
       ),
     ada: () => does("pay")
   })
-  yield* Effect.flip(it.result)
-  const ref = ["Law", it.id] as const
+  yield* Effect.flip(app.result)
+  const ref = ["Law", app.id] as const
   const { result } = yield* executions.find(ref)
   const rest = yield* executions.journal.entries({ prefix: [...ref, "owned"] })
-  yield* it.remove("a")
+  yield* app.remove("a")
   for (const [key, entry] of rest) yield* executions.journal.set(key, entry)
-  yield* all(executions.results.set(ref, result!), executions.ended.set(["Law", result!.at, it.id], "failure"))
-  yield* it.anew
+  yield* all(executions.results.set(ref, result!), executions.ended.set(["Law", result!.at, app.id], "failure"))
+  yield* app.anew
   assert.deepStrictEqual(log, ["pay", "refund", "pay", "refund"])
 })
 
 law("a child can be removed only after all its ancestors have ended", function* ({ does, log }) {
-  const it = yield* family({
+  const app = yield* startWorkflows({
     a: () => all(child("team"), signal("go")),
     team: () => child("bob"),
     bob: () => does("pay")
   })
-  yield* all(it.start, aWhile)
+  yield* all(app.start, aWhile)
   for (const key of ["team", "bob"])
-    assert.include((yield* Effect.flip(it.remove(key))).message, `belongs to execution ${it.id} of workflow "Law"`)
-  yield* all(it.send("go"), it.result)
-  assert.isTrue(yield* it.remove("bob"))
-  yield* it.call(child("bob"))
+    assert.include((yield* Effect.flip(app.remove(key))).message, `belongs to execution ${app.id} of workflow "Law"`)
+  yield* all(app.send("go"), app.result)
+  assert.isTrue(yield* app.remove("bob"))
+  yield* app.call(child("bob"))
   assert.deepStrictEqual(log, ["pay", "pay"])
 })
 
 law("a failed grandchild that was removed starts anew, and its parent repeats nothing", function* ({ does, log }) {
   let account: Code = Effect.fail("no account")
-  const it = yield* family({
+  const app = yield* startWorkflows({
     a: () => child("team"),
     team: () => all(does("fee"), child("bob")),
     bob: () => all(does("check"), step("account", account))
   })
-  yield* Effect.flip(it.result)
+  yield* Effect.flip(app.result)
   account = Effect.void
-  yield* all(it.remove("bob"), it.anew, it.result)
+  yield* all(app.remove("bob"), app.anew, app.result)
   assert.deepStrictEqual(log, ["fee", "check", "check"])
 })
 
 law("the removal of a parent leaves a child that another parent owns", function* ({ does }) {
-  const it = yield* family({ a: () => child("ada"), b: () => child("ada"), ada: () => does("pay") })
+  const app = yield* startWorkflows({ a: () => child("ada"), b: () => child("ada"), ada: () => does("pay") })
   const parents = executions.parents(["Law", yield* Law.executionId({ key: "ada" })])
-  yield* all(it.result, it.call(child("b")), it.remove("b"))
-  assert.deepStrictEqual(yield* parents, { all: [["Law", it.id]], owner: ["Law", it.id] })
+  yield* all(app.result, app.call(child("b")), app.remove("b"))
+  assert.deepStrictEqual(yield* parents, { all: [["Law", app.id]], owner: ["Law", app.id] })
 })

@@ -7,7 +7,7 @@ import { Duration, Effect, Schedule } from "effect"
 import { Activity, DurableClock } from "effect/workflow"
 import { isFullScale } from "../../../testing/scale.ts"
 import { executions, scenario, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, fails, law, millisOf } from "./laws.ts"
+import { all, aWhile, inParallel, type Code, fails, law, millisOf } from "./laws.ts"
 
 const [count, concurrency] = isFullScale ? [10_000, undefined] : [6, 3]
 
@@ -21,21 +21,21 @@ const waits = [
 
 for (const [what, total, wait] of waits)
   law(`${total} executions that ${what} delay neither a new one nor a stop`, function* () {
-    const it = yield* scenario((key) => (key === "a" ? Effect.void : wait), { concurrency, grace: undefined })
-    const { stop } = yield* it.work
-    const start = (_: unknown, i: number) => it.call(it.workflow.execute({ key: `${i}` }, { discard: true }))
+    const app = yield* scenario((key) => (key === "a" ? Effect.void : wait), { concurrency, grace: undefined })
+    const { stop } = yield* app.work
+    const start = (_: unknown, i: number) => app.call(app.workflow.execute({ key: `${i}` }, { discard: true }))
     yield* Effect.forEach(Array.from({ length: total }), start, { concurrency: 100 })
     const haveBegun = Effect.map(executions.queue("Law").counts, ({ waiting }) => waiting === 0)
     yield* Effect.repeat(Effect.delay(haveBegun, 500), { until: (all) => all, times: 40 })
-    assert.isBelow(yield* millisOf(it.result), 1_000)
+    assert.isBelow(yield* millisOf(app.result), 1_000)
     assert.isBelow(yield* millisOf(stop), 1_000)
   })
 
 law("a user's InMemoryThreshold keeps a sleep in its worker", function* () {
-  const it = yield* scenario(() => sleep("nap", 30_000))
-  yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
-  yield* Effect.all([it.start, aWhile])
-  assert.strictEqual((yield* it.job)?.state, "active")
+  const app = yield* scenario(() => sleep("nap", 30_000))
+  yield* Effect.provideService(app.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
+  yield* Effect.all([app.start, aWhile])
+  assert.strictEqual((yield* app.job)?.state, "active")
 })
 
 const receipt = step(
@@ -49,31 +49,31 @@ const pauses: Record<string, Code> = {
   "uses one name for all its pauses": all(sleep("pause", 600), sleep("pause", 600)),
   "pauses for 600 ms": sleep("pause", 600),
   "pauses for a minute": sleep("pause", 60_000),
-  "pauses in two branches of an inner step": step("inner", beside(sleep("left", 5_000), sleep("right", 9_000)))
+  "pauses in two branches of an inner step": step("inner", inParallel(sleep("left", 5_000), sleep("right", 9_000)))
 }
 for (const [what, pause] of Object.entries(pauses))
   law(`a step that ${what} runs once`, function* ({ log, note }) {
-    const it = yield* scenario(() => all(sleep("before", 600), step("pay", all(note("transfer"), pause))))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => all(sleep("before", 600), step("pay", all(note("transfer"), pause))))
+    yield* Effect.all([app.work, app.result])
     assert.deepStrictEqual(log, ["transfer"])
   })
 
 law("two steps may share a helper that pauses, also across a replay", function* () {
   const poll = (name: string) => step(name, sleep("pause", 5_000))
-  const it = yield* scenario(() => all(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
-  yield* it.work
-  assert.isAtLeast(yield* millisOf(it.result), 115_000)
+  const app = yield* scenario(() => all(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
+  yield* app.work
+  assert.isAtLeast(yield* millisOf(app.result), 115_000)
 })
 
 law("an InMemoryThreshold of two minutes keeps a step's sleep of 61 s out of the journal", function* () {
-  const it = yield* scenario(() => step("pay", sleep("pause", 61_000)))
-  yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(2))
-  yield* it.result
-  assert.isUndefined(yield* executions.entry(["Law", it.id], "clock", "DurableClock/pause"))
+  const app = yield* scenario(() => step("pay", sleep("pause", 61_000)))
+  yield* Effect.provideService(app.work, DurableClock.InMemoryThreshold, Duration.minutes(2))
+  yield* app.result
+  assert.isUndefined(yield* executions.entry(["Law", app.id], "clock", "DurableClock/pause"))
 })
 
 law("no simulated time passes while Effect hashes an id", function* () {
-  const it = yield* scenario(() => Effect.void)
+  const app = yield* scenario(() => Effect.void)
   yield* Effect.forkScoped(Effect.forever(Effect.sleep(100)))
-  assert.isBelow(yield* millisOf(Effect.replicateEffect(it.workflow.executionId({ key: "a" }), 100)), 50)
+  assert.isBelow(yield* millisOf(Effect.replicateEffect(app.workflow.executionId({ key: "a" }), 100)), 50)
 })

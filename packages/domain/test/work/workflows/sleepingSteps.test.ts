@@ -11,7 +11,7 @@ import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, type Code, fails, law, millisOf } from "./laws.ts"
+import { all, asChild, aWhile, inParallel, type Code, fails, law, millisOf } from "./laws.ts"
 
 const hour = 3_600_000
 const nap = sleep("nap", 61_000)
@@ -33,21 +33,27 @@ const waits: Record<string, readonly [Code, transfers: number]> = {
 for (const [what, [wait, transfers]] of Object.entries(waits))
   law(`a step that ${what} runs ${transfers === 1 ? "once" : "again, with one warning"}`, function* ({ log, note }) {
     const warnings: Array<string> = []
-    const it = yield* scenario(() => step("pay", all(note("transfer"), wait)))
-    yield* Effect.all([Effect.provide(it.work, logInto(warnings)), it.result])
+    const app = yield* scenario(() => step("pay", all(note("transfer"), wait)))
+    yield* Effect.all([Effect.provide(app.work, logInto(warnings)), app.result])
     assert.deepStrictEqual([log.length, warnings.length], [transfers, transfers === 1 ? 0 : 1])
     for (const warning of warnings) assert.match(warning, /suspends inside the step "pay".*repeat its calls/)
   })
 
 /** Starts `code`. While it sleeps, another execution takes the worker's only slot for 100 seconds. */
 const inFullWorker = Effect.fnUntraced(function* (code: Code, options?: Parameters<typeof scenario>[1]) {
-  const it = yield* scenario((key) => (key === "a" ? code : step("slow", Effect.sleep(100_000))), {
+  const app = yield* scenario((key) => (key === "a" ? code : step("slow", Effect.sleep(100_000))), {
     concurrency: 1,
     ...options
   })
-  yield* Effect.all([it.work, it.start, aWhile, it.call(it.workflow.execute({ key: "b" }, { discard: true })), aWhile])
-  yield* it.work
-  return it
+  yield* Effect.all([
+    app.work,
+    app.start,
+    aWhile,
+    app.call(app.workflow.execute({ key: "b" }, { discard: true })),
+    aWhile
+  ])
+  yield* app.work
+  return app
 })
 
 for (const [what, limits] of Object.entries({
@@ -56,10 +62,10 @@ for (const [what, limits] of Object.entries({
   "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
 }))
   law(`with ${what}, a sleeping step lends its slot, and waits for one in its own worker`, function* ({ log, note }) {
-    const it = yield* inFullWorker(step("pay", all(note("transfer"), nap, note("done"))), limits)
+    const app = yield* inFullWorker(step("pay", all(note("transfer"), nap, note("done"))), limits)
     yield* Effect.sleep(90_000)
     assert.deepStrictEqual(log, ["transfer"])
-    yield* it.result
+    yield* app.result
     assert.deepStrictEqual(log, ["transfer", "done"])
   })
 
@@ -68,51 +74,51 @@ for (const seconds of [10, 70])
     `an interrupt after ${seconds} s reaches a sleeping step in a full worker`,
     function* ({ does, log, note, undone }) {
       const pay = step("pay", all(note("transfer"), nap, sleep("long", hour)))
-      const it = yield* inFullWorker(all(undone(does("book"), "cancel"), pay), { maxActive: 5 })
-      yield* Effect.all([Effect.sleep(seconds * 1_000), it.interrupt, Effect.sleep("5 seconds")])
-      assert.deepStrictEqual([yield* it.state, log], ["ended", ["book", "transfer", "cancel"]])
+      const app = yield* inFullWorker(all(undone(does("book"), "cancel"), pay), { maxActive: 5 })
+      yield* Effect.all([Effect.sleep(seconds * 1_000), app.interrupt, Effect.sleep("5 seconds")])
+      assert.deepStrictEqual([yield* app.state, log], ["ended", ["book", "transfer", "cancel"]])
     }
   )
 
 law("an interrupt in a full worker repeats no sleeping step that must finish", function* ({ does, log, note }) {
   const pay = Effect.uninterruptible(step("pay", all(note("transfer"), nap)))
-  const it = yield* inFullWorker(beside(pay, Effect.ensuring(signal("go"), does("cleanup"))))
-  yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+  const app = yield* inFullWorker(inParallel(pay, Effect.ensuring(signal("go"), does("cleanup"))))
+  yield* Effect.all([app.interrupt, Effect.exit(app.result)])
   assert.deepStrictEqual(log, ["transfer", "cleanup"])
 })
 
 law("pausing the queue delays a sleeping step, and does not rerun it", function* ({ log, note }) {
-  const it = yield* scenario(() => step("pay", all(note("transfer"), nap, note("done"))))
-  yield* Effect.all([it.work, it.start, aWhile, queue.pause, Effect.sleep(70_000)])
+  const app = yield* scenario(() => step("pay", all(note("transfer"), nap, note("done"))))
+  yield* Effect.all([app.work, app.start, aWhile, queue.pause, Effect.sleep(70_000)])
   assert.deepStrictEqual(log, ["transfer"])
-  yield* Effect.all([queue.resume, it.result])
+  yield* Effect.all([queue.resume, app.result])
   assert.deepStrictEqual(log, ["transfer", "done"])
 })
 
 law("a sleeping step does not delay a shutdown, and keeps its wake-up time", function* ({ log, note }) {
-  const it = yield* scenario(() => step("pay", all(note("transfer"), nap)), { grace: undefined })
-  const { stop } = yield* Effect.provide(it.work, logInto(log))
-  yield* Effect.all([it.start, Effect.sleep(40_000)])
+  const app = yield* scenario(() => step("pay", all(note("transfer"), nap)), { grace: undefined })
+  const { stop } = yield* Effect.provide(app.work, logInto(log))
+  yield* Effect.all([app.start, Effect.sleep(40_000)])
   assert.isBelow(yield* millisOf(stop), 1_000)
-  assert.closeTo(yield* millisOf(Effect.andThen(it.work, it.result)), 21_000, 1_000)
+  assert.closeTo(yield* millisOf(Effect.andThen(app.work, app.result)), 21_000, 1_000)
   assert.deepStrictEqual(log, ["transfer", "transfer"])
 })
 
 law("a sleep of more than a minute is refused under a lock, and in a transaction", function* ({ log }) {
   let code: Code = step("pay", Lock.write("/a").withLock(nap))
-  const it = yield* scenario(() => code)
-  yield* Effect.all([Effect.provide(it.work, logInto(log)), it.start, aWhile])
-  assert.include((yield* it.job)?.failure, "which has taken")
+  const app = yield* scenario(() => code)
+  yield* Effect.all([Effect.provide(app.work, logInto(log)), app.start, aWhile])
+  assert.include((yield* app.job)?.failure, "which has taken")
   assert.notInclude(log.join(), "suspends inside")
   code = transactional("pay", nap)
-  assert.include(String(yield* Effect.exit(Effect.andThen(it.resume, it.result))), "can't wait for the sleep")
+  assert.include(String(yield* Effect.exit(Effect.andThen(app.resume, app.result))), "can't wait for the sleep")
 })
 
-const found = inspect.of(executions, "Law")
+const inspected = inspect.of(executions, "Law")
 const soon = sleep("soon", 2_000)
 
 const outcomes: Record<string, (room: Code) => Code> = {
-  "a concurrent failure": (room) => beside(room, all(soon, fails)),
+  "a concurrent failure": (room) => inParallel(room, all(soon, fails)),
   "a deadline": (room) => all(Effect.raceFirst(room, soon), fails),
   "an interrupt": (room) => all(room, signal("never"))
 }
@@ -120,30 +126,45 @@ for (const [what, around] of Object.entries(outcomes))
   for (const millis of [61_000, hour + 1])
     law(`${what} waits for a step with a compensation that sleeps for ${millis} ms`, function* ({ log, note, undone }) {
       const book = step("book", all(note("book"), step("poll", sleep("nap", millis)), note("booked")))
-      const it = yield* scenario(() => around(undone(book, "cancel")))
-      yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, aWhile)
-      const { state, waitsFor } = Option.getOrThrow(yield* it.call(WeftWorkflow.get(it.workflow, it.id)))
+      const app = yield* scenario(() => around(undone(book, "cancel")))
+      yield* all(app.work, app.start, aWhile, what === "an interrupt" ? app.interrupt : Effect.void, aWhile)
+      const { state, waitsFor } = Option.getOrThrow(yield* app.call(WeftWorkflow.get(app.workflow, app.id)))
       assert.strictEqual(state, millis > hour ? "suspended" : "running")
       assert.deepStrictEqual(waitsFor?.[0], { kind: "step", name: "book" })
-      yield* Effect.exit(it.result)
+      yield* Effect.exit(app.result)
       assert.deepStrictEqual(log, [...(millis > hour ? ["book", "book"] : []), "book", "booked", "cancel"])
     })
 
 for (const [what, around] of Object.entries(outcomes))
   law(`after ${what}, a retry around a sleeping step starts no further attempt`, function* ({ log, note, undone }) {
     const book = step("book", all(note("book"), nap, note("refused"), Effect.fail("full")))
-    const it = yield* scenario(() => around(undone(Activity.retry(book, { times: 3 }), "cancel")))
-    yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.exit(it.result))
+    const app = yield* scenario(() => around(undone(Activity.retry(book, { times: 3 }), "cancel")))
+    yield* all(
+      app.work,
+      app.start,
+      aWhile,
+      what === "an interrupt" ? app.interrupt : Effect.void,
+      Effect.exit(app.result)
+    )
     assert.deepStrictEqual(log, ["book", "refused"])
   })
 
 for (const [what, around] of Object.entries(outcomes))
-  law(`after ${what}, a compensable step finishes when its wait for a signal times out`, function* ({ log, note, undone }) {
-    const book = step("book", all(Effect.raceFirst(signal("confirmed"), nap), note("booked")))
-    const it = yield* scenario(() => around(undone(book, "cancel")))
-    yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.sleep(70_000))
-    assert.deepStrictEqual([yield* it.state, log], ["ended", ["booked", "cancel"]])
-  })
+  law(
+    `after ${what}, a compensable step finishes when its wait for a signal times out`,
+    function* ({ log, note, undone }) {
+      const book = step("book", all(Effect.raceFirst(signal("confirmed"), nap), note("booked")))
+      const app = yield* scenario(() => around(undone(book, "cancel")))
+      yield* all(
+        app.work,
+        app.start,
+        aWhile,
+        what === "an interrupt" ? app.interrupt : Effect.void,
+        Effect.sleep(70_000)
+      )
+      assert.deepStrictEqual([yield* app.state, log], ["ended", ["booked", "cancel"]])
+    }
+  )
 
 const slowly = step("book", Effect.sleep(50_000))
 const limited = Effect.raceFirst(signal("go"), sleep("limit", hour))
@@ -156,18 +177,19 @@ const lastSteps: Record<string, readonly [book: Code, around: (room: Code) => Co
 }
 for (const [what, [book, around, isUndone]] of Object.entries(lastSteps))
   law(`an interrupt is ${isUndone ? "in time" : "too late"} for a last step that ${what}`, function* ({ log, undone }) {
-    const it = yield* scenario(() => around(undone(book, "cancel")))
-    yield* all(it.work, it.start, it.send("early"), aWhile, it.interrupt, aWhile, it.send("go"))
-    const exit = yield* Effect.exit(it.result)
+    const app = yield* scenario(() => around(undone(book, "cancel")))
+    yield* all(app.work, app.start, app.send("early"), aWhile, app.interrupt, aWhile, app.send("go"))
+    const exit = yield* Effect.exit(app.result)
     assert.deepStrictEqual([Exit.isFailure(exit), log], [isUndone, isUndone ? ["cancel"] : []])
   })
 
 for (const how of ["interruptUnsafe", "force"])
   law(`${how} does not wait for a sleeping step, and reports it as uncompensated`, function* ({ undone }) {
-    const it = yield* scenario(() => undone(step("book", nap), "cancel"))
-    const end = how === "force" ? inspect.stop(found, it.id, "abort") : it.engine.interruptUnsafe(it.workflow, it.id)
-    yield* all(it.work, it.start, aWhile, it.interrupt, aWhile, end, Effect.sleep("20 seconds"))
-    assert.deepInclude(yield* inspect.show(found, it.id), { state: "ended", owed: ['the step "book"'] })
+    const app = yield* scenario(() => undone(step("book", nap), "cancel"))
+    const end =
+      how === "force" ? inspect.stop(inspected, app.id, "abort") : app.engine.interruptUnsafe(app.workflow, app.id)
+    yield* all(app.work, app.start, aWhile, app.interrupt, aWhile, end, Effect.sleep("20 seconds"))
+    assert.deepInclude(yield* inspect.show(inspected, app.id), { state: "ended", owed: ['the step "book"'] })
   })
 
 for (const [what, wait] of Object.entries<Code>({
@@ -177,32 +199,32 @@ for (const [what, wait] of Object.entries<Code>({
 }))
   law(`a step with a compensation that ${what} delays no interrupt, and is reported`, function* (tools) {
     const { does, log, undone } = tools
-    const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(step("book", wait), "cancel")))
-    yield* all(it.work, it.start, aWhile, it.interrupt, aWhile)
-    assert.include((yield* it.job)?.failure, `can't undo the step "book"`)
+    const app = yield* scenario(() => all(undone(does("charge"), "refund"), undone(step("book", wait), "cancel")))
+    yield* all(app.work, app.start, aWhile, app.interrupt, aWhile)
+    assert.include((yield* app.job)?.failure, `can't undo the step "book"`)
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
 law("one interrupt ends an execution that repeats a step name while a step sleeps", function* ({ does, log, undone }) {
-  const it = yield* scenario(() => beside(undone(step("book", nap), "cancel"), all(does("twice"), does("twice"))))
-  yield* all(it.work, it.start, aWhile, it.interrupt)
+  const app = yield* scenario(() => inParallel(undone(step("book", nap), "cancel"), all(does("twice"), does("twice"))))
+  yield* all(app.work, app.start, aWhile, app.interrupt)
   yield* Effect.sleep(70_000)
-  assert.deepStrictEqual([yield* it.state, log], ["ended", ["twice", "cancel"]])
+  assert.deepStrictEqual([yield* app.state, log], ["ended", ["twice", "cancel"]])
 })
 
 law("a step that an interrupt waits for does not restart its stopped child", function* ({ does, log, undone }) {
   const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("never")), { workflow: "Child" })
   const book = step("book", Effect.raceFirst(asChild(child), nap))
-  const it = yield* scenario(() => all(undone(book, "cancel"), signal("never")))
-  yield* all(it.work, child.work, it.start, aWhile, it.interrupt, Effect.sleep(70_000))
-  assert.deepStrictEqual([yield* it.state, log], ["ended", ["pack", "unpack", "cancel"]])
+  const app = yield* scenario(() => all(undone(book, "cancel"), signal("never")))
+  yield* all(app.work, child.work, app.start, aWhile, app.interrupt, Effect.sleep(70_000))
+  assert.deepStrictEqual([yield* app.state, log], ["ended", ["pack", "unpack", "cancel"]])
   assert.strictEqual((yield* executions.entry(["Child", child.id], "generation"))?.value, undefined)
 })
 
 law("the history shows an interrupted step, but not one that never began", function* ({ does, slow }) {
-  const it = yield* scenario(() => beside(step("poll", nap), all(slow("mail"), does("ship"))))
-  yield* all(it.work, it.start, aWhile, it.interrupt, Effect.exit(it.result))
-  const steps = (yield* inspect.show(found, it.id))!.timeline.filter(({ kind }) => kind === "step")
+  const app = yield* scenario(() => inParallel(step("poll", nap), all(slow("mail"), does("ship"))))
+  yield* all(app.work, app.start, aWhile, app.interrupt, Effect.exit(app.result))
+  const steps = (yield* inspect.show(inspected, app.id))!.timeline.filter(({ kind }) => kind === "step")
   assert.sameMembers(
     steps.map(({ name, outcome }) => `${name} ${outcome}`),
     ["mail success", "poll interrupted"]

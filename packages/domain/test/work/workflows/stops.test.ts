@@ -73,19 +73,19 @@ for (const seconds of [8, 60])
 
 law("the worker of a DurableQueue stops immediately if it is idle, also after an item", function* () {
   const call = Effect.provideContext(yield* Layer.build(services))
-  const it = yield* scenario(() => oneItem)
+  const app = yield* scenario(() => oneItem)
   const worker = yield* Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), () => Effect.void)))
-  yield* Effect.all([it.work, it.result, aWhile])
+  yield* Effect.all([app.work, app.result, aWhile])
   assert.isBelow(yield* millisToStop(worker), 100)
 })
 
 law("an item interrupted by a shutdown finishes before it is compensated", function* ({ log, note, undone }) {
   const call = Effect.provideContext(yield* Layer.build(services))
-  const it = yield* scenario(() => undone(oneItem, "undo"))
+  const app = yield* scenario(() => undone(oneItem, "undo"))
   const handler = () => Effect.andThen(note("begins"), Effect.delay(note("ends"), "20 seconds"))
   const start = Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), handler)))
   const worker = yield* start
-  yield* Effect.all([it.work, it.start, aWhile, Fiber.interrupt(worker), it.interrupt, aWhile])
-  yield* Effect.all([start, Effect.exit(it.result)])
+  yield* Effect.all([app.work, app.start, aWhile, Fiber.interrupt(worker), app.interrupt, aWhile])
+  yield* Effect.all([start, Effect.exit(app.result)])
   assert.deepStrictEqual(log, ["begins", "begins", "ends", "undo"])
 })

@@ -46,7 +46,7 @@ for (const [what, count, body] of kinds)
       return counts.calls - before
     })
     return Effect.gen(function* () {
-      const it = yield* scenario((key) => {
+      const app = yield* scenario((key) => {
         counts.runs++
         return body(key)
       })
@@ -55,11 +55,11 @@ for (const [what, count, body] of kinds)
           "all are suspended",
           Effect.map(executions.queue("Law").counts, ({ delayed }) => delayed === total)
         )
-      yield* Effect.all([it.work, it.start, allWait(1)])
+      yield* Effect.all([app.work, app.start, allWait(1)])
       const ofOne = yield* callsInTwoMinutes
       for (let first = 1; first < count; first += 500) {
         const keys = Array.from({ length: Math.min(500, count - first) }, (_, i) => `${first + i}`)
-        yield* Effect.forEach(keys, (key) => it.call(it.workflow.execute({ key }, { discard: true })), {
+        yield* Effect.forEach(keys, (key) => app.call(app.workflow.execute({ key }, { discard: true })), {
           concurrency: 100
         })
         yield* allWait(first + keys.length)
@@ -70,7 +70,7 @@ for (const [what, count, body] of kinds)
       assert.strictEqual(counts.runs, count)
       if (what === "sleep") return
       // No time passes, so no timer can have woken it.
-      yield* Effect.all([paid.add("a"), it.result])
+      yield* Effect.all([paid.add("a"), app.result])
       assert.strictEqual(counts.runs, count + 1)
     }).pipe(
       Effect.scoped,

@@ -11,7 +11,7 @@ import { decodeNumber, encodeConfiguration } from "../membership/Configurations.
 import { isWellFormed } from "../encoding/EntryCodec.ts"
 import { appendToLog } from "../replication/Persistence.ts"
 import { ENTRY_OVERHEAD_BYTES, noData, TERM_UNKNOWN } from "../replication/Log.ts"
-import { isBeingBorn, type State, type WaitingRequest } from "../State.ts"
+import { isIdentityPending, type State, type WaitingRequest } from "../State.ts"
 import type {
   Configuration,
   Entry,
@@ -39,7 +39,7 @@ const permanentRefusal = (s: State, proposal: Proposal): RefusedReason | undefin
 const currentRefusal = (s: State, proposal: Proposal): RefusedReason | undefined => {
   const { limits } = s
   if (s.transfer !== undefined) return "Transferring"
-  if (isBeingBorn(s)) return "NotReady"
+  if (isIdentityPending(s)) return "NotReady"
   const bytes = proposal.data.length
   if (s.log.lastIndex - s.commit >= limits.maxUncommittedEntries) return "Busy"
   if (s.uncommittedBytes > 0 && s.uncommittedBytes + bytes > limits.maxUncommittedBytes) return "Busy"

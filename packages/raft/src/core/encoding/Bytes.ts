@@ -175,11 +175,11 @@ export class ChunkWriter extends Writer {
   private written = shared.written
 
   /** Leaves `headerBytes` free at the beginning. */
-  constructor(sizeHint: number, headBytes: number) {
+  constructor(sizeHint: number, headerBytes: number) {
     super(0, shared.bytes)
     this.from = this.length = shared.used
-    this.reserve(sizeHint + headBytes)
-    this.length += headBytes
+    this.reserve(sizeHint + headerBytes)
+    this.length += headerBytes
   }
 
   /** Continues in a new buffer. Only the bytes of the current, incomplete chunk are copied. */

@@ -38,7 +38,7 @@ const MESSAGE_SIZE_HINT = 128
 const HAS_CLUSTER = 128
 
 /** Bit of the first byte: the identity of the cluster (`Message.stamp`, see `Identity.ts`) follows after the name. */
-const HAS_STAMP = 64
+const HAS_IDENTITY = 64
 
 /** Serializes a message for a transport. `decodeMessage` reads it back. */
 export const encodeMessage = (message: Message): Uint8Array => {
@@ -51,15 +51,15 @@ export const encodeMessage = (message: Message): Uint8Array => {
  * Like `encodeMessage`, but returns the bytes in several arrays. Long data is not copied, so it must not change until
  * the arrays have been sent. The first array begins with `headerBytes` free bytes, where the transport puts its header.
  */
-export const encodeMessageChunks = (message: Message, headBytes = 0): ReadonlyArray<Uint8Array> => {
-  const writer = new ChunkWriter(MESSAGE_SIZE_HINT, headBytes)
+export const encodeMessageChunks = (message: Message, headerBytes = 0): ReadonlyArray<Uint8Array> => {
+  const writer = new ChunkWriter(MESSAGE_SIZE_HINT, headerBytes)
   writeMessage(writer, message)
   return writer.chunks()
 }
 
 const writeMessage = (writer: Writer, message: Message): void => {
   const { cluster, stamp } = message
-  const flags = (cluster === undefined ? 0 : HAS_CLUSTER) | (stamp === undefined ? 0 : HAS_STAMP)
+  const flags = (cluster === undefined ? 0 : HAS_CLUSTER) | (stamp === undefined ? 0 : HAS_IDENTITY)
   writer.byte(messageTags.indexOf(message._tag) | flags)
   if (cluster !== undefined) writer.text(cluster)
   if (stamp !== undefined) writer.uint(stamp)
@@ -158,9 +158,9 @@ const writeBody = (writer: Writer, message: Message): void => {
 export const decodeMessage = (bytes: Uint8Array): Message => {
   const reader = new Reader(bytes)
   const first = reader.byte()
-  const tag = itemAt(messageTags, first & ~(HAS_CLUSTER | HAS_STAMP), "a message")
+  const tag = itemAt(messageTags, first & ~(HAS_CLUSTER | HAS_IDENTITY), "a message")
   const cluster = first < HAS_CLUSTER ? undefined : reader.text()
-  const stamp = (first & HAS_STAMP) === 0 ? undefined : reader.uint()
+  const stamp = (first & HAS_IDENTITY) === 0 ? undefined : reader.uint()
   const from = reader.text()
   const to = reader.text()
   const term = reader.uint()
@@ -171,7 +171,7 @@ export const decodeMessage = (bytes: Uint8Array): Message => {
   return message
 }
 
-interface Head {
+interface Header {
   readonly from: string
   readonly to: string
   readonly term: number
@@ -179,19 +179,19 @@ interface Head {
 
 type ReplicationTag = "Append" | "AppendReply" | "Heartbeat" | "HeartbeatReply" | "SnapshotChunk" | "SnapshotReply"
 
-const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message => {
+const readBody = (reader: Reader, _tag: Message["_tag"], header: Header): Message => {
   switch (_tag) {
     case "PreVote":
-      return { _tag, ...head, lastIndex: reader.uint(), lastTerm: reader.uint() }
+      return { _tag, ...header, lastIndex: reader.uint(), lastTerm: reader.uint() }
     case "Vote":
-      return { _tag, ...head, lastIndex: reader.uint(), lastTerm: reader.uint(), transfer: reader.bool() }
+      return { _tag, ...header, lastIndex: reader.uint(), lastTerm: reader.uint(), transfer: reader.bool() }
     case "PreVoteReply":
     case "VoteReply":
-      return { _tag, ...head, granted: reader.bool() }
+      return { _tag, ...header, granted: reader.bool() }
     case "TimeoutNow":
-      return { _tag, ...head }
+      return { _tag, ...header }
     case "Forward":
-      return { _tag, ...head, requestId: reader.uint(), runId: reader.uint(), proposal: readProposal(reader) }
+      return { _tag, ...header, requestId: reader.uint(), runId: reader.uint(), proposal: readProposal(reader) }
     case "ForwardReply": {
       const requestId = reader.uint()
       const runId = reader.uint()
@@ -199,25 +199,25 @@ const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message =>
       const entryTerm = reader.uint()
       const reason = reader.uint()
       const refused = reason === 0 ? undefined : itemAt(refusedReasons, reason - 1, "a reason")
-      return { _tag, ...head, requestId, runId, index, entryTerm, refused }
+      return { _tag, ...header, requestId, runId, index, entryTerm, refused }
     }
     case "ReadIndex":
-      return { _tag, ...head, batch: reader.uint(), runId: reader.uint() }
+      return { _tag, ...header, batch: reader.uint(), runId: reader.uint() }
     case "ReadIndexReply": {
-      const reply = { _tag, ...head, batch: reader.uint(), runId: reader.uint(), index: reader.uint() }
+      const reply = { _tag, ...header, batch: reader.uint(), runId: reader.uint(), index: reader.uint() }
       const wallMillis = reader.float()
       return wallMillis < 0 ? reply : { ...reply, wallMillis }
     }
     case "EntriesWanted":
-      return { _tag, ...head, fromIndex: reader.uint(), toIndex: reader.uint() }
+      return { _tag, ...header, fromIndex: reader.uint(), toIndex: reader.uint() }
     case "EntriesFound": {
       const commit = reader.uint()
-      return { _tag, ...head, entries: readEntries(reader), commit }
+      return { _tag, ...header, entries: readEntries(reader), commit }
     }
     case "Commit":
-      return { _tag, ...head, commit: reader.uint() }
+      return { _tag, ...header, commit: reader.uint() }
     default:
-      return readReplication(reader, _tag, head)
+      return readReplication(reader, _tag, header)
   }
 }
 
@@ -225,8 +225,8 @@ const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message =>
  * Reads the messages between a leader and its followers. The two most frequent ones are built without `...head`,
  * because a spread is slow.
  */
-const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Message => {
-  const { from, term, to } = head
+const readReplication = (reader: Reader, _tag: ReplicationTag, header: Header): Message => {
+  const { from, term, to } = header
   switch (_tag) {
     case "Append": {
       const prevIndex = reader.uint()
@@ -256,12 +256,12 @@ const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Mess
       const match = reader.uint()
       const matchTerm = reader.uint()
       const lastIndex = reader.uint()
-      return { _tag, ...head, commit, match, matchTerm, lastIndex, round: reader.uint(), sentAt: reader.float() }
+      return { _tag, ...header, commit, match, matchTerm, lastIndex, round: reader.uint(), sentAt: reader.float() }
     }
     case "HeartbeatReply":
       return {
         _tag,
-        ...head,
+        ...header,
         round: reader.uint(),
         sentAt: reader.float(),
         supports: reader.uint(),
@@ -271,12 +271,12 @@ const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Mess
       const meta = readMeta(reader)
       const offset = reader.uint()
       const data = reader.blob()
-      return { _tag, ...head, meta, offset, data, done: reader.bool(), sentAt: reader.float() }
+      return { _tag, ...header, meta, offset, data, done: reader.bool(), sentAt: reader.float() }
     }
     case "SnapshotReply": {
       const index = reader.uint()
       const offset = reader.uint()
-      return { _tag, ...head, index, offset, installed: reader.bool(), sentAt: reader.float() }
+      return { _tag, ...header, index, offset, installed: reader.bool(), sentAt: reader.float() }
     }
   }
 }

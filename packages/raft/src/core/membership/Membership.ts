@@ -10,7 +10,7 @@ import { replicateAll } from "../replication/Replication.ts"
 import { appendConfiguration, refuse, awaitEntry } from "../clients/Requests.ts"
 import { listPeers, rebuildProgress } from "../election/Role.ts"
 import { majority } from "../election/Quorum.ts"
-import { isActive, isBeingBorn, type State } from "../State.ts"
+import { isActive, isIdentityPending, type State } from "../State.ts"
 import { transferAndStepDown } from "../election/Transfer.ts"
 import type { ChangeMembership, Configuration, NodeId, RefusedReason } from "../Types.ts"
 
@@ -32,7 +32,7 @@ const refusal = (s: State, input: ChangeMembership): RefusedReason | undefined =
   if (s.role !== "leader") return "NotLeader"
   if (s.transfer !== undefined) return "Transferring"
   if (s.commit < s.termStart) return "NotReady"
-  if (isJoint(configuration) || index > s.commit || isBeingBorn(s)) return "ChangeInProgress"
+  if (isJoint(configuration) || index > s.commit || isIdentityPending(s)) return "ChangeInProgress"
   const voters = new Set(input.voters)
   const learners = new Set(input.learners)
   if (voters.size === 0 || voters.size + learners.size > limits.maxMembers) return "BadConfiguration"

@@ -22,9 +22,9 @@ export const startTerm = (s: State): void => {
   const { configuration } = s.configurations.inForce
   if (configuration.lineage !== undefined || s.newIdentity === undefined) return void (s.termStart = appendNoop(s))
   // The first leader proposes the identity of its cluster: see `Identity.ts`.
-  const born = { ...configuration, lineage: { identity: s.newIdentity, founders: membersOf(configuration) } }
-  s.termStart = appendConfiguration(s, born)
-  s.configurations.append(s.termStart, born)
+  const withIdentity = { ...configuration, lineage: { identity: s.newIdentity, founders: membersOf(configuration) } }
+  s.termStart = appendConfiguration(s, withIdentity)
+  s.configurations.append(s.termStart, withIdentity)
 }
 
 const entriesBytes = (entries: ReadonlyArray<Entry>): number => {

@@ -16,8 +16,9 @@ describe("figure 2: rules for all servers", () => {
   it("a higher term in any RPC or response converts to follower in that term (5.1)", () => {
     for (const role of ["candidate", "leader"] as const) {
       const a = new Server({ log: [1] })
-      a.lead("b")
-      if (role === "candidate") a.receive(append(3, 1, 1))
+      if (role === "leader") a.lead("b")
+      else a.step({ _tag: "Campaign" }).receive({ _tag: "PreVoteReply", from: "b", to: "a", term: 2, granted: true })
+      assert.strictEqual(a.raft.role, role)
       a.receive({ _tag: "VoteReply", from: "c", to: "a", term: 9, granted: false })
       assert.deepStrictEqual([a.raft.role, a.raft.term, a.raft.vote], ["follower", 9, undefined])
     }

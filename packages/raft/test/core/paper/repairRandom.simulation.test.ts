@@ -69,7 +69,7 @@ describe(`corruption at random (seed ${seed})`, () => {
   }
 
   it("a leader repairs its followers: their logs equal its own, and no matching entry was ever truncated", () => {
-    let mended = 0
+    let repaired = 0
     for (let run = 0; run < 150; run++) {
       const roll = dice(run)
       const logs = history(roll)
@@ -89,7 +89,7 @@ describe(`corruption at random (seed ${seed})`, () => {
           raft: raft("c", without(others[1] as ReadonlyArray<Entry>, randomHoles(roll, (others[1] ?? []).length)))
         }
       ]
-      mended += nodes.reduce((sum, node) => sum + node.raft.snapshot().corrupted.length, 0)
+      repaired += nodes.reduce((sum, node) => sum + node.raft.snapshot().corrupted.length, 0)
       const leader = (nodes[0] as Node).raft
       const same = () => {
         for (const { raft: one } of nodes) {
@@ -120,11 +120,11 @@ describe(`corruption at random (seed ${seed})`, () => {
         assert.deepStrictEqual(node.raft.entries(1, node.raft.lastIndex), whole, `run ${run} ${node.id}`)
       }
     }
-    assert.isAbove(mended, 200)
+    assert.isAbove(repaired, 200)
   })
 
   it("without a leader, corrupted nodes repair each other with exactly the lost entries", () => {
-    let mended = 0
+    let repaired = 0
     let open = 0
     for (let run = 0; run < 150; run++) {
       const roll = dice(run + 5000)
@@ -149,9 +149,9 @@ describe(`corruption at random (seed ${seed})`, () => {
         }
       }
       const after = nodes.reduce((sum, { raft }) => sum + raft.snapshot().corrupted.length, 0)
-      mended += before - after
+      repaired += before - after
       open += after
     }
-    assert.isAbove(mended, 100, `${open} stayed open`)
+    assert.isAbove(repaired, 100, `${open} stayed open`)
   })
 })

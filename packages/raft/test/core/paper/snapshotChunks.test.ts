@@ -21,29 +21,29 @@ const makeLeader = () => {
     return a.takeOf("SnapshotChunk")
   }
   const offsets = (): ReadonlyArray<number> => read().map(({ offset }) => offset)
-  const answer = (offset: number, sentAt: number): void => {
+  const acknowledge = (offset: number, sentAt: number): void => {
     const reply = { _tag: "SnapshotReply", from: "c", to: "a", term: 2, index: 4, installed: false } as const
     a.step({ _tag: "Receive", message: { ...reply, offset, sentAt } })
   }
-  return { a, answer, offsets, read }
+  return { a, acknowledge, offsets, read }
 }
 
 describe("a leader that sends a snapshot", () => {
   it("has several chunks in flight, within the window", () => {
-    const { answer, offsets } = makeLeader()
+    const { acknowledge, offsets } = makeLeader()
     assert.deepStrictEqual(offsets(), [0, 10, 20])
     assert.deepStrictEqual(offsets(), [])
-    answer(20, 10)
+    acknowledge(20, 10)
     assert.deepStrictEqual(offsets(), [30, 40])
-    answer(50, 10)
+    acknowledge(50, 10)
     assert.deepStrictEqual(offsets(), [50, 60, 70])
   })
 
   it("marks the last chunk", () => {
-    const { answer, read } = makeLeader()
+    const { acknowledge, read } = makeLeader()
     for (let offset = 0; offset < 70; offset += 10) {
       assert.isFalse(read().some(({ done }) => done))
-      answer(offset + 10, 10)
+      acknowledge(offset + 10, 10)
     }
     assert.deepStrictEqual(
       read().map(({ done, offset }) => [offset, done]),
@@ -52,17 +52,17 @@ describe("a leader that sends a snapshot", () => {
   })
 
   it("resends from a lost chunk only once, although the reply to each later chunk reports the gap", () => {
-    const { a, answer, offsets } = makeLeader()
+    const { a, acknowledge, offsets } = makeLeader()
     offsets()
-    answer(10, 10)
+    acknowledge(10, 10)
     offsets()
     a.wait(1)
-    answer(10, 10)
+    acknowledge(10, 10)
     assert.deepStrictEqual(offsets(), [10, 20, 30])
-    answer(10, 10)
-    answer(10, 10)
+    acknowledge(10, 10)
+    acknowledge(10, 10)
     assert.deepStrictEqual(offsets(), [])
-    answer(0, 11.5)
+    acknowledge(0, 11.5)
     assert.deepStrictEqual(offsets(), [0, 10, 20], "the receiver has restarted")
   })
 
@@ -77,7 +77,7 @@ describe("a leader that sends a snapshot", () => {
   })
 
   it("backs off between resends, because the link may only be slow, but not if the connection was lost", () => {
-    const { a, answer, offsets } = makeLeader()
+    const { a, acknowledge, offsets } = makeLeader()
     offsets()
     const repeats = (ticks: number): number => {
       let count = 0
@@ -91,29 +91,29 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual([repeats(36), repeats(36)], [3, 0])
     a.step({ _tag: "Unreachable", peer: "c" })
     assert.deepStrictEqual(offsets(), [0, 10, 20])
-    answer(10, 100)
+    acknowledge(10, 100)
     offsets()
     assert.strictEqual(repeats(6), 1)
   })
 
   it("begins again if the receiver has lost everything before a resend", () => {
-    const { a, answer, offsets } = makeLeader()
+    const { a, acknowledge, offsets } = makeLeader()
     offsets()
-    answer(30, 10)
+    acknowledge(30, 10)
     offsets()
     a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(1)
     assert.deepStrictEqual(offsets(), [30, 40, 50])
     // It answers the repeated chunks, which were sent at this moment.
-    answer(0, 15)
+    acknowledge(0, 15)
     assert.deepStrictEqual(offsets(), [0, 10, 20])
   })
 
   it("sends no chunk twice if a resend begins while chunks are being read", () => {
-    const { a, answer, offsets } = makeLeader()
+    const { a, acknowledge, offsets } = makeLeader()
     offsets()
-    answer(30, 10)
+    acknowledge(30, 10)
     a.wait(1)
-    answer(30, 10)
+    acknowledge(30, 10)
     assert.deepStrictEqual(offsets(), [30, 40, 50])
   })
 

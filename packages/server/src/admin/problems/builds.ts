@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import { InspectMaps } from "@weft/domain/internal"
-import { about, overdue } from "./questions.ts"
+import { problemsAbout, overdue } from "./questions.ts"
 
 const advice = {
   running: "Requests that need it wait until it is built",
@@ -16,6 +16,6 @@ export const buildProblems = (collection: string) =>
     builds.flatMap(({ indexed, isRunning, kind, name, size }) => {
       const message = `the build of ${kind} ${JSON.stringify(name)} has ${indexed.toLocaleString("en")} of ${size.toLocaleString("en")} entries`
       const detail = isRunning ? advice.running : advice.idle
-      return about({ subject: "collection", collection }, overdue(message, { detail }))
+      return problemsAbout({ subject: "collection", collection }, overdue(message, { detail }))
     })
   )

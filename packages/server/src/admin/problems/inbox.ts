@@ -6,36 +6,36 @@ import * as Effect from "effect/Effect"
 import { InspectInbox, type InspectSurvey } from "@weft/domain/internal"
 import { manyConcurrently } from "../manyCollections.ts"
 import { mayRead, type Read, type Viewer } from "../Viewer.ts"
-import { minutes, some } from "../words.ts"
-import type { Look } from "./Look.ts"
+import { minutes, plural } from "../words.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { usualWaitIn } from "./jobs.ts"
-import { about, isLate, overdue } from "./questions.ts"
+import { problemsAbout, isLate, overdue } from "./questions.ts"
 
 /** The maximum number of refused jobs that are counted for each queue. Counting one costs a read. */
 const maxRefused = 20
 
 const see = "See `weft inbox list`"
 
-const ofInbox = Effect.fnUntraced(function* (look: Look, collection: string, isKnown: boolean) {
+const ofInbox = Effect.fnUntraced(function* (context: CheckContext, collection: string, isKnown: boolean) {
   const [refused, [oldest]] = yield* Effect.all(
     [InspectInbox.list(collection, maxRefused, "refused"), InspectInbox.list(collection, 1, "waiting")],
     { concurrency: 2 }
   )
-  const waitedMillis = oldest === undefined ? 0 : look.nowMillis - oldest.addedMillis
+  const waitedMillis = oldest === undefined ? 0 : context.nowMillis - oldest.addedMillis
   const waits = (message: string, advice: string) => overdue(message, { level: "error", detail: `${advice}. ${see}` })
-  return about(
+  return problemsAbout(
     { subject: "inbox", collection },
     refused[0] && {
       kind: "failing",
       level: "error",
       cause: refused[0].error ?? "The row is corrupt",
-      message: `has refused ${refused.length === maxRefused ? "at least " : ""}${some(refused.length, "job")} from SQL`,
+      message: `has refused ${refused.length === maxRefused ? "at least " : ""}${plural(refused.length, "job")} from SQL`,
       detail: see
     },
     oldest &&
       !isKnown &&
       waits("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
-    isLate(waitedMillis, usualWaitIn(look, collection)) &&
+    isLate(waitedMillis, usualWaitIn(context, collection)) &&
       waits(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker is relaying them. Check that one is running")
   )
 })
@@ -46,19 +46,19 @@ const tooMany = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueue
 
 /** `queues` has the job queues of the store, and `inboxes` the first names for which SQL has added jobs. */
 export const inboxProblems = Effect.fnUntraced(function* (
-  look: Look,
+  context: CheckContext,
   viewer: Viewer,
   queues: ReadonlyArray<InspectSurvey.Surveyed>,
   inboxes: Read<ReadonlyArray<string>>
 ) {
   const known = new Set(queues.map(({ name }) => name))
   const listed = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.undefined)
-  const isCut = listed !== undefined && listed.length >= InspectInbox.maxQueues
+  const isTruncated = listed !== undefined && listed.length >= InspectInbox.maxQueues
   // A client with a user's token may ask only for the queues that it can name. A queue that the survey has found idle
   // (`calm`) has no rows in the inbox.
-  const unlisted = listed === undefined || isCut ? queues.filter(({ calm }) => calm === undefined) : []
+  const unlisted = listed === undefined || isTruncated ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))
-  const found = yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.has(name)), manyConcurrently)
-  return [...found.flat(), ...about({ subject: "inbox" }, isCut && viewer.user === undefined && tooMany)]
+  const found = yield* Effect.forEach(readable, (name) => ofInbox(context, name, known.has(name)), manyConcurrently)
+  return [...found.flat(), ...problemsAbout({ subject: "inbox" }, isTruncated && viewer.user === undefined && tooMany)]
 })

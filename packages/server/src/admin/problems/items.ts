@@ -6,22 +6,22 @@ import type { Stats } from "@weft/domain/core/reports/Stats"
 import { InspectItems } from "@weft/domain/internal"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import type { Problem, Subscription } from "../../protocol/operators/AdminResponses.ts"
-import { minutes, some } from "../words.ts"
-import type { Look } from "./Look.ts"
+import { minutes, plural } from "../words.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { type Track, usualItemWait, usualRun, usualWait } from "./Past.ts"
 import {
-  about,
+  problemsAbout,
   type Finding,
   causeOf,
-  fails,
-  hangs,
+  checkFailing,
+  checkHanging,
   isLate,
   isLong,
   lastFault,
   overdue,
-  recurs,
+  checkRecurring,
   tolerances,
-  withPace
+  withLatency
 } from "./questions.ts"
 
 /**
@@ -36,9 +36,13 @@ const manyUnreadable = 4
  */
 const manyTuples = 10
 
-export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: string): Finding | undefined => {
+export const unreadable = (
+  { nowMillis, past }: CheckContext,
+  collection: string,
+  noun: string
+): Finding | undefined => {
   const track = past.of("unreadable", collection)
-  return recurs(track, manyUnreadable, () => ({
+  return checkRecurring(track, manyUnreadable, () => ({
     ...lastFault(track!, nowMillis),
     message: `workers can't read some ${noun}s`
   }))
@@ -50,7 +54,7 @@ export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: 
  * "take", it estimates the age of a lease in the same way.
  */
 const ageOf = Effect.fnUntraced(function* (
-  { day, nowMillis, past }: Look,
+  { day, nowMillis, past }: CheckContext,
   collection: string,
   item: InspectItems.Found,
   kind: "offer" | "take" = "offer"
@@ -77,16 +81,16 @@ const ageOf = Effect.fnUntraced(function* (
  * server, or if its process has died.
  */
 const heldTooLong = Effect.fnUntraced(function* (
-  look: Look,
+  context: CheckContext,
   collection: string,
   leases: ReadonlyArray<InspectItems.Lease>,
   noun: string
 ) {
   const [oldest] = leases.toSorted((a, b) => a.version - b.version)
   if (oldest === undefined) return undefined
-  const millis = yield* ageOf(look, collection, oldest, "take")
-  if (!isLong(millis, usualRun(look.past.of("handler", collection)))) return undefined
-  const holder = (yield* look.holders([oldest.key]))?.get(oldest.key)
+  const millis = yield* ageOf(context, collection, oldest, "take")
+  if (!isLong(millis, usualRun(context.past.of("handler", collection)))) return undefined
+  const holder = (yield* context.holders([oldest.key]))?.get(oldest.key)
   return overdue(`a handler has held its ${noun} for ${minutes(millis)}`, {
     list: "leased",
     detail: `${holder === undefined ? "" : `In ${holder}. `}It is stuck, or its process has died`
@@ -95,12 +99,12 @@ const heldTooLong = Effect.fnUntraced(function* (
 
 /** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
 const ofHandlers = Effect.fnUntraced(function* (
-  look: Look,
+  context: CheckContext,
   collection: string,
   items: InspectItems.Items,
   noun: string
 ) {
-  const { nowMillis, past } = look
+  const { nowMillis, past } = context
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
   const failure = dead.at(-1)?.failure
@@ -110,13 +114,13 @@ const ofHandlers = Effect.fnUntraced(function* (
         kind: "failing",
         level: "error",
         list: "dead",
-        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${some(dead.length, "dead letter")}`,
+        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
       } satisfies Finding),
-    items.waiting.length + inFlight.length > 0 && fails(track, tolerances.item, nowMillis),
-    unreadable(look, collection, noun),
-    inFlight.length > 0 && hangs(track, "handler", nowMillis),
-    yield* heldTooLong(look, collection, inFlight, noun)
+    items.waiting.length + inFlight.length > 0 && checkFailing(track, tolerances.item, nowMillis),
+    unreadable(context, collection, noun),
+    inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
+    yield* heldTooLong(context, collection, inFlight, noun)
   ]
 })
 
@@ -124,58 +128,66 @@ const isIdle = (takes: Track | undefined, nowMillis: number): boolean =>
   isLate(nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
 
 const lateItems = Effect.fnUntraced(function* (
-  look: Look,
+  context: CheckContext,
   collection: string,
   item: InspectItems.Found,
   noun: string,
   name?: string
 ) {
-  const [offers, takes] = [look.past.of("offer", collection, name), look.past.of("take", collection, name)]
-  const millis = yield* ageOf(look, collection, item)
+  const [offers, takes] = [context.past.of("offer", collection, name), context.past.of("take", collection, name)]
+  const millis = yield* ageOf(context, collection, item)
   if (!isLate(millis, usualItemWait(offers, takes))) return undefined
   return overdue(`${noun}s are ${minutes(millis)} late`, {
     cause: causeOf(item.failure).cause,
-    detail: isIdle(takes, look.nowMillis)
+    detail: isIdle(takes, context.nowMillis)
       ? "Nothing is taking them. Check that a consumer is running"
-      : withPace("The consumers can't keep up", look.past.breakdown("handler", collection), look.nowMillis)
+      : withLatency("The consumers can't keep up", context.past.breakdown("handler", collection), context.nowMillis)
   })
 })
 
-export const queueProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
+export const queueProblems = Effect.fnUntraced(function* (context: CheckContext, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofQueue(collection)
-  const late = yield* Effect.forEach(items.waiting, (item) => lateItems(look, collection, item, "item"))
-  return about({ subject: "queue", collection }, ...(yield* ofHandlers(look, collection, items, "item")), ...late)
+  const late = yield* Effect.forEach(items.waiting, (item) => lateItems(context, collection, item, "item"))
+  return problemsAbout(
+    { subject: "queue", collection },
+    ...(yield* ofHandlers(context, collection, items, "item")),
+    ...late
+  )
 })
 
 /**
  * Finds the problems of a tuple space. Old tuples need not be a backlog, because they may be data that is only read. So
  * they count only if tuples of their kind were taken before, or if takers wait and no take was ever reported.
  */
-export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
+export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
   // A tuple that is delayed for a retry is a work item and not mere data, whatever its kind.
   const delayed = items.waiting.find(({ dueMillis }) => dueMillis !== undefined)
-  const overdueRetry = delayed && (yield* lateItems(look, collection, delayed, "tuple"))
+  const overdueRetry = delayed && (yield* lateItems(context, collection, delayed, "tuple"))
   const problems = [
-    ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")), overdueRetry)
+    ...problemsAbout(
+      { subject: "space", collection },
+      ...(yield* ofHandlers(context, collection, items, "tuple")),
+      overdueRetry
+    )
   ]
-  const offers = items.waiting.length === 0 ? [] : look.past.breakdown("offer", collection)
+  const offers = items.waiting.length === 0 ? [] : context.past.breakdown("offer", collection)
   const isStarved =
     offers.length > 0 &&
-    look.past.breakdown("take", collection).length === 0 &&
+    context.past.breakdown("take", collection).length === 0 &&
     (yield* SpaceStatus.hasTakers(collection))
   for (const { total } of offers) {
-    if (!isStarved && look.past.of("take", collection, total.job) === undefined) continue
+    if (!isStarved && context.past.of("take", collection, total.job) === undefined) continue
     const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, manyTuples)
     if (versions.length < manyTuples) continue
-    const late = yield* lateItems(look, collection, { version: versions[0]! }, "tuple", total.job)
-    problems.push(...about({ subject: "space", collection, name: total.job || undefined }, late))
+    const late = yield* lateItems(context, collection, { version: versions[0]! }, "tuple", total.job)
+    problems.push(...problemsAbout({ subject: "space", collection, name: total.job || undefined }, late))
   }
   return problems
 })
 
 export const subscriptionProblems = (
-  { nowMillis, past }: Look,
+  { nowMillis, past }: CheckContext,
   collection: string,
   { lagMillis, name }: Subscription
 ): ReadonlyArray<Problem> => {
@@ -185,12 +197,12 @@ export const subscriptionProblems = (
   const isBehind = isLate(lagMillis, usualWait(takes, nowMillis))
   const detail = isIdle(takes, nowMillis)
     ? "It is not taking messages. Check that it is running"
-    : withPace("It can't keep up", track ? [track] : [], nowMillis)
+    : withLatency("It can't keep up", track ? [track] : [], nowMillis)
   const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
-  return about(
+  return problemsAbout(
     { subject: "subscription", collection, name },
-    fails(track, tolerances.subscription, nowMillis) ??
-      hangs(track, "handler", nowMillis) ??
+    checkFailing(track, tolerances.subscription, nowMillis) ??
+      checkHanging(track, "handler", nowMillis) ??
       (isBehind && overdue(`is ${minutes(lagMillis)} behind`, why))
   )
 }

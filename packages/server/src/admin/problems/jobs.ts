@@ -5,29 +5,29 @@
 import * as Effect from "effect/Effect"
 import { InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../../protocol/operators/AdminResponses.ts"
-import { minutes, some } from "../words.ts"
+import { minutes, plural } from "../words.ts"
 import { unreadable } from "./items.ts"
-import type { Look } from "./Look.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { hourMillis, recentMillis, usualRun, usualWait } from "./Past.ts"
 import {
-  about,
+  problemsAbout,
   type Finding,
   causeOf,
-  fails,
+  checkFailing,
   isLate,
   isLong,
-  isSilent,
-  lasts,
+  checkStopped,
+  isOngoing,
   overdue,
-  recurs,
+  checkRecurring,
   tolerances,
   usually,
-  withPace
+  withLatency
 } from "./questions.ts"
 
 type Jobs = ReadonlyArray<InspectJobs.Job>
 
-export interface JobFacts extends Look {
+export interface JobFacts extends CheckContext {
   readonly queue: Queue
   readonly sample: InspectJobs.Sample
 }
@@ -58,8 +58,8 @@ const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata 
  */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
   if (own.length === sample.length && own[0]!.metadata.name === undefined)
-    return some(Math.max(total, own.length), noun)
-  return `${sample.length < total ? "at least " : ""}${some(own.length, noun)}`
+    return plural(Math.max(total, own.length), noun)
+  return `${sample.length < total ? "at least " : ""}${plural(own.length, noun)}`
 }
 
 const whyFailed = (queue: string, job: InspectJobs.Job) =>
@@ -95,7 +95,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   // The sample may lack the dead jobs with this name, if there are many with other names. In that case, judge the
   // reports by the stricter tolerance.
   const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
-  const reported = fails(past.of("queue", queue.name, name), tolerance, nowMillis)
+  const reported = checkFailing(past.of("queue", queue.name, name), tolerance, nowMillis)
   if (findings.length > 0 || reported === undefined) return findings
   const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
     ({ metadata }) => metadata.failure
@@ -106,7 +106,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Finding]
 })
 
-const processOf = ({ processNames }: Look, { metadata }: InspectJobs.Job) =>
+const processOf = ({ processNames }: CheckContext, { metadata }: InspectJobs.Job) =>
   Effect.map(processNames, (nameOf) => nameOf?.(metadata.session!) ?? "a process")
 
 /**
@@ -123,10 +123,13 @@ export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs,
   return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
 })
 
-const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 } }: InspectJobs.Job) => {
+const checkPostponed = (
+  { nowMillis }: CheckContext,
+  { id, metadata: { added, postponements = 0 } }: InspectJobs.Job
+) => {
   const millis = nowMillis - added
   if (!isLate(millis) || postponements < manyPostponements * (millis < hourMillis ? 10 : 1)) return undefined
-  return overdue(`job ${JSON.stringify(id)} was postponed ${some(postponements, "time")} in ${minutes(millis)}`, {
+  return overdue(`job ${JSON.stringify(id)} was postponed ${plural(postponements, "time")} in ${minutes(millis)}`, {
     list: "planned"
   })
 }
@@ -136,7 +139,7 @@ const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 
  * Otherwise a worker would have taken one, so a worker is missing or a limit holds it back.
  */
 const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string => {
-  if (past.breakdown("maxBusy", name).some((track) => lasts(track, nowMillis)))
+  if (past.breakdown("maxBusy", name).some((track) => isOngoing(track, nowMillis)))
     return "No tenant is waking, because the processes are at maxBusy"
   return counts.waiting === 0 && counts.blocked > 0
     ? "No job is running. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker is running"
@@ -145,7 +148,7 @@ const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string
 
 const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
 
-export const usualWaitIn = ({ nowMillis, past }: Look, queue: string): number =>
+export const usualWaitIn = ({ nowMillis, past }: CheckContext, queue: string): number =>
   Math.max(0, ...past.breakdown("queue", queue).map((track) => usualWait(track, nowMillis)))
 
 /** What is wrong with a queue as a whole, and with its workers. */
@@ -154,20 +157,20 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
   const { counts, isPaused, name, oldestAgeMillis } = queue
   const paused = (message: string, list: string): Finding => ({ kind: "paused", level: "warning", list, message })
   const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
-  const backlog = `${some(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
+  const backlog = `${plural(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
   const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
   return [
     isStopped(queue) && {
-      ...paused(`${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, noun)} waiting`, "waiting"),
+      ...paused(`${isPaused ? "paused" : "on hold"}, with ${plural(counts.waiting, noun)} waiting`, "waiting"),
       ...(isLate(oldestAgeMillis) && { detail: `The oldest has waited for ${minutes(oldestAgeMillis)}` })
     },
     groups.length > 0 &&
       paused(
-        `jobs are waiting in ${some(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`,
+        `jobs are waiting in ${plural(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`,
         "blocked"
       ),
     isLost &&
-      overdue(`a worker has died, with ${some(counts.active, noun)} active`, {
+      overdue(`a worker has died, with ${plural(counts.active, noun)} active`, {
         level: "error",
         list: "active",
         detail: `${yield* processOf(facts, sample.active[0]!)} sends no heartbeat, and no other process has taken over. Start a worker`
@@ -176,11 +179,11 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
       isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
       overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
         list: "waiting",
-        detail: withPace(backlog, past.breakdown("queue", name), nowMillis),
+        detail: withLatency(backlog, past.breakdown("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(facts) })
       }),
     unreadable(facts, name, noun),
-    recurs(past.of("crash", name), manyCrashes, (count) => ({
+    checkRecurring(past.of("crash", name), manyCrashes, (count) => ({
       message: `workers have died ${count} times in ${minutes(recentMillis)}`,
       detail:
         "They crashed or stopped sending heartbeats. Check their memory, and whether a handler blocks the event loop"
@@ -210,7 +213,7 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
   const detail = job
     ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it is stuck, cancel it and give the schedule a timeout`
     : "Its last job had not finished, or no worker ran within `startWithin`"
-  return overdue(`has skipped ${some(skipped, "time")}`, {
+  return overdue(`has skipped ${plural(skipped, "time")}`, {
     level: job ? "error" : "warning",
     list: job && "active",
     detail
@@ -222,7 +225,7 @@ const ofOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
   const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
   const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)
   if (job === undefined) return undefined
-  const others = late.length > 1 ? ` Jobs for ${some(late.length - 1, "other partition")} are late, too.` : ""
+  const others = late.length > 1 ? ` Jobs for ${plural(late.length - 1, "other partition")} are late, too.` : ""
   const waited = minutes(nowMillis - job.sentMillis)
   return overdue(`job ${JSON.stringify(job.id)} has waited for ${waited} to be sent to partition ${job.target}`, {
     level: "error",
@@ -235,33 +238,35 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const { name: collection } = queue
   const problems: Array<Problem> = []
   for (const schedule of sample.schedules)
-    problems.push(...about({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule)))
+    problems.push(
+      ...problemsAbout({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule))
+    )
   // Avoid reporting the same cause twice. `reportedJobs` has the active jobs that the problem of a schedule names
   // already.
-  const told = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
+  const reportedJobs = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
   // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
-  const whole = about({ subject: "job", collection }, ...(yield* ofQueue(facts, "job")))
+  const whole = problemsAbout({ subject: "job", collection }, ...(yield* ofQueue(facts, "job")))
   problems.push(...whole.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
   // If the queue or a schedule has a problem, that is probably also why some jobs have stopped running.
   const explainsSilence = problems.length > 0
-  problems.push(...about({ subject: "job", collection }, ofOutbox(facts)))
+  problems.push(...problemsAbout({ subject: "job", collection }, ofOutbox(facts)))
   const names = new Set([
     ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
     ...past.breakdown("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {
     const subject = { subject: "job", collection, name } as const
-    const active = named(sample.active, name).filter((job) => !told.has(job))
+    const active = named(sample.active, name).filter((job) => !reportedJobs.has(job))
     problems.push(
-      ...(yield* failures(facts, name)).flatMap((finding) => about(subject, finding)),
-      ...about(
+      ...(yield* failures(facts, name)).flatMap((finding) => problemsAbout(subject, finding)),
+      ...problemsAbout(
         subject,
         yield* longRun(facts, active, "job"),
-        ...named(sample.delayed, name).map((job) => putOff(facts, job)),
+        ...named(sample.delayed, name).map((job) => checkPostponed(facts, job)),
         !explainsSilence &&
           named(sample.schedules, name).length === 0 &&
-          isSilent(past.of("queue", collection, name), nowMillis)
+          checkStopped(past.of("queue", collection, name), nowMillis)
       )
     )
   }

@@ -7,10 +7,10 @@ import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { lockName } from "@weft/domain/core/reports/Stats"
 import type { InspectProcesses } from "@weft/domain/internal"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
-import { minutes, some } from "../words.ts"
-import type { Look } from "./Look.ts"
+import { minutes, plural } from "../words.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { usualRun } from "./Past.ts"
-import { about, isLate, isLong, overdue, usually } from "./questions.ts"
+import { problemsAbout, isLate, isLong, overdue, usually } from "./questions.ts"
 
 type Request = InspectProcesses.LockRequest
 
@@ -33,7 +33,10 @@ const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {
  * Returns the problems among all lock requests. It leaves out elections, whose candidates are meant to wait, and the
  * modes `IS` and `IX`, which only mark the paths above a lock.
  */
-export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Request>): ReadonlyArray<Problem> => {
+export const lockProblems = (
+  { nowMillis, past }: CheckContext,
+  all: ReadonlyArray<Request>
+): ReadonlyArray<Problem> => {
   const requests = all.filter(({ mode, tree }) => tree !== electionTree && mode !== "IS" && mode !== "IX")
   const holders = requests.filter(({ state }) => state === "holds")
   const waiters = requests.filter(({ state }) => state === "waits")
@@ -48,8 +51,8 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
     // block another read lock.
     const holder = near.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
     const count = waiters.filter((each) => overlap(each, first)).length
-    const message = `has kept ${some(count, "request")} waiting for up to ${minutes(ageOf(first))}`
-    return about(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
+    const message = `has kept ${plural(count, "request")} waiting for up to ${minutes(ageOf(first))}`
+    return problemsAbout(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
   })
   // A *skip* is a request that found the lock taken or gave up its wait, so that its caller's work did not run.
   const causesSkips = (holder: Request) => {
@@ -64,7 +67,7 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
   const ofHolders = oldestOf(stuck.filter((each) => !late.some((waiter) => overlap(each, waiter)))).flatMap(
     (holder) => {
       const message = `has been held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
-      return about(
+      return problemsAbout(
         subjectOf(holder),
         overdue(message, { detail: `${holder.owner} holds it. ${usually(usualOf(holder))}` })
       )

@@ -3,15 +3,15 @@ import * as Effect from "effect/Effect"
 import { lastLostCommits } from "@weft/domain/internal"
 import { lossInWords } from "@weft/domain/internal/client"
 import { Store } from "@weft/domain/Store"
-import type { Look } from "./Look.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { dayMillis } from "./Past.ts"
-import { about } from "./questions.ts"
+import { problemsAbout } from "./questions.ts"
 
 /** Returns the last loss of commits. No later success can end this problem, so it is listed for a day. */
-export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: Look) {
+export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: CheckContext) {
   const loss = yield* lastLostCommits((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []
   const { meaning, what } = lossInWords[loss.kind]
   const detail = `A process noticed that at ${new Date(loss.atMillis).toISOString()}. ${meaning}`
-  return about({ subject: "store" }, { kind: "failing", level: "warning", message: what, detail })
+  return problemsAbout({ subject: "store" }, { kind: "failing", level: "warning", message: what, detail })
 })

@@ -4,8 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import { InspectCollections } from "@weft/domain/internal"
-import { some } from "../words.ts"
-import { about, type Finding } from "./questions.ts"
+import { plural } from "../words.ts"
+import { problemsAbout, type Finding } from "./questions.ts"
 
 /** This many collections, or this many dropped names, cause a warning. They take about 4 MB, in each backup too. */
 export const manyNames = 10_000
@@ -17,13 +17,16 @@ const warning = (message: string, detail: string): Finding => ({ kind: "failing"
 /** `living` is the number of the store's collections. Reads one cell. */
 export const nameProblems = (living: number) =>
   Effect.map(InspectCollections.droppedNames, (dropped) =>
-    about(
+    problemsAbout(
       { subject: "store" },
       living >= manyNames &&
-        warning(`The store has ${some(living, "collection")}`, `Each check for problems reads them all. ${useOneMap}`),
+        warning(
+          `The store has ${plural(living, "collection")}`,
+          `Each check for problems reads them all. ${useOneMap}`
+        ),
       dropped >= manyNames &&
         warning(
-          `The store remembers ${some(dropped, "dropped name")}`,
+          `The store remembers ${plural(dropped, "dropped name")}`,
           `Each keeps up to 0.5 kB permanently. ${useOneMap}. A backup keeps these names. To get rid of them, stop all processes, and copy the data to a new store with \`weft export\` and \`weft import\``
         )
     )

@@ -12,7 +12,7 @@
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
-import { minutes, roughly, some } from "../words.ts"
+import { minutes, roughly, plural } from "../words.ts"
 import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRun } from "./Past.ts"
 
 export type Subject = Pick<Problem, "collection" | "name" | "subject">
@@ -22,7 +22,7 @@ export type Finding = Omit<Problem, keyof Subject>
  * Turns the findings about one subject into problems. Of several findings of one kind ("failing", "overdue" or
  * "paused"), only the first counts, so that one cause gives one line.
  */
-export const about = (
+export const problemsAbout = (
   subject: Subject,
   ...findings: ReadonlyArray<Finding | false | undefined>
 ): ReadonlyArray<Problem> => {
@@ -86,14 +86,18 @@ export const lastFault = ({ total }: Track, nowMillis: number): Pick<Problem, "c
   }
 }
 
-export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis: number): Finding | undefined => {
+export const checkFailing = (
+  track: Track | undefined,
+  tolerance: Tolerance,
+  nowMillis: number
+): Finding | undefined => {
   if (track?.total.course?.fault === undefined) return undefined
   const { fault, lastMillis, streak } = track.total.course
   const { noun } = tolerance
   const isOver = nowMillis - lastMillis >= recentMillis
   const why = { kind: "failing", ...lastFault(track, nowMillis) } as const
   if (streak >= (isOver ? tolerance.lastStreak : tolerance.streak)) {
-    const message = streak === 1 ? `the last ${noun} failed` : `the last ${some(streak, noun)} failed`
+    const message = streak === 1 ? `the last ${noun} failed` : `the last ${plural(streak, noun)} failed`
     return { ...why, level: isOver || streak >= tolerance.faults ? "error" : "warning", message }
   }
   const { calls, course } = (isOver ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
@@ -101,14 +105,14 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
   // If the last run of a handler has succeeded, and none has followed, the retries have recovered from the faults.
   const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isOver && tolerance.share > 0)
   if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
-  return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} failed` }
+  return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${plural(calls, noun)} failed` }
 }
 
 /**
  * Judges an event that has no successful counterpart, such as a crash. It is a problem if it has happened at least
  * `least` times within the last `recentMillis`.
  */
-export const recurs = (
+export const checkRecurring = (
   track: Track | undefined,
   least: number,
   words: (count: number) => Omit<Finding, "kind" | "level">
@@ -144,17 +148,17 @@ export const usually = (millis: number | undefined): string =>
  * A process keeps reporting a long call while it runs. If the last such report is older than this, the call has
  * stopped.
  */
-const heardMillis = 30_000
+const staleReportMillis = 30_000
 
 /** Whether a process still reports a condition, such as being at `maxBusy`. */
-export const lasts = ({ total }: Track, nowMillis: number): boolean =>
+export const isOngoing = ({ total }: Track, nowMillis: number): boolean =>
   nowMillis - (total.course?.lastMillis ?? -Infinity) < minOverdueMillis
 
 /**
  * Reports a call that has run for too long. It is still reported after it has stopped, because somebody may have killed
  * its process for hanging. The problem ends when a later call has ended.
  */
-export const hangs = (
+export const checkHanging = (
   track: Track | undefined,
   noun: string,
   nowMillis: number,
@@ -162,7 +166,7 @@ export const hangs = (
 ): Finding | undefined => {
   const { course, running } = track?.total ?? {}
   if (running === undefined || !isLong(running.millis, usualRun(track), firstMillis)) return undefined
-  const isRunning = nowMillis - running.atMillis < heardMillis
+  const isRunning = nowMillis - running.atMillis < staleReportMillis
   if (!isRunning && running.atMillis < (course?.lastMillis ?? 0)) return undefined
   const message = `a ${noun} ${isRunning ? "has run for" : "was cut off after"} ${minutes(running.millis)}`
   return overdue(message, { detail: `In ${running.process}. ${usually(usualRun(track))}` })
@@ -175,7 +179,7 @@ export const hangs = (
 const slow = { calls: 5, millis: 1_000, times: 10 }
 
 /** How long the calls of the last minute took. `before` is what most earlier ones took, if that was far less. */
-const paceOf = ({ recent, total }: Track, nowMillis: number) => {
+const latencyOf = ({ recent, total }: Track, nowMillis: number) => {
   const latest = sumOf(recent.filter(({ course }) => nowMillis - (course?.lastMillis ?? 0) <= minOverdueMillis))
   if (latest === undefined || latest.times.length === 0) return undefined
   const median = Histogram.percentile(latest.times, 0.5) ?? 0
@@ -186,15 +190,15 @@ const paceOf = ({ recent, total }: Track, nowMillis: number) => {
 
 const earlier = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
 
-export const isSlow = (track: Track, nowMillis: number): Finding | undefined => {
-  const pace = paceOf(track, nowMillis)
+export const checkSlow = (track: Track, nowMillis: number): Finding | undefined => {
+  const pace = latencyOf(track, nowMillis)
   if (pace?.before === undefined || pace.calls < slow.calls || pace.median < slow.millis) return undefined
   return overdue(`calls take ${roughly(pace.median)}`, { detail: earlier(pace.before) })
 }
 
 /** Explains a backlog: adds to `sentence` how long the handlers take. Of several tracks, it names the one that keeps them busiest. */
-export const withPace = (sentence: string, tracks: ReadonlyArray<Track>, nowMillis: number): string => {
-  const paces = tracks.flatMap((track) => paceOf(track, nowMillis) ?? [])
+export const withLatency = (sentence: string, tracks: ReadonlyArray<Track>, nowMillis: number): string => {
+  const paces = tracks.flatMap((track) => latencyOf(track, nowMillis) ?? [])
   const [pace] = paces.toSorted((a, b) => b.calls * b.median - a.calls * a.median)
   if (pace === undefined) return sentence
   const runs = tracks.length > 1 && pace.job !== "" ? `Runs of ${JSON.stringify(pace.job)}` : "Runs"
@@ -210,7 +214,7 @@ const regular = { days: 3, deviation: 0.05 }
 const weekendMillis = 3 * dayMillis + 2 * hourMillis
 
 /** Reports a subject that used to run regularly and has stopped, as when a cron job outside of Weft is lost. */
-export const isSilent = (track: Track | undefined, nowMillis: number): Finding | undefined => {
+export const checkStopped = (track: Track | undefined, nowMillis: number): Finding | undefined => {
   if (track?.total.course === undefined) return undefined
   const { firstMillis, gapMillis, lastMillis } = track.total.course
   const gaps = gapsOf(track).toSorted((a, b) => a - b)

@@ -9,10 +9,21 @@ import { otherNames } from "@weft/domain/core/reports/Stats"
 import { InspectCollections } from "@weft/domain/internal"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { hotKeysOf } from "../reports.ts"
-import { minutes, some } from "../words.ts"
-import type { Look } from "./Look.ts"
+import { minutes, plural } from "../words.ts"
+import type { CheckContext } from "./CheckContext.ts"
 import { dayMillis, recentMillis, type Track } from "./Past.ts"
-import { about, fails, hangs, isSilent, isSlow, lastFault, lasts, overdue, recurs, tolerances } from "./questions.ts"
+import {
+  problemsAbout,
+  checkFailing,
+  checkHanging,
+  checkStopped,
+  checkSlow,
+  lastFault,
+  isOngoing,
+  overdue,
+  checkRecurring,
+  tolerances
+} from "./questions.ts"
 
 /** How many conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
 const least = { conflicts: 50, refusals: 10 }
@@ -20,13 +31,13 @@ const least = { conflicts: 50, refusals: 10 }
 /** The most problems that are listed for each combination of subject, kind and level. */
 const maxListed = 20
 
-const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
+const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: CheckContext) {
   if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.conflicts) return []
   return hotKeysOf(recent, yield* InspectCollections.kindsAndIndexes).flatMap(({ collection, key, losers }) => {
     const worst = losers.filter(({ share }) => share > 0.5)
     if (worst.reduce((all, { lost }) => all + lost, 0) < least.conflicts) return []
     const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)
-    return about(
+    return problemsAbout(
       { subject: "key", collection, name: key },
       { kind: "failing", level: "warning", message: "most attempts lose a conflict", detail: shares.join(", ") }
     )
@@ -38,23 +49,23 @@ const atMaxBusy = (tenants: string) =>
     detail: `The oldest busy tenants are ${tenants}. If their jobs hang, give these a timeout. Otherwise raise maxBusy, or add a process`
   })
 
-const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem> => {
+const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray<Problem> => {
   const { course, detail, job, kind, name } = track.total
   switch (kind) {
     case "transaction":
-      return about(
+      return problemsAbout(
         { subject: "transaction", name },
-        fails(track, tolerances.transaction, nowMillis),
-        hangs(track, "call", nowMillis, minOverdueMillis),
-        isSlow(track, nowMillis),
-        isSilent(track, nowMillis)
+        checkFailing(track, tolerances.transaction, nowMillis),
+        checkHanging(track, "call", nowMillis, minOverdueMillis),
+        checkSlow(track, nowMillis),
+        checkStopped(track, nowMillis)
       )
     case "unnamed": {
       // The successes of a transaction without a name are not reported, so no success can end this problem. It is
       // listed for a day instead. That is long enough for a nightly run to fail again, if it still does.
       if (course?.fault === undefined || nowMillis - course.fault.atMillis > dayMillis) return []
-      const message = `has failed ${some(course.faults, "time")}`
-      return about(
+      const message = `has failed ${plural(course.faults, "time")}`
+      return problemsAbout(
         { subject: "transaction", name },
         { kind: "failing", level: "warning", message, ...lastFault(track, nowMillis) }
       )
@@ -66,30 +77,33 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
       // it is not reported as work that has stopped running.
       const isSkipped =
         (past.of("skip", name)?.total.course?.lastMillis ?? 0) > (course?.lastMillis ?? 0) + recentMillis
-      return about(
+      return problemsAbout(
         { subject: "lock", name },
-        fails(track, tolerances.lock, nowMillis),
-        !isSkipped && isSilent(track, nowMillis)
+        checkFailing(track, tolerances.lock, nowMillis),
+        !isSkipped && checkStopped(track, nowMillis)
       )
     }
     case "refusal":
-      return about(
+      return problemsAbout(
         { subject: "store" },
-        recurs(track, least.refusals, (calls) => ({
-          message: `Servers have refused ${some(calls, "call")} in ${minutes(recentMillis)} (${name})`,
+        checkRecurring(track, least.refusals, (calls) => ({
+          message: `Servers have refused ${plural(calls, "call")} in ${minutes(recentMillis)} (${name})`,
           detail: `${detail === "" ? "" : `The last was for ${detail}. `}The server log says why`
         }))
       )
     case "clock":
-      return about(
+      return problemsAbout(
         { subject: "process", name },
-        recurs(track, 1, () => ({
+        checkRecurring(track, 1, () => ({
           message: `its clock is ${detail} the store's`,
           detail: "Weft uses the store's clock. Find out which of the two is wrong, and synchronize it"
         }))
       )
     case "maxBusy":
-      return about({ subject: "process", collection: name, name: job }, lasts(track, nowMillis) && atMaxBusy(detail))
+      return problemsAbout(
+        { subject: "process", collection: name, name: job },
+        isOngoing(track, nowMillis) && atMaxBusy(detail)
+      )
     default:
       return []
   }
@@ -98,8 +112,8 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
 /**
  * Returns all problems of this file. Show them only to administrators, because they are not filtered by permissions.
  */
-export const reportedProblems = Effect.fnUntraced(function* (look: Look) {
-  const found = look.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(look, track)))
+export const reportedProblems = Effect.fnUntraced(function* (context: CheckContext) {
+  const found = context.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(context, track)))
   const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)
-  return [...[...alike.values()].flatMap((all) => all.slice(0, maxListed)), ...(yield* hotKeys(look))]
+  return [...[...alike.values()].flatMap((all) => all.slice(0, maxListed)), ...(yield* hotKeys(context))]
 })

@@ -4,10 +4,19 @@
  */
 import * as Effect from "effect/Effect"
 import * as Workflows from "@weft/domain/internal/Workflows"
-import { minutes, some } from "../words.ts"
+import { minutes, plural } from "../words.ts"
 import { type JobFacts, longRun, ofQueue } from "./jobs.ts"
 import { dayMillis, usualRun } from "./Past.ts"
-import { about, type Finding, causeOf, isLong, isSilent, overdue, tolerances, usually } from "./questions.ts"
+import {
+  problemsAbout,
+  type Finding,
+  causeOf,
+  isLong,
+  checkStopped,
+  overdue,
+  tolerances,
+  usually
+} from "./questions.ts"
 
 type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
 
@@ -58,20 +67,20 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
     firstFailed && {
       level: "error",
       list: "failed",
-      message: some(counts.failed, "failed execution"),
+      message: plural(counts.failed, "failed execution"),
       ...causeOf(Workflows.whyFailed(firstFailed))
     },
     worstStall && {
       level: worstStall.attempts >= lateAttempt ? "error" : "warning",
       list: "stalled",
-      message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${some(counts.stalled, "stalled execution")}`,
+      message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${plural(counts.stalled, "stalled execution")}`,
       ...causeOf(Workflows.whyFailed(worstStall))
     },
     defects && {
       level: defects.streak >= manyDefects ? "error" : "warning",
       list: "ended",
       cause: defects.last,
-      message: `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`,
+      message: `${plural(defects.count, "execution")} of the last ${defects.among} ended with a defect`,
       detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. Its worker's log has the stack trace`
     }
   ]
@@ -89,7 +98,7 @@ export const workflowProblems = Effect.fnUntraced(function* (
   const ofExecutions = [
     ...(yield* failures(found, summary)),
     unsettled &&
-      overdue(`${some(unsettled.count, "execution")} with work that does not end`, {
+      overdue(`${plural(unsettled.count, "execution")} with work that does not end`, {
         level: "error",
         detail: `Execution ${unsettled.id} has waited for ${unsettled.what} for longer than settleTime. Nothing is undone until that ends`
       }),
@@ -97,7 +106,11 @@ export const workflowProblems = Effect.fnUntraced(function* (
     yield* longWait(facts, found)
   ]
   return [
-    ...about(subject, ...(yield* ofQueue(facts, "execution")), isSilent(past.of("queue", queue.name), nowMillis)),
-    ...ofExecutions.flatMap((finding) => about(subject, finding))
+    ...problemsAbout(
+      subject,
+      ...(yield* ofQueue(facts, "execution")),
+      checkStopped(past.of("queue", queue.name), nowMillis)
+    ),
+    ...ofExecutions.flatMap((finding) => problemsAbout(subject, finding))
   ]
 })

@@ -9,7 +9,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import type * as DJobs from "@weft/domain/DJobs"
 import { JobSchemas } from "@weft/domain/internal/client"
-import { cut, dateOf } from "../../admin/columns.ts"
+import { truncateJson, dateOf } from "../../admin/columns.ts"
 import { valueTest } from "../../admin/valueTest.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { name, open } from "../collections.ts"
@@ -87,7 +87,7 @@ export const list = Command.make(
       const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
       return yield* printRows(json, rows)
     }
-    const shown = (value: Parameters<typeof cut>[0]) => (json ? value : cut(value))
+    const shown = (value: Parameters<typeof truncateJson>[0]) => (json ? value : truncateJson(value))
     const rowOf = (job: DJobs.Job<unknown>): Row => ({
       id: job.id,
       name: job.name,

@@ -7,7 +7,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Workflows from "@weft/domain/internal/Workflows"
-import { cut, dateOf } from "../../admin/columns.ts"
+import { truncateJson, dateOf } from "../../admin/columns.ts"
 import { byIdOrKey, causeFirst, changeExecution, executionDetail, executionsIn } from "../../admin/workflows.ts"
 import {
   type Execution,
@@ -39,7 +39,7 @@ const open = Effect.fnUntraced(function* (name: string) {
 
 const date = (millis: number | undefined) => (millis === undefined ? undefined : dateOf(millis))
 
-const short = (json: Execution["payload"]) => (json === undefined ? undefined : cut(json))
+const short = (json: Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
 const waitsOf = ({ waitsFor = [] }: Execution) =>
   waitsFor.length === 0 ? undefined : waitsFor.map(({ kind, name }) => `${kind} ${name}`).join(", ")
@@ -149,7 +149,7 @@ const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: st
 })
 
 /** Finds the id of the execution that an argument names, and its present failure. */
-const lookAt = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string) {
+const findExecution = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string) {
   const found = (yield* byIdOrKey(workflow, text, (id) => Workflows.rowOf(workflow, id)))?.id
   return { text, found, failureId: found && (yield* Workflows.readFailureId(workflow, found)) }
 })
@@ -165,7 +165,7 @@ const change = Effect.fnUntraced(function* (
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
   // Read the failures of all executions first. Otherwise a long command could resume a failure that occurred after its
   // start.
-  const seen = yield* Effect.forEach(new Set(executions), (text) => lookAt(workflow, text))
+  const seen = yield* Effect.forEach(new Set(executions), (text) => findExecution(workflow, text))
   for (const { failureId, found, text } of seen) {
     const changed = found ? changeExecution(workflow, found, action, { ...request, failureId }) : Effect.succeed(false)
     const id = yield* Effect.map(changed, (isDone) => (isDone ? found : undefined)).pipe(

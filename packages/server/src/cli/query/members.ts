@@ -52,7 +52,7 @@ const nothing: Look = { type: "null", form: "null" }
  * The type and the JSON form of simple shapes. The key is the kind of a primitive, or the name of one of Effect's
  * types. `JsonCodec` uses the same names for its type tags.
  */
-const looks: ReadonlyMap<string, Look> = new Map<string, Look>([
+const typesByName: ReadonlyMap<string, Look> = new Map<string, Look>([
   ["String", text],
   ["Symbol", text],
   ["Boolean", { type: "boolean", form: "boolean" }],
@@ -71,13 +71,13 @@ const looks: ReadonlyMap<string, Look> = new Map<string, Look>([
 
 /** The type that a type tag of `JsonCodec` names, if its value is a string that stands for something else. */
 export const typeOfTag = (name: string): Member["type"] | undefined =>
-  name === "bigint" ? "bigint" : name === "number" ? "real" : looks.get(name)?.type
+  name === "bigint" ? "bigint" : name === "number" ? "real" : typesByName.get(name)?.type
 
-const lookOf = (shape: Shape): Look => {
+const typeAndFormOf = (shape: Shape): Look => {
   if (shape.t === "struct") return { type: "nested", form: "object" }
   if (shape.t === "array") return { type: "nested", form: "array" }
   const name = shape.t === "declared" ? shape.id.replace("effect/schema/", "") : kindOf(shape)
-  if (name !== "Number") return looks.get(name) ?? { type: "any", form: "any" }
+  if (name !== "Number") return typesByName.get(name) ?? { type: "any", form: "any" }
   const isWhole = shape.t === "literal" ? /^-?\d+$/.test(shape.value) : numberLayout(shape) !== "number"
   return { type: isWhole ? "integer" : "real", form: "number" }
 }
@@ -86,10 +86,13 @@ const lookOf = (shape: Shape): Look => {
  * Returns the type of a transformed value if it has one of Effect's own encodings of dates and numbers. Returns
  * `undefined` for others, such as an encoding that the application has named with `storedAs`.
  */
-const lookOfCoded = (layouts: Layouts, { encoded, storedAs, type: decoded }: ShapeOf<"coded">): Look | undefined => {
+const typeAndFormOfCoded = (
+  layouts: Layouts,
+  { encoded, storedAs, type: decoded }: ShapeOf<"coded">
+): Look | undefined => {
   const [stored, ...others] = layouts.stored(encoded)
   if (stored === undefined || others.length > 0 || ![undefined, "HTTP date"].includes(storedAs)) return undefined
-  const [{ type }, { form, type: storedType }] = [lookOf(layouts.resolve(decoded)), lookOf(stored)]
+  const [{ type }, { form, type: storedType }] = [typeAndFormOf(layouts.resolve(decoded)), typeAndFormOf(stored)]
   const checks = ("checks" in stored && stored.checks) || []
   const isKnown =
     storedType === "text"
@@ -136,9 +139,9 @@ const isAllSecret = (shape: Shape): boolean =>
 export const membersOf = (context: Context, given: Shape): ReadonlyArray<Member> =>
   context.layouts.members(given).flatMap((shape) => {
     const isSecret = context.isSecret || (!context.reveal && isAllSecret(shape))
-    const coded = shape.t === "coded" ? lookOfCoded(context.layouts, shape) : undefined
+    const coded = shape.t === "coded" ? typeAndFormOfCoded(context.layouts, shape) : undefined
     const encoded = coded === undefined ? encodedOf(shape) : undefined
-    const look = coded ?? lookOf(shape)
+    const look = coded ?? typeAndFormOf(shape)
     // Such a value, as a `Map` or a `Duration`, is decoded to an object that does not look like its JSON.
     const isOpaque =
       shape.t === "declared" ? encoded !== undefined || look.type === "duration" : kindOf(shape) === "Symbol"

@@ -45,7 +45,7 @@ const pairsOf = (from: Node, to: Node): ReadonlyArray<readonly [Node, Node]> => 
 }
 
 /** Whether a type in the syntax names the digits of a type in the plan. `numeric` alone names none. */
-const names = (written: Node, type: Node): boolean => {
+const namesType = (written: Node, type: Node): boolean => {
   const name: string = written["type_name"] ?? ""
   if (isInteger(type)) return /int|long|short|signed/i.test(name)
   if (type["id"] === "DOUBLE") return /double|float/i.test(name)
@@ -77,7 +77,7 @@ export const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): b
   // SUMMARIZE rounds its own figures, with casts that have no location.
   if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")
   const types = castsAt(cast, syntax).flatMap((written) => nodesOf(written["type_expr"]))
-  return types.some((written) => names(written, to))
+  return types.some((written) => namesType(written, to))
 }
 
 export const isRounding = (expression: Node): boolean => /^(round|trunc|floor|ceil|ceiling)$/.test(calledBy(expression))

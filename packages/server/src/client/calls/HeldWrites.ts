@@ -57,17 +57,17 @@ export class HeldWrites {
   }
 
   /** Runs a call once the earlier multi-step writes of its pipeline have ended. */
-  inTurn<A>(
+  inOrder<A>(
     pipeline: string,
     tag: string,
     write: Write,
     asked: Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
     if (write.steps === undefined && !this.queues.has(pipeline)) return asked
-    return Effect.andThen(this.untilTurn(pipeline, tag, write), asked)
+    return Effect.andThen(this.untilFirst(pipeline, tag, write), asked)
   }
 
-  private untilTurn(pipeline: string, tag: string, { cutOff, isMutation, steps }: Write) {
+  private untilFirst(pipeline: string, tag: string, { cutOff, isMutation, steps }: Write) {
     const { clock, later, timeoutMillis } = this.connection
     const notSent = Effect.failSync(() => noResponse(tag, "it could not be sent in time"))
     const turn = Effect.callback<void, StoreError>((resume) => {

@@ -6,7 +6,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { hasCode } from "@weft/domain/internal/errors"
 import { steadyMillis } from "../callTimeouts.ts"
-import { denialOf, hasLostStore, isResponse, refusalForNow, wasNotSent, whyNoResponse } from "./retry.ts"
+import { denialOf, hasLostStore, isResponse, transientRefusal, wasNotSent, whyNoResponse } from "./retry.ts"
 
 /** Returns the payload by which a stream continues after its element `last`. */
 export type Resume<P, A> = (payload: P, last: A) => P
@@ -58,7 +58,7 @@ export const resuming = <P, A, E>(
       if (outageMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageMillis = now
       if (!(keepsTrying && hasBegun) && now - outageMillis > timeoutMillis()) return false
       if (!isResponse(cause)) return denialOf(cause) === undefined
-      const refusal = refusalForNow(cause)
+      const refusal = transientRefusal(cause)
       const isTransient = refusal !== undefined && !hasCode(refusal, "ServerFault")
       return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : keepsTrying && isTransient
     }

@@ -30,16 +30,21 @@ import {
 import { textHash } from "../../protocol/live/textHash.ts"
 import { randomName } from "../calls/CallIds.ts"
 import type { Client } from "../calls/calls.ts"
-import type { FedQuery, Shown } from "./LiveTypes.ts"
+import type { EncodedQuery, QueryResult } from "./LiveTypes.ts"
 import { type SentMutation, SentMutations } from "./SentMutations.ts"
 
 /**
  * Returns what a query shows after a new result. After a deploy, the query may no longer match the server, and fail
  * with `Outdated`. That must not blank the page, so the query keeps its last result, marked as not current.
  */
-const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valuePrefix): Shown => {
+const resultAfter = (
+  before: QueryResult | undefined,
+  exit: QueryResult["exit"],
+  isCurrent: boolean,
+  text = valuePrefix
+): QueryResult => {
   if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
-  const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
+  const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isApplicationError(text)
   return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, mismatch: exit }
 }
 
@@ -47,25 +52,25 @@ const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: b
  * Whether the text is an error of the application. If the client can't read such an error, it still drops the last
  * result, because the error may say that the user has lost the permission to it.
  */
-const isOfApplication = (text: string): boolean =>
+const isApplicationError = (text: string): boolean =>
   !text.startsWith(valuePrefix) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
 export interface Entry {
   id: number
-  readonly query: FedQuery
+  readonly query: EncodedQuery
   subscribers: number
   /**
    * Whether this query has been registered with the server, for the present stream. The message may still be on its
    * way.
    */
-  isTold: boolean
+  isRegistered: boolean
   /** The last result as JSON text. The server's next patch applies to this. */
   text: string
-  shown: Shown | undefined
+  shown: QueryResult | undefined
   /** Whether the server has said that this query's store does not respond (`storeIsSilent`). */
   isSilent?: boolean | undefined
   /** Its result in the last frame that the client has held back. */
-  heldExit?: Shown["exit"] | undefined
+  heldExit?: QueryResult["exit"] | undefined
 }
 
 /**
@@ -73,7 +78,7 @@ export interface Entry {
  * that have ended since, and showing it would undo them on the page. So if that result is marked as not current, the
  * client keeps the one `before`, on top of which it still shows the optimistic updates of these mutations.
  */
-const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Shown | undefined =>
+const withoutHeld = ({ heldExit, shown }: Entry, before: QueryResult | undefined): QueryResult | undefined =>
   shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
     ? { ...shown, exit: before.exit }
     : shown
@@ -82,7 +87,7 @@ const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Sho
  * A write of this client that waits until the snapshot includes its change (read-your-writes). A stream of results that
  * begins also uses one, to wait until the snapshot has all earlier commits.
  */
-export class OwnCall {
+export class PendingWrite {
   readonly number: number
   /** Ends the optimistic update of a mutation. `undefined` for other calls. */
   readonly onArrival: (() => void) | undefined
@@ -93,7 +98,7 @@ export class OwnCall {
    * The name of the stream on which the server already knows to report this call, so that the client need not register
    * it.
    */
-  knownTo: string | undefined
+  registeredOn: string | undefined
 
   constructor(number: number, onArrival: (() => void) | undefined) {
     this.number = number
@@ -105,13 +110,13 @@ export class OwnCall {
    * retry the others. So the client must now ask it to report this one.
    */
   noteRefusal(): void {
-    this.knownTo = undefined
+    this.registeredOn = undefined
   }
 }
 
 export interface Owner extends Pick<Client, "ask" | "fork" | "listen" | "signatures"> {
   /** Makes a new snapshot, in which these calls have arrived. */
-  readonly publish: (arrived: ReadonlyArray<OwnCall>) => void
+  readonly publish: (arrived: ReadonlyArray<PendingWrite>) => void
 }
 
 export class LiveFeed {
@@ -124,13 +129,13 @@ export class LiveFeed {
    * has not sent a frame yet.
    */
   state: "closed" | "opening" | "open" | "broken" = "closed"
-  private readonly mutations: SentMutations<OwnCall>
+  private readonly mutations: SentMutations<PendingWrite>
   private readonly tag: string
   private readonly owner: Owner
   private readonly byId = new Map<number, Entry>()
-  private readonly calls = new Map<number, OwnCall>()
+  private readonly calls = new Map<number, PendingWrite>()
   /** The calls that have arrived in frames that the snapshot does not have yet. */
-  private arrived: ReadonlyArray<OwnCall> = []
+  private arrived: ReadonlyArray<PendingWrite> = []
   private removed: Array<number> = []
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   private nextId = 0
@@ -162,7 +167,7 @@ export class LiveFeed {
    * are kept while a frame is held back. A result is marked as not current unless the client knows which mutations it
    * includes.
    */
-  addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
+  addResults(results: Map<string, QueryResult>, earlier: ReadonlyMap<string, QueryResult>): void {
     const { isKnown } = this.mutations
     for (const [key, entry] of this.entries) {
       const isHeld = entry.isSilent === true ? isKnown === "soon" : this.holdsBack
@@ -177,15 +182,15 @@ export class LiveFeed {
     return this.mutations.isKnown === "soon" && this.entries.get(this.mutations.key)?.isSilent !== true
   }
 
-  subscribe(query: FedQuery): () => void {
+  subscribe(query: EncodedQuery): () => void {
     const known = this.entries.get(query.key)
-    const entry = known ?? { id: this.nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
+    const entry = known ?? { id: this.nextId++, query, subscribers: 0, isRegistered: false, text: "", shown: undefined }
     // The server does not run a query again once it has refused it, but the user may have the permission by now. So a
     // new subscriber of a failed query asks for it anew, under a new id.
     if (entry.shown !== undefined && Exit.isFailure(entry.shown.exit)) {
       this.drop(entry)
       entry.id = this.nextId++
-      entry.isTold = false
+      entry.isRegistered = false
       entry.shown = { exit: entry.shown.exit, isCurrent: false }
     }
     this.entries.set(query.key, entry)
@@ -200,34 +205,34 @@ export class LiveFeed {
     }
   }
 
-  begin(onArrival?: () => void): OwnCall {
-    const call = new OwnCall(this.nextCall++, onArrival)
+  begin(onArrival?: () => void): PendingWrite {
+    const call = new PendingWrite(this.nextCall++, onArrival)
     this.calls.set(call.number, call)
     return call
   }
 
   /** Called each time that a copy of a mutation is sent. Does nothing if the mutation has arrived already. */
-  sent(call: OwnCall, mutation: SentMutation): void {
+  sent(call: PendingWrite, mutation: SentMutation): void {
     if (this.calls.has(call.number)) this.mutations.add(call, mutation)
   }
 
-  recordResponse(call: OwnCall): void {
+  recordResponse(call: PendingWrite): void {
     call.hasResponse = true
-    if (call.knownTo !== this.name || this.state !== "open") this.schedule()
+    if (call.registeredOn !== this.name || this.state !== "open") this.schedule()
   }
 
   /** Removes a call whose caller no longer waits for it. */
-  end(call: OwnCall): void {
+  end(call: PendingWrite): void {
     if (this.forget(call)) this.publish([call])
   }
 
   /** Removes a call. Returns whether a frame was held back because of it. */
-  private forget(call: OwnCall): boolean {
+  private forget(call: PendingWrite): boolean {
     this.calls.delete(call.number)
     return this.mutations.remove(call)
   }
 
-  private publish(calls: ReadonlyArray<OwnCall>): void {
+  private publish(calls: ReadonlyArray<PendingWrite>): void {
     const all = this.arrived.concat(calls)
     const isHeld = this.holdsBack
     this.arrived = isHeld ? all : []
@@ -238,7 +243,7 @@ export class LiveFeed {
    * Called when no frame has reported a call in time. The results may lack its change, so this marks them all as not
    * current, and opens a new stream.
    */
-  giveUp(call: OwnCall): void {
+  giveUp(call: PendingWrite): void {
     for (const entry of this.entries.values()) entry.shown &&= { ...entry.shown, isCurrent: false }
     this.forget(call)
     this.mutations.forgetFrame()
@@ -292,13 +297,13 @@ export class LiveFeed {
     if (unused.length > 0) this.publish([])
   }
 
-  private drop({ id, isTold, query }: Entry): void {
+  private drop({ id, isRegistered, query }: Entry): void {
     this.entries.delete(query.key)
     this.byId.delete(id)
-    if (isTold) this.removed.push(id)
+    if (isRegistered) this.removed.push(id)
   }
 
-  private takeCompleted(): ReadonlyArray<OwnCall> {
+  private takeCompleted(): ReadonlyArray<PendingWrite> {
     const calls = [...this.calls.values()].filter(({ hasResponse }) => hasResponse)
     for (const call of calls) this.forget(call)
     return calls
@@ -308,12 +313,14 @@ export class LiveFeed {
    * Returns the queries and the completed calls that the server does not know for the present stream, and marks them as
    * registered.
    */
-  private news(): Omit<Change, "removed"> {
+  private takeUnregistered(): Omit<Change, "removed"> {
     const { name } = this
-    const entries = [...this.entries.values()].filter(({ isTold }) => !isTold)
-    const calls = [...this.calls.values()].filter(({ hasResponse, knownTo }) => hasResponse && knownTo !== name)
-    for (const entry of entries) entry.isTold = true
-    for (const call of calls) call.knownTo = name
+    const entries = [...this.entries.values()].filter(({ isRegistered }) => !isRegistered)
+    const calls = [...this.calls.values()].filter(
+      ({ hasResponse, registeredOn }) => hasResponse && registeredOn !== name
+    )
+    for (const entry of entries) entry.isRegistered = true
+    for (const call of calls) call.registeredOn = name
     const signed = new Set<string>()
     const added = entries.map(({ id, query, text }) => {
       const { payload, tag } = query["~request"]
@@ -331,7 +338,7 @@ export class LiveFeed {
   }
 
   private change(): void {
-    const change: Change = { ...this.news(), removed: this.removed.splice(0) }
+    const change: Change = { ...this.takeUnregistered(), removed: this.removed.splice(0) }
     if (change.added.length + change.answered.length + change.removed.length === 0) return
     this.changing = change.name
     const asked = Effect.exit(this.owner.ask(`${this.tag}.change`, change))
@@ -351,9 +358,9 @@ export class LiveFeed {
     if (this.name !== "") this.state = "broken"
     this.name = randomName()
     this.removed = []
-    for (const entry of this.entries.values()) entry.isTold = false
+    for (const entry of this.entries.values()) entry.isRegistered = false
     if (wasOpen) queueMicrotask(() => this.publish([]))
-    return { ...this.news(), minVersion: this.version }
+    return { ...this.takeUnregistered(), minVersion: this.version }
   }
 
   private start(): void {
@@ -392,7 +399,7 @@ export class LiveFeed {
           : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
       entry.isSilent = state === storeIsSilent
-      entry.shown = exit && shownAfter(entry.shown, exit, state === 1, text)
+      entry.shown = exit && resultAfter(entry.shown, exit, state === 1, text)
     }
     const included = this.mutations.compare(this.entries.get(this.mutations.key)?.shown)
     const calls = numbers.flatMap((number) => this.calls.get(number) ?? []).concat(included)
@@ -414,7 +421,7 @@ export class LiveFeed {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
       entry.isSilent = false
-      entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
+      entry.shown = resultAfter(entry.shown, Exit.fail(error), true)
     }
     this.publish(isRetryable ? [] : this.takeCompleted())
     return isRetryable

@@ -18,10 +18,10 @@ import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
 import type { Client } from "../calls/calls.ts"
 import type { Headers } from "../calls/connection.ts"
 import { noResponse } from "../calls/retry.ts"
-import { belongsTo, ofOtherConnection, type ApiIdentity } from "../apiIdentity.ts"
+import { belongsTo, wrongConnectionError, type ApiIdentity } from "../apiIdentity.ts"
 import type { Servers } from "../Servers.ts"
-import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
-import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
+import { LiveFeed, type PendingWrite } from "./LiveFeed.ts"
+import type { LiveClient, LiveQuery, QueryResult, Snapshot } from "./LiveTypes.ts"
 import type { SentMutation } from "./SentMutations.ts"
 import { closedError, overloaded } from "@weft/domain/internal/errors"
 
@@ -41,25 +41,28 @@ const tooManyMutations = (max: number): StoreError =>
   )
 
 /** The parts of a connection that are needed to check and encode a query. */
-interface Sender {
+interface ConnectionContext {
   readonly api: ApiIdentity
   readonly schemaContext: SchemaContext
 }
 
 /** Returns the error if a query can't be sent on this connection: it is for another API, or its payload is invalid. */
-const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, { api, schemaContext }: Sender) =>
-  belongsTo(request, api) ? request.codedIn(schemaContext).refusal : Exit.fail(ofOtherConnection(request.tag))
+const unsendableError = (
+  { "~request": request }: LiveQuery<unknown, unknown>,
+  { api, schemaContext }: ConnectionContext
+) =>
+  belongsTo(request, api) ? request.encodeWith(schemaContext).refusal : Exit.fail(wrongConnectionError(request.tag))
 
 const snapshotOf = (
-  sender: Sender,
-  results: ReadonlyMap<string, Shown>,
+  sender: ConnectionContext,
+  results: ReadonlyMap<string, QueryResult>,
   connection: Snapshot["connection"]
 ): Snapshot => {
-  const exitOf = <A, E>(query: LiveQuery<A, E>, mayBeOld: boolean) => {
-    const refusal = refusalOf(query, sender)
+  const exitOf = <A, E>(query: LiveQuery<A, E>, allowStale: boolean) => {
+    const refusal = unsendableError(query, sender)
     const shown = results.get(query.key)
     // The cast is safe, because a query with the same key has decoded this result.
-    return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
+    return refusal ?? (allowStale || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
   }
   return { connection, get: (query) => exitOf(query, false), latest: (query) => exitOf(query, true) }
 }
@@ -68,35 +71,41 @@ const snapshotOf = (
  * Whether a write was refused because of the data in the store: by an error of the application, or by `NotUnique`. Only
  * then does its caller wait for the snapshot. After any other error, the server may be gone.
  */
-const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
+const isRejectedByData = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
-  private readonly sender: Sender
+  private readonly sender: ConnectionContext
   private readonly client: Client
   private readonly servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
-  private readonly isOneServer: boolean
+  private readonly isSticky: boolean
   private readonly feeds = new Map<string, LiveFeed>()
   private readonly listeners = new Set<(snapshot: Snapshot) => void>()
   private latestSnapshot: Snapshot
   /** The results in `latestSnapshot`, by the key of their query. */
-  private results = new Map<string, Shown>()
+  private results = new Map<string, QueryResult>()
   private readonly maxPendingMutations: number
   private pendingMutations = 0
   private isClosed = false
-  private interruption: ReturnType<Servers["interruption"]>
+  private disconnectReason: ReturnType<Servers["disconnectReason"]>
 
-  constructor(sender: Sender, client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
+  constructor(
+    sender: ConnectionContext,
+    client: Client,
+    servers: Servers,
+    isSticky: boolean,
+    maxPendingMutations: number
+  ) {
     this.maxPendingMutations = maxPendingMutations
     this.sender = sender
     this.client = client
     this.servers = servers
-    this.isOneServer = isOneServer
+    this.isSticky = isSticky
     this.latestSnapshot = snapshotOf(sender, new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.onConnection)
     servers.onDisconnect.add(this.onConnection)
-    servers.onStoreNotice.add(this.showConnection)
-    client.signatures.onChange = this.showConnection
+    servers.onStoreStatus.add(this.publishConnection)
+    client.signatures.onChange = this.publishConnection
   }
 
   /** Ends the streams, and releases the writes that wait for the snapshot. */
@@ -104,23 +113,26 @@ export class LiveQueries implements LiveClient {
     this.isClosed = true
     this.servers.onConnect.delete(this.onConnection)
     this.servers.onDisconnect.delete(this.onConnection)
-    this.servers.onStoreNotice.delete(this.showConnection)
+    this.servers.onStoreStatus.delete(this.publishConnection)
     for (const feed of this.feeds.values()) feed.close(closedError())
   }
 
   readonly snapshot = (): Snapshot => this.latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
-    if (this.isClosed || refusalOf(query, this.sender) !== undefined) return () => {}
-    const { codedIn, store, tag } = query["~request"]
-    return this.feedOf(store).subscribe({ key: query.key, "~request": { tag, ...codedIn(this.sender.schemaContext) } })
+    if (this.isClosed || unsendableError(query, this.sender) !== undefined) return () => {}
+    const { encodeWith, store, tag } = query["~request"]
+    return this.feedOf(store).subscribe({
+      key: query.key,
+      "~request": { tag, ...encodeWith(this.sender.schemaContext) }
+    })
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
     // The wrapper lets the same function be registered twice, and be removed once for each.
-    const own = (snapshot: Snapshot) => listener(snapshot)
-    this.listeners.add(own)
-    return () => void this.listeners.delete(own)
+    const wrapper = (snapshot: Snapshot) => listener(snapshot)
+    this.listeners.add(wrapper)
+    return () => void this.listeners.delete(wrapper)
   }
 
   readonly mutate = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R> =>
@@ -149,8 +161,8 @@ export class LiveQueries implements LiveClient {
    * all runs would share its state.
    */
   stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
-    const { codedIn, store, tag } = query["~request"]
-    const { refusal } = codedIn(this.sender.schemaContext)
+    const { encodeWith, store, tag } = query["~request"]
+    const { refusal } = encodeWith(this.sender.schemaContext)
     if (refusal !== undefined) return Stream.fromEffect(refusal)
     const changed = Latch.makeUnsafe()
     let last: unknown
@@ -193,14 +205,14 @@ export class LiveQueries implements LiveClient {
     if (store === undefined) return send(undefined)
     const feed = this.feedOf(store)
     const onArrival = fiber.getRef(OnArrival)
-    let call: OwnCall | undefined
+    let call: PendingWrite | undefined
     // `hasQueries` is checked again after the response, because a query may be added while the call is in flight.
-    const untilShown = () => (!feed.hasQueries ? Effect.void : this.untilArrived(feed, call ?? feed.begin()))
-    if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
+    const untilVisible = () => (!feed.hasQueries ? Effect.void : this.untilArrived(feed, call ?? feed.begin()))
+    if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilVisible)
     const sent = Effect.suspend(() => {
       const { name, state } = feed
       call = feed.begin(onArrival)
-      if (state === "open" && this.isOneServer) call.knownTo = name
+      if (state === "open" && this.isSticky) call.registeredOn = name
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
@@ -208,12 +220,12 @@ export class LiveQueries implements LiveClient {
     // show the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds
     // for a mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
-      const mayShow = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
-      if (!isRefusal(error) && !mayShow) return Effect.fail(error)
+      const mayHaveCommitted = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
+      if (!isRejectedByData(error) && !mayHaveCommitted) return Effect.fail(error)
       call?.noteRefusal()
-      return Effect.andThen(untilShown(), Effect.fail(error))
+      return Effect.andThen(untilVisible(), Effect.fail(error))
     }
-    const shown = Effect.matchEffect(sent, { onSuccess: (value) => Effect.as(untilShown(), value), onFailure })
+    const shown = Effect.matchEffect(sent, { onSuccess: (value) => Effect.as(untilVisible(), value), onFailure })
     return Effect.onExitPrimitive(shown, () => void (call && feed.end(call)))
   }
 
@@ -221,7 +233,7 @@ export class LiveQueries implements LiveClient {
    * Waits until the snapshot includes the change of a call. Returns `false` if the client's `timeout` has passed first.
    * A mutation waits without a time limit.
    */
-  private untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
+  private untilArrived(feed: LiveFeed, call: PendingWrite): Effect.Effect<boolean> {
     if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
     feed.recordResponse(call)
     if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
@@ -250,17 +262,17 @@ export class LiveQueries implements LiveClient {
       if (!isConnected && feed.state === "open") feed.state = "broken"
       // Failed queries may work on this connection: the user may have logged in again, perhaps in another tab, or this
       // server may run another release.
-      if (isConnected && (StoreError.is(this.interruption) || this.isOutdated())) feed.reopen()
+      if (isConnected && (StoreError.is(this.disconnectReason) || this.isOutdated())) feed.reopen()
     }
-    if (!isConnected || StoreError.is(this.interruption)) this.interruption = this.servers.interruption()
+    if (!isConnected || StoreError.is(this.disconnectReason)) this.disconnectReason = this.servers.disconnectReason()
     // If a server has refused the connection, fail the queries now. Their stream would learn of the refusal only at its
     // next attempt to open, and never if the network fails before that.
-    const denial = this.interruption
+    const denial = this.disconnectReason
     if (StoreError.is(denial)) for (const feed of this.feeds.values()) feed.deny(denial)
-    this.showConnection()
+    this.publishConnection()
   }
 
-  private readonly showConnection = (): void => {
+  private readonly publishConnection = (): void => {
     if (this.connection() !== this.latestSnapshot.connection) this.publish([])
   }
 
@@ -272,30 +284,30 @@ export class LiveQueries implements LiveClient {
 
   private connection(): Snapshot["connection"] {
     const isUp = this.servers.isConnected() && ![...this.feeds.values()].some(({ state }) => state === "broken")
-    if (isUp) this.interruption = undefined
+    if (isUp) this.disconnectReason = undefined
     if (this.servers.hasLostStore()) return "unavailable"
     // "moving" means that the client is changing to another connection that is ready, for example to renew its login.
     // That is brief, and no reason to warn the user.
-    if (isUp || this.interruption === "moving") return this.isOutdated() ? "outdated" : "connected"
-    if (StoreError.is(this.interruption)) return "denied"
+    if (isUp || this.disconnectReason === "moving") return this.isOutdated() ? "outdated" : "connected"
+    if (StoreError.is(this.disconnectReason)) return "denied"
     return this.latestSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 
-  private publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
-    const results = new Map<string, Shown>()
+  private publish(arrived: ReadonlyArray<PendingWrite>, onEnd?: () => void): void {
+    const results = new Map<string, QueryResult>()
     for (const feed of this.feeds.values()) feed.addResults(results, this.results)
     this.results = results
     const snapshot = (this.latestSnapshot = snapshotOf(this.sender, results, this.connection()))
-    for (const { onArrival } of arrived) this.tell(onArrival)
-    this.tell(onEnd)
+    for (const { onArrival } of arrived) this.notify(onArrival)
+    this.notify(onEnd)
     // A listener may cause another `publish`, which notifies all listeners of a newer snapshot. The remaining ones must
     // not get this older snapshot after that.
-    for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.tell(() => listener(snapshot))
+    for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.notify(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }
 
   /** Calls a listener. If it throws, the error is only logged, so that the other listeners keep working. */
-  private tell(listener: (() => void) | undefined): void {
+  private notify(listener: (() => void) | undefined): void {
     try {
       listener?.()
     } catch (defect) {

@@ -18,7 +18,7 @@ export interface LiveQuery<out A, out E> {
     readonly tag: string
     readonly api: ApiIdentity
     /** Runs the query's Schemas in the context of a client's Layer. Returns the same object for the same context. */
-    readonly codedIn: (context: Context.Context<never>) => {
+    readonly encodeWith: (context: Context.Context<never>) => {
       /** JSON. */
       readonly payload: string
       /** Set if the payload does not match its Schema. The query is then never sent. */
@@ -30,13 +30,13 @@ export interface LiveQuery<out A, out E> {
 }
 
 /** A query as a `LiveFeed` gets it: already encoded for its connection. */
-export interface FedQuery {
+export interface EncodedQuery {
   readonly key: string
-  readonly "~request": { readonly tag: string } & ReturnType<LiveQuery<unknown, unknown>["~request"]["codedIn"]>
+  readonly "~request": { readonly tag: string } & ReturnType<LiveQuery<unknown, unknown>["~request"]["encodeWith"]>
 }
 
 /** The result of a query, and whether it is current at the version of the snapshot. */
-export interface Shown {
+export interface QueryResult {
   readonly exit: Exit.Exit<unknown, unknown>
   readonly isCurrent: boolean
   /** The failure of a query that the server declares differently. `exit` is then the last compatible result, if any. */

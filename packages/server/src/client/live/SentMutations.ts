@@ -12,7 +12,7 @@ import type { Order } from "../../protocol/calls/callOrder.ts"
 import { valuePrefix } from "../../protocol/live/liveFrames.ts"
 import { includes, type Progress, progressTag } from "../../protocol/live/mutations.ts"
 import type { Fork } from "../background.ts"
-import type { FedQuery, Shown } from "./LiveTypes.ts"
+import type { EncodedQuery, QueryResult } from "./LiveTypes.ts"
 
 /**
  * The client keeps following the `Progress` for this many milliseconds after a mutation. The next mutation often comes
@@ -26,7 +26,7 @@ export interface SentMutation extends Order {
 }
 
 interface Feed {
-  subscribe(query: FedQuery): () => void
+  subscribe(query: EncodedQuery): () => void
 }
 
 const decode = (text: string) =>
@@ -62,7 +62,7 @@ export class SentMutations<Call> {
   add(call: Call, mutation: SentMutation): void {
     if (this.sent.has(call)) return
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
-    const query: FedQuery = {
+    const query: EncodedQuery = {
       key: this.key,
       "~request": { tag: this.key, payload, refusal: undefined, decode }
     }
@@ -80,7 +80,7 @@ export class SentMutations<Call> {
   /**
    * Called after each frame, with its result of the `Progress` query. Returns the mutations that the frame includes.
    */
-  compare(shown: Shown | undefined): ReadonlyArray<Call> {
+  compare(shown: QueryResult | undefined): ReadonlyArray<Call> {
     if (this.sent.size === 0) return []
     // A query that is asked for again keeps its earlier failure until it has loaded.
     this.isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)

@@ -245,7 +245,7 @@ class Failover<L extends Link> {
   readonly leave = Effect.sync(() => void this.#shouldLeave.openUnsafe())
 
   /** See `Servers`. */
-  readonly interruption: Servers["interruption"] = () => this.#denial ?? (this.#better && "moving")
+  readonly disconnectReason: Servers["disconnectReason"] = () => this.#denial ?? (this.#better && "moving")
 
   /**
    * Call it when the server has said that its store is late. For the next 3 checks, the server then counts as silent
@@ -282,7 +282,7 @@ export const layerProtocol = <L extends Link>(
     Effect.gen(function* () {
       const { failover, socket } = yield* connectToAny(servers, transport, failoverMillis)
       const [onConnect, onDisconnect] = [new Set<() => void>(), new Set<() => void>()]
-      const onStoreNotice = new Set<() => void>()
+      const onStoreStatus = new Set<() => void>()
       let isOpen = false
       let hasLostStore = false
       const hooks = {
@@ -305,7 +305,7 @@ export const layerProtocol = <L extends Link>(
         protocol.run(-1, (message: { readonly _tag: string; readonly hasLostStore?: boolean }) => {
           if (message.hasLostStore === undefined) return message._tag === "Ping" ? failover.noteLate : Effect.void
           hasLostStore = message.hasLostStore
-          for (const listener of onStoreNotice) listener()
+          for (const listener of onStoreStatus) listener()
           return hasLostStore ? failover.noteLate : Effect.void
         })
       )
@@ -316,8 +316,8 @@ export const layerProtocol = <L extends Link>(
         state: () => failover.current,
         reportsConnections: true,
         hasLostStore: () => hasLostStore,
-        onStoreNotice,
-        interruption: failover.interruption,
+        onStoreStatus,
+        disconnectReason: failover.disconnectReason,
         hurry: failover.backoff.hurry,
         onConnect,
         onDisconnect,

@@ -91,5 +91,5 @@ export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
  * have run, or may still run, so the outcome is unknown. This is true of denials, with two exceptions. The loss of a
  * session or a lock stops all copies. And what a call that `waits` has taken is requeued anyway.
  */
-export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
+export const refusesOnlyThisCopy = (error: unknown, waits: boolean): boolean =>
   !waits && isDenial(error) && !hasNoSession(error)

@@ -11,7 +11,7 @@ export const defaultMaxCalls = 10_000
 type Refuse = (error: StoreError) => Effect.Effect<never, StoreError>
 
 /** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `Overloaded`. */
-export class Open {
+export class CallCounter {
   private readonly limit: string
   private readonly max: number
   private readonly side: string

@@ -5,7 +5,7 @@
  */
 import * as Schema from "effect/Schema"
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
-import { type Shape, toSend as shapeOf } from "@weft/domain/core/values/Shape"
+import { type Shape, forWire as shapeOf } from "@weft/domain/core/values/Shape"
 import { schemaMismatch } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Payload, structOf } from "./payloads.ts"

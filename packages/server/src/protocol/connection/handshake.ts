@@ -21,7 +21,7 @@ import {
   Hello,
   introduceOver,
   type Lines,
-  noWeft,
+  notWeftError,
   Proof,
   receive,
   send,
@@ -64,7 +64,7 @@ export const greet = <A>(
 /** Tells a client again and again to wait for its login. Fails when the client has left. */
 export const keepWaiting = (socket: Duplex, intervalMillis: number): Effect.Effect<never, StoreError.Reason> => {
   const tell = Effect.sync(() => send(linesOf(socket), FromServer, { isWaiting: true }))
-  const left = Effect.andThen(readLine(socket), () => Effect.fail(noWeft("it did not wait for the response")))
+  const left = Effect.andThen(readLine(socket), () => Effect.fail(notWeftError("it did not wait for the response")))
   return Effect.raceFirst(left, Effect.forever(Effect.delay(tell, intervalMillis)))
 }
 
@@ -101,7 +101,7 @@ const readLine = (socket: Duplex): Effect.Effect<string, StoreError.Reason> =>
       const length = line.indexOf("\n")
       if (length === line.length - 1) end(Effect.succeed(line.toString("utf8", 0, length)))
       else if (length >= 0 || line.length > maxLineBytes || line[0] !== brace)
-        end(Effect.fail(noWeft("it sent something else")))
+        end(Effect.fail(notWeftError("it sent something else")))
     }
     const closed = (): void => end(Effect.fail(endedEarly("the other side closed it")))
     const failed = (error: Error): void => end(Effect.fail(endedEarly(error.message)))

@@ -74,7 +74,7 @@ export const send = <A>(lines: Lines, line: Schema.Codec<A, string>, value: A): 
 
 export const receive = <A>(lines: Lines, line: Schema.Codec<A, string>): Effect.Effect<A, StoreError.Reason> =>
   Effect.flatMap(lines.read, (text) =>
-    Effect.mapError(Schema.decodeEffect(line)(text), () => noWeft("it sent something else"))
+    Effect.mapError(Schema.decodeEffect(line)(text), () => notWeftError("it sent something else"))
   )
 
 /** The client's side of the handshake. Fails with the reason if the server refuses. */
@@ -88,7 +88,7 @@ export const introduceOver = (
     const read = Effect.filterOrFail(lines.read, (text) => !text.includes('"_tag":"Defect"'), plainRpc)
     const { challenge, refused } = yield* receive({ ...lines, read }, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)
-    if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
+    if (challenge === undefined) return yield* Effect.fail(notWeftError("no challenge"))
     send(lines, Proof, token === undefined ? claims : { proof: yield* proofOf(token, challenge) })
     let verdict = yield* receive(lines, FromServer)
     while (verdict.isWaiting === true) verdict = yield* receive(lines, FromServer)
@@ -140,7 +140,7 @@ export const endedEarly = (why: string): StoreError.Reason =>
     message: `The connection ended during the handshake: ${why}. Nothing was read or written. If that repeats, check the URL, and whether both sides use TLS`
   })
 
-export const noWeft = (why: string): StoreError.Reason =>
+export const notWeftError = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
     message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the URL, and whether both sides use TLS`
   })

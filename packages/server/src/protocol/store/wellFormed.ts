@@ -56,20 +56,20 @@ const isTurn = ({ client, keys, turnNumber }: TurnRequest): boolean =>
   keys.length <= maxTurnKeys &&
   keys.every(isBytes)
 
-export const isRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
+export const isValidRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
   isWhole(at) &&
   keys.every(isBytes) &&
   ranges.every((range) => isRange(range) && isLimit(range.limit)) &&
   (turn === undefined || isTurn(turn))
 
-export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean =>
+export const isValidChanges = ({ from, ranges = [] }: ChangesRequest): boolean =>
   isWhole(from) && ranges.every((range) => isRange(range) && isBytes(range.suffix ?? ""))
 
 export const isVersion = (version: number): boolean => isWhole(version) && version >= 0
 
 export const isId = ({ client }: CommitId): boolean => isBytes(client)
 
-export const isCommit = ({
+export const isValidCommit = ({
   atMillis,
   base,
   id,

@@ -12,21 +12,21 @@ import { defaultMaxCalls } from "../../protocol/calls/callLimits.ts"
 import type { Order } from "../../protocol/calls/callOrder.ts"
 import { isUnconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
-import { type AnyEffect, type Pipeline, PipelinedCall, type Setback } from "./PipelinedCall.ts"
+import { type AnyEffect, type Pipeline, PipelinedCall, type RetryReason } from "./PipelinedCall.ts"
 
 /** Whether the client sends a call again by itself after this error (`client/calls/retry.ts`). */
-const mayComeAgain = (error: unknown): boolean => {
+const willBeRetried = (error: unknown): boolean => {
   if (!StoreError.is(error)) return isClockSkew(error)
   const { reason } = error
   if (reason._tag === "Unavailable") return reason.code !== "ServerFault" && reason.code !== "Overtaken"
   return reason._tag === "CommitUnknown"
 }
 
-const setbackOf = (exit: Exit.Exit<unknown, unknown>): Setback | undefined => {
+const retryReasonOf = (exit: Exit.Exit<unknown, unknown>): RetryReason | undefined => {
   if (Exit.isSuccess(exit)) return undefined
   const error = Option.getOrUndefined(Exit.findErrorOption(exit))
   // The client retries the calls of a refused batch one by one.
-  return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : mayComeAgain(error) ? "store" : undefined
+  return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : willBeRetried(error) ? "store" : undefined
 }
 
 interface Connection {
@@ -41,10 +41,10 @@ interface Connection {
  * server evicts all its remembered calls if they exceed this number. A copy that still comes may then be refused as
  * overtaken.
  */
-const maxOwedCalls = 2 * defaultMaxCalls
+const maxFailedCalls = 2 * defaultMaxCalls
 
-const limitOwed = ({ pipelines }: Connection): void => {
-  if ([...pipelines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxOwedCalls) return
+const limitFailedCalls = ({ pipelines }: Connection): void => {
+  if ([...pipelines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxFailedCalls) return
   for (const [name, { open, owed }] of pipelines) open.size === 0 ? pipelines.delete(name) : owed.clear()
 }
 
@@ -77,12 +77,12 @@ export class Pipelines {
       return Effect.onExitPrimitive(run(call), (exit) => {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
-        const setback = call.behind ?? setbackOf(exit)
+        const setback = call.earlierFailure ?? retryReasonOf(exit)
         // The store knows which mutations are missing.
         if (setback !== undefined && order.isMutation !== true) {
           pipeline.owed.set(order.number, setback)
           for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(setback)
-          if (++connection.failures % maxOwedCalls === 0) limitOwed(connection)
+          if (++connection.failures % maxFailedCalls === 0) limitFailedCalls(connection)
         }
         if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)
         return void call.end(fiber)

@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { isStill } from "../../collections/nondeterministic.ts"
+import { isUnchangedFrom } from "../../collections/nondeterministic.ts"
 import type { ServerCall } from "../../collections/Kind.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { wire } from "../../protocol/Wire.ts"
@@ -20,7 +20,7 @@ export const ifConfirmed =
       Effect.fnUntraced(function* (result) {
         // Encoding can't fail, because the values were just decoded with this Schema.
         const encode = Effect.orDie(Effect.suspend(() => Schema.encodeEffect(codec)(result)))
-        if (confirmed !== undefined && (yield* isStill(name, confirmed, encode, decode))) return
+        if (confirmed !== undefined && (yield* isUnchangedFrom(name, confirmed, encode, decode))) return
         return yield* Effect.fail(Unconfirmed.make({ result: yield* encode }))
       })
     )

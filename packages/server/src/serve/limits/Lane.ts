@@ -84,7 +84,7 @@ export class Lane {
    * The queues whose time has started anew after their pipeline was held up. That happens only once until a queue is
    * empty. Otherwise calls that keep holding each other up would never be refused.
    */
-  private readonly excused = new WeakSet<Set<Permit>>()
+  private readonly restarted = new WeakSet<Set<Permit>>()
   private lastStarted: Permit | undefined
   /** How long calls have blocked the event loop since the lane's last pause. */
   private busyMillis = 0
@@ -168,8 +168,8 @@ export class Lane {
    */
   restartTime({ pipeline }: Permit): void {
     const queue = pipeline && this.queues.get(pipeline)
-    if (queue === undefined || this.excused.has(queue)) return
-    this.excused.add(queue)
+    if (queue === undefined || this.restarted.has(queue)) return
+    this.restarted.add(queue)
     const now = this.now()
     for (const queued of queue) queued.sinceMillis = now
   }
@@ -241,7 +241,7 @@ export class Lane {
     const latest = this.now() - (this.policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
     this.oldestSince = undefined
     for (const [owner, queue] of this.queues) {
-      if (this.heldUp.has(owner) && !this.excused.has(queue)) continue
+      if (this.heldUp.has(owner) && !this.restarted.has(queue)) continue
       for (const permit of queue) {
         if (permit.sinceMillis >= latest) {
           this.oldestSince = Math.min(this.oldestSince ?? permit.sinceMillis, permit.sinceMillis)

@@ -208,7 +208,7 @@ export class Workload {
   private laneOf({ lane, store, user }: Work, fiber: AnyFiber): Lane {
     let lanes = this.lanesByUser.get(user)?.byStore.get(store)
     if (lanes === undefined) {
-      if (this.pairs >= this.sweepAt) this.forgetIdleLanes()
+      if (this.pairs >= this.sweepAt) this.evictIdleLanes()
       const ofUser = this.lanesByUser.get(user) ?? { bytes: perLane(), byStore: new Map() }
       this.lanesByUser.set(user, ofUser)
       ofUser.byStore.set(store, (lanes = {}))
@@ -217,7 +217,7 @@ export class Workload {
     return (lanes[lane] ??= new Lane(policies[lane], this.limits.maxQueueMillis, fiber.getRef(Clock.Clock)))
   }
 
-  private forgetIdleLanes(): void {
+  private evictIdleLanes(): void {
     for (const [user, { byStore }] of this.lanesByUser) {
       for (const [store, lanes] of byStore)
         if (Object.values(lanes).every(({ bytes }) => bytes === 0) && byStore.delete(store)) this.pairs--
@@ -237,7 +237,7 @@ export class Workload {
     const [own, { all }] = [connection.of(work.store), connection]
     const held = shareOf(own.bytes[work.lane], all.bytes[work.lane])
     const ofUser = shareOf(lane.bytes, this.lanesByUser.get(work.user)!.bytes[work.lane])
-    if (shareOf(callsBeside(work, own), callsBeside(work, all)) >= maxCalls)
+    if (shareOf(competingCalls(work, own), competingCalls(work, all)) >= maxCalls)
       return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
@@ -273,7 +273,7 @@ const shareOf = (ofStore: number, ofAll: number): number => (ofStore + ofAll) / 
  * The number of calls that count towards `maxCalls` for this one. Keep-alive calls are counted separately, so that
  * other calls can't crowd them out.
  */
-const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
+const competingCalls = ({ lane }: Work, { calls }: Usage): number =>
   lane === "keepAlive" ? calls.keepAlive : calls.read + calls.write + calls.wait
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>

@@ -8,7 +8,7 @@ import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { ChangesRequest, CommitRequest } from "@weft/domain/core/commits/Commit"
 import { isKeepAliveCommit, isKeepAliveRead } from "@weft/domain/core/sessions/keepAliveCalls"
-import { Open } from "../../protocol/calls/callLimits.ts"
+import { CallCounter } from "../../protocol/calls/callLimits.ts"
 import { bytesOfCommit, bytesOfRanges } from "../../protocol/messageSize.ts"
 import { InFlight, type LaneName, type Workload } from "./Workload.ts"
 
@@ -26,7 +26,9 @@ export const withLimits = (
   { maxSubscriptions, user, workload }: Options
 ): Backend["Service"] => {
   const connection = new InFlight()
-  const streams = new Open("maxSubscriptions", maxSubscriptions, "server", (error) => workload.refuse(user, error))
+  const streams = new CallCounter("maxSubscriptions", maxSubscriptions, "server", (error) =>
+    workload.refuse(user, error)
+  )
   const workOf = (name: string, lane: LaneName, bytes: number, weight = 1) => ({
     name,
     lane,

@@ -39,7 +39,7 @@ import { presentOf } from "../outages/presentOf.ts"
 import { LostStore, requireKnownPermissions } from "../outages/knownPermissions.ts"
 import { JointRuns } from "./agreement.ts"
 import { Subscriber, type Surroundings } from "./Subscriber.ts"
-import { type Open, ServedQuery } from "./ServedQuery.ts"
+import { type OpenPartition, ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 import type { Admission } from "./Subscription.ts"
 
@@ -102,7 +102,7 @@ export class LiveQueries {
    * The built-in queries by which a browser client follows its mutations (`progressQuery`). They need no permission,
    * because each user reads only its own entries.
    */
-  private readonly ofProgress = new Set<ServedQuery>()
+  private readonly progressQueries = new Set<ServedQuery>()
   private readonly subscribers = new Map<string, Subscriber>()
   private readonly queries = new Map<string, SharedQuery>()
   private readonly jointRuns = new JointRuns()
@@ -143,7 +143,7 @@ export class LiveQueries {
         ifReadable(() => Effect.succeed(false))
       )
       this.served.set(progressTag(store.key), { query, store: store.key })
-      this.ofProgress.add(query)
+      this.progressQueries.add(query)
     }
   }
 
@@ -232,7 +232,7 @@ export class LiveQueries {
       maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
-        const open: Open = (partition) => {
+        const open: OpenPartition = (partition) => {
           const found = (admission.subscription.watch = watch && this.watches!.of(partition, ownStore))
           return partition === undefined ? Effect.undefined : found!.call(servicesOf(partition))
         }
@@ -240,7 +240,7 @@ export class LiveQueries {
           served?.store === store.key
             ? this.admitted(served, wanted, call, admission.follow, open)
             : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
-        return Effect.runForkWith(own as Context.Context<any>)(watch ? despiteOutages(admitted, admission) : admitted)
+        return Effect.runForkWith(own as Context.Context<any>)(watch ? retryAdmission(admitted, admission) : admitted)
       },
       join: (follower, name, served, { partition: given, run }, isPersonal) => {
         const isAlone = isPersonal || !shares
@@ -258,7 +258,7 @@ export class LiveQueries {
         if (!this.queries.has(key)) query.setting.watch?.countQuery(1)
         this.queries.set(key, query)
         query.followers.add(follower)
-        query.forgetIfInDoubt()
+        query.invalidateIfDoubtful()
         return query
       },
       leave: (follower, query) => {
@@ -278,7 +278,7 @@ export class LiveQueries {
   /** Implements `Surroundings.checkOf`. `watch` detects outages of the store that has the permissions. */
   private checkOf(served: ServedQuery, own: Context.Context<never>, isApart: boolean, watch?: PartitionWatch) {
     const caller = callerOf({ context: own })
-    if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined
+    if (caller._tag === "Administrator" || this.progressQueries.has(served)) return undefined
     const needs = [{ kind: "function", name: served.name }] as const
     const lost = isApart ? Context.get(own, LostStore)() : undefined
     if (isGranted(caller, needs)) return lost && requireKnownPermissions(needs)
@@ -295,7 +295,7 @@ export class LiveQueries {
     { payload, signature }: Wanted,
     call: Call,
     follow: Admission["follow"],
-    open: Open
+    open: OpenPartition
   ) {
     const { label, name } = served
     const target = {
@@ -317,7 +317,7 @@ export class LiveQueries {
     // The errors of the permission check must be redacted by `failForCaller`. The errors of `followed`, such as a wrong
     // payload, are only about the caller, and must not be. So `flip` carries them past `failForCaller` as a success,
     // and the last step makes them a failure again.
-    const guarded = this.guard.call(label, this.ofProgress.has(served) ? undefined : target, (_, __, permit) =>
+    const guarded = this.guard.call(label, this.progressQueries.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.failForCaller), Effect.flatMap(Effect.fail))
     )
     return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`
@@ -328,7 +328,7 @@ export class LiveQueries {
  * Repeats the admission of a query after an outage of its partition, or of the store with the permissions. To end the
  * stream instead would stop the client's queries in all other partitions.
  */
-const despiteOutages = (
+const retryAdmission = (
   admitted: Effect.Effect<never, StoreError, any>,
   { postpone, subscription }: Admission
 ): Effect.Effect<never, StoreError, any> =>

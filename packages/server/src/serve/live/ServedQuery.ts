@@ -38,7 +38,7 @@ export interface Body {
 }
 
 /** Returns the store and the services of a query's partition, or `undefined` for those of the server. */
-export type Open = (
+export type OpenPartition = (
   partition: PartitionRef | undefined
 ) => Effect.Effect<Context.Context<Store> | undefined, StoreError>
 
@@ -112,7 +112,7 @@ export class ServedQuery {
    * that as its `Outcome`. So the transaction succeeds, and each outcome has a version and a read set. Only a failure
    * of the store fails it.
    */
-  bodyOf(payload: string, open: Open): Effect.Effect<Body, StoreError, any> {
+  bodyOf(payload: string, open: OpenPartition): Effect.Effect<Body, StoreError, any> {
     // Decoding the payload may ask who the caller is, and put that into the input. The result is then personal. So in
     // that case the body asks for the caller too, which keeps its runs from being shared.
     let isPersonal = false

@@ -181,7 +181,7 @@ export class SharedQuery {
    * cause outside of the store, which has passed since. And any query may have read `Date.now()` without Weft noticing.
    * Without this, even a reload of the page would not run the query again while another tab still follows it.
    */
-  forgetIfInDoubt(): void {
+  invalidateIfDoubtful(): void {
     const { result } = this
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)

@@ -19,7 +19,7 @@ import type { Follower, SharedQuery } from "./SharedQuery.ts"
  * How a query runs. `shared`: once for all its subscribers. `personal`: for one subscriber, because it asks who the
  * caller is. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`.
  */
-type Way = "shared" | "personal" | "withAuthorize"
+type RunMode = "shared" | "personal" | "withAuthorize"
 
 /** What the admission of a subscription tells its subscriber. */
 export interface Admission {
@@ -47,8 +47,8 @@ export class Subscription implements Follower {
   /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
   /** Leaves the present `query`, and follows one that runs in the given way. */
-  join: ((way: Way) => void) | undefined
-  way: Way = "shared"
+  join: ((way: RunMode) => void) | undefined
+  way: RunMode = "shared"
   /**
    * The version of the last result of `query`, if that result was too old to be covered by `authorization` (`nextWay`).
    */
@@ -122,7 +122,7 @@ export class Subscription implements Follower {
    * What `authorize` reads may change during every run of a slow query. Each result would then be too old (`isTooOld`),
    * and the subscriber would never get one. So after two such runs in a row, one transaction runs both.
    */
-  nextWay(agreement: Agreement): Way | undefined {
+  nextWay(agreement: Agreement): RunMode | undefined {
     const { query } = this
     if (query === undefined) return this.isAuthorized(agreement) ? "shared" : undefined
     if (query.readsIdentity) return "personal"
@@ -156,7 +156,7 @@ export class Subscription implements Follower {
     if (this.query === undefined && this.authorization === undefined) return undefined
     const { behind, results } = agreement
     const version = this.versionIn(agreement)
-    if (version === undefined || this.watch?.isDown === true) return this.updateWithout(true)
+    if (version === undefined || this.watch?.isDown === true) return this.updateAsOmitted(true)
     const source = this.sourceIn(agreement)
     const result = source && results.get(source)
     const minVersion = (this.minVersion ??= version)
@@ -172,7 +172,7 @@ export class Subscription implements Follower {
    * Returns the update for a frame that omits this query's result. That frame may report a write, so the next result
    * must be from the version of a later frame.
    */
-  updateWithout(isSilent = this.watch?.isDown === true): Update | undefined {
+  updateAsOmitted(isSilent = this.watch?.isDown === true): Update | undefined {
     this.minVersion = undefined
     return this.update(undefined, isSilent ? storeIsSilent : 0)
   }

@@ -67,7 +67,7 @@ export interface Options {
 const connections = Metric.gauge("weft_server_connections", { description: "Open connections" })
 
 /** Returns a function that gives an authenticated connection a permit until it closes, or fails if there is none. */
-const entrance = ({ maxConnections, refused, unauthenticated, watch }: Options) => {
+const permitGranter = ({ maxConnections, refused, unauthenticated, watch }: Options) => {
   const permits = new ConnectionPermits<net.Socket>(maxConnections)
   return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
     if (socket.destroyed) return Effect.void
@@ -119,7 +119,7 @@ const noticeMillis = 0.75 * timeoutsOf().failoverMillis
 /** Returns a function that does the handshake of a connection, and gives it a permit. */
 const admitter = (options: Options) => {
   const { handshakeMillis, identify, maxRequestBytes, state, unauthenticated } = options
-  const enter = entrance(options)
+  const enter = permitGranter(options)
   return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) => {
     let isWaiting = false
     const waitFor = (check: Identified) => {
@@ -127,7 +127,7 @@ const admitter = (options: Options) => {
       unauthenticated.waits(socket)
       return Effect.raceFirst(check, keepWaiting(stream, noticeMillis))
     }
-    const timedOut = Effect.suspend(() => (isWaiting ? Effect.never : Effect.fail(late(handshakeMillis))))
+    const timedOut = Effect.suspend(() => (isWaiting ? Effect.never : Effect.fail(handshakeTimedOut(handshakeMillis))))
     return greet(
       stream,
       (knowsToken, claims) =>
@@ -221,7 +221,7 @@ const full = (max: number): StoreError.Reason =>
     max
   })
 
-const late = (millis: number): StoreError.Reason =>
+const handshakeTimedOut = (millis: number): StoreError.Reason =>
   new StoreError.LimitExceeded({
     message: `The client did not authenticate within ${millis} ms (handshakeTimeout). Nothing was read or written`,
     limit: "handshakeTimeout",

@@ -26,7 +26,7 @@ export interface Options {
 }
 
 /** The shared state of the probes that take turns. */
-class Rota {
+class Rotation {
   /** The next probe holds this while it sleeps. */
   readonly turn = Semaphore.makeUnsafe(1)
   /** Released when the probe of a turn is late. */
@@ -34,7 +34,7 @@ class Rota {
 }
 
 /** By the connections, and then by the kind and the interval. */
-const rotas = new WeakMap<object, Map<string, Rota>>()
+const rotations = new WeakMap<object, Map<string, Rotation>>()
 
 export class Probe {
   /** For how many intervals of `checkMillis` the present probe has been without a response. */
@@ -59,33 +59,36 @@ export class Probe {
   )
 
   /** A store of a Redis Cluster can move to other connections, so each turn looks up its rotation again. */
-  private rota(): Rota {
+  private rotation(): Rotation {
     const { connections, kind, timeouts } = this.options
     const shared = connections() ?? this
-    const byName = rotas.get(shared) ?? new Map<string, Rota>()
+    const byName = rotations.get(shared) ?? new Map<string, Rotation>()
     const name = `${kind} ${timeouts.silenceMillis}`
-    const rota = byName.get(name) ?? new Rota()
-    rotas.set(shared, byName.set(name, rota))
-    return rota
+    const rotation = byName.get(name) ?? new Rotation()
+    rotations.set(shared, byName.set(name, rotation))
+    return rotation
   }
 
   /** Waits for its turn or for an alarm, and probes then. */
   private takeTurn(): Effect.Effect<void> {
-    const rota = this.rota()
-    const turn = rota.turn.withPermit(Effect.sleep(this.options.timeouts.silenceMillis / 2))
-    return Effect.flatMap(Effect.raceFirst(Effect.as(turn, true), Effect.as(rota.alarm.await, false)), (isOwnTurn) => {
-      // The probe that has raised the alarm has missed one check, and that counts for all.
-      if (!isOwnTurn) this.missCheck()
-      return this.untilResponse(isOwnTurn ? rota : undefined)
-    })
+    const rotation = this.rotation()
+    const turn = rotation.turn.withPermit(Effect.sleep(this.options.timeouts.silenceMillis / 2))
+    return Effect.flatMap(
+      Effect.raceFirst(Effect.as(turn, true), Effect.as(rotation.alarm.await, false)),
+      (isOwnTurn) => {
+        // The probe that has raised the alarm has missed one check, and that counts for all.
+        if (!isOwnTurn) this.missCheck()
+        return this.untilResponse(isOwnTurn ? rotation : undefined)
+      }
+    )
   }
 
   /** Raises the alarm of `rotation` at the first missed check. */
-  private untilResponse(rota: Rota | undefined): Effect.Effect<void> {
+  private untilResponse(rotation: Rotation | undefined): Effect.Effect<void> {
     const { send, timeouts } = this.options
     const miss = Effect.suspend(() => {
       this.missCheck()
-      return rota !== undefined && this.missedChecks === 1 ? rota.alarm.release : Effect.void
+      return rotation !== undefined && this.missedChecks === 1 ? rotation.alarm.release : Effect.void
     })
     const ask: Effect.Effect<void> = Effect.flatMap(send, (yes) =>
       yes ? Effect.void : Effect.delay(ask, timeouts.checkMillis)

@@ -2,7 +2,7 @@
  * Adds elements to a collection's stream of changes that only tell which version the stream has reached.
  *
  * After a lost connection, a client resumes from its last element. If the collection rarely changes, that element may
- * be older than the store's log, and the client would get a `Gap` although it has missed nothing. `rareProgress.ts`
+ * be older than the store's log, and the client would get a `Gap` although it has missed nothing. `throttleProgress.ts`
  * decides how often such an element is due.
  */
 import * as Clock from "effect/Clock"
@@ -11,7 +11,7 @@ import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/unstable"
 import { OnPosition } from "@weft/domain/internal"
-import { progressPace } from "./rareProgress.ts"
+import { progressPace } from "./throttleProgress.ts"
 
 export const withPositions = <A, E>(
   store: StoreKey<any>,

@@ -113,7 +113,7 @@ class History implements Stage {
     for (const user of users) user.isActive = false
     const isIdle = () => this.doubling === 0 && users.every(({ pending }) => pending === 0)
     yield* this.expect(() => (isIdle() ? [] : ["progress: a call, a lock or a handler has not ended"]))
-    yield* this.goOn
+    yield* this.proceed
     if (this.recentCommits === shortLog) yield* this.reconnectInBusyStore
     if (world.prng.chance(0.2)) yield* this.revokeAll
     // An item may still be leased to a session that has ended. Servers look for those at the pace of their own, longer lease.
@@ -241,7 +241,7 @@ class History implements Stage {
   )
 
   /** Each user writes once more, and each stream gets a last change. */
-  private readonly goOn = Effect.gen({ self: this }, function* () {
+  private readonly proceed = Effect.gen({ self: this }, function* () {
     // A connection may have fallen silent in the last moment of the faults.
     const { network } = this
     for (const user of this.users) user.probe(network.cutIfFaulty(user.host) || network.isResending)

@@ -12,7 +12,7 @@ import { type Integrity, removeDatabase } from "./maintenance.ts"
 import { type Order, type Outcome, outcomeOf, type Task } from "./maintenanceTask.ts"
 import { workerCode } from "./maintenanceWorkerCode.ts"
 import { leaveThread } from "../Presence.ts"
-import { corruptedEnd, newTempSuffix } from "./unfinishedCopies.ts"
+import { corruptedSuffix, newTempSuffix } from "./unfinishedCopies.ts"
 
 /**
  * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
@@ -43,7 +43,7 @@ const cleanUp = ({ tempSuffix, task }: Order, threadId: number): void => {
     if (task._tag === "integrity") return
     const tempFile = locate(task.to) + tempSuffix
     removeDatabase(tempFile)
-    removeDatabase(tempFile + corruptedEnd)
+    removeDatabase(tempFile + corruptedSuffix)
   } catch {
     // The path is not that of a store, so the thread has opened nothing.
   }

@@ -10,7 +10,7 @@ import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as DirtyFlag from "../dirtyFlag.ts"
 import { locate } from "../openFile.ts"
-import { createPrivate, likeOriginal } from "../permissions.ts"
+import { createPrivate, copyPermissions } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
 import * as SqliteError from "../sqliteError.ts"
 import * as UnsyncedCommits from "../unsyncedCommits.ts"
@@ -70,7 +70,7 @@ export class Replacement {
     }
     syncFile(tempFile)
     refuseInUse(this.file)
-    likeOriginal(tempFile, this.file)
+    copyPermissions(tempFile, this.file)
     replaceFile(tempFile, this.file)
   }
 

@@ -13,7 +13,7 @@ import { createBlankLog, isLogMissing } from "../dirtyFlag.ts"
 import * as Maintenance from "./maintenance.ts"
 import { locate, nameLocation, locationNameOf, refuseBadPath } from "../openFile.ts"
 import { SalvagedCells } from "./SalvagedCells.ts"
-import { corruptedEnd, removeAbandoned } from "./unfinishedCopies.ts"
+import { corruptedSuffix, removeAbandoned } from "./unfinishedCopies.ts"
 import { versionAfterLoss } from "../unsyncedCommits.ts"
 
 /**
@@ -26,7 +26,7 @@ export const salvage = (store: string, to: string, tempSuffix: string): Maintena
   Maintenance.refuseExisting(to)
   Maintenance.refuseInUse(from)
   removeAbandoned(locate(to))
-  const old = tempFile + corruptedEnd
+  const old = tempFile + corruptedSuffix
   let opened: Database | undefined
   try {
     // Opening the store changes it, so this opens a copy.

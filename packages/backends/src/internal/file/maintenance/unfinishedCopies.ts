@@ -17,7 +17,7 @@ const abandonedAfterMillis = 24 * 60 * 60 * 1000
 export const newTempSuffix = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
 
 /** A further suffix, for the scratch copy of a corrupted store from which `salvage.ts` reads. */
-export const corruptedEnd = "-corrupted"
+export const corruptedSuffix = "-corrupted"
 
 /** Matches the suffix of a copy, and those of the files that SQLite and this package create beside a copy. */
 const tempSuffix = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/

@@ -75,7 +75,7 @@ const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => erro
  * Connects with the first configuration, or with the second if the server refuses the first one's TLS mode. The
  * configuration that has worked is tried first from then on.
  */
-const inEitherWay = <A, R>(
+const withTlsFallback = <A, R>(
   ways: Array<PgConnection.Config>,
   use: (way: PgConnection.Config) => Effect.Effect<A, SqlError, R>
 ): Effect.Effect<A, SqlError, R> =>
@@ -168,7 +168,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   const abandon = (tag: string) => {
     if (abandoned.push(tag) > maxAbandoned) abandoned.shift()
   }
-  const probe = () => openProbe(inEitherWay(ways, pg.make), abandoned, run)
+  const probe = () => openProbe(withTlsFallback(ways, pg.make), abandoned, run)
   const logs = new Set<OutageLog>()
   const watchdog = new Watchdog(label, probe, {
     responseTimeoutMillis,
@@ -217,7 +217,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     return connection
   })
   const endpoint: Endpoint = {
-    connect: (use) => inEitherWay(ways, (config) => connect(config, use)),
+    connect: (use) => withTlsFallback(ways, (config) => connect(config, use)),
     closeAll: (except) => {
       for (const [connection, socket] of sockets)
         if (connection !== except) socket.destroy(new Error("the URL now leads to another server"))

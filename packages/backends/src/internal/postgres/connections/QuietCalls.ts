@@ -37,7 +37,7 @@ interface Call {
 
 export class QuietCalls {
   /** How often a new call overlaps at least one, two and three others. */
-  private readonly meetings = [new Frequency(), new Frequency(), new Frequency()]
+  private readonly overlaps = [new Frequency(), new Frequency(), new Frequency()]
   /** The last calls that may still run or wait, the newest first. */
   private newest: ReadonlyArray<Call> = []
 
@@ -52,10 +52,10 @@ export class QuietCalls {
     let before: Call | undefined
     for (const other of this.newest) {
       if (other.hasEnded || now - other.sinceMillis >= maxWaitMillis) continue
-      if (!this.meetings[newest.length - 1]!.add(now)) before ??= other
+      if (!this.overlaps[newest.length - 1]!.add(now)) before ??= other
       newest.push(other)
     }
-    if (newest.length > this.meetings.length) newest.pop()
+    if (newest.length > this.overlaps.length) newest.pop()
     this.newest = newest
     return Effect.onExitPrimitive(before === undefined ? self : Effect.andThen(waitFor(before), self), () => {
       own.hasEnded = true

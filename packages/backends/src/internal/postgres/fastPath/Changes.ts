@@ -66,7 +66,7 @@ export const changesOf = (
   if (!hasConsecutiveIds(batch, limits)) return undefined
   const list = new ChangeList(knowledge)
   const isSimple = batch.every((request, i) => Limits.check(limits, request, i) === undefined && list.request(request))
-  if (!isSimple || list.meetsTakes()) return undefined
+  if (!isSimple || list.conflictsWithTakes()) return undefined
   const bases = batch.map(({ base }) => base)
   return [
     bytesOf(batch[0]!.id!.client),
@@ -134,7 +134,7 @@ class ChangeList {
    * Whether the takes may touch each other's keys, or a key that the batch names. If a named key is assumed to be
    * present, it does no harm that a take could move a cell to it: the server gives up if a take would overwrite a cell.
    */
-  meetsTakes(): boolean {
+  conflictsWithTakes(): boolean {
     const { assumed, takes } = this
     if (takes === undefined) return false
     const mayBeAbsent = (key: Key) => (assumed.get(key) ?? assumptions.absent) === assumptions.absent

@@ -15,7 +15,7 @@ import { epochShift, isIntact } from "../sql/openSql.ts"
 import { firstPossibleKey, isUnchangedSince } from "../sql/readSql.ts"
 import { beginBatch, endBatch, syncVariables } from "../sql/syncSql.ts"
 import { othersTurns } from "../sql/turnsSql.ts"
-import { counterValue, isNoCounter, readCounter, reportSum } from "../sql/writesSql.ts"
+import { counterValue, isNotCounter, readCounter, reportSum } from "../sql/writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
 
@@ -85,7 +85,7 @@ const addToCounters = `
       old_values[change] := new_values[previous];
       cell_rows[change] := cell_rows[previous];
       cell_rows[previous] := ${replaced};
-    elsif ${isNoCounter("old_values[change]")} then
+    elsif ${isNotCounter("old_values[change]")} then
       return;
     else${readCounter("old_values[change]")}
     end if;

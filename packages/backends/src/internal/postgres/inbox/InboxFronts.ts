@@ -102,7 +102,7 @@ export class InboxFronts {
       let next = 0
       const ranges = request.ranges.map((range, i) => {
         const found = subranges[i]!.flatMap(() => reply.ranges[next++]!).slice(0, range.limit)
-        if (isInbox(range)) this.learn(range, found, watermark)
+        if (isInbox(range)) this.updateGap(range, found, watermark)
         return found
       })
       return Effect.succeed({ ...reply, ranges })
@@ -127,7 +127,11 @@ export class InboxFronts {
   }
 
   /** Sets the gap of an inbox from the rows that a read has found. `watermark` was known before the read was sent. */
-  private learn({ limit, reverse, start }: Range, found: ReadonlyArray<Entry>, watermark: Watermark | undefined): void {
+  private updateGap(
+    { limit, reverse, start }: Range,
+    found: ReadonlyArray<Entry>,
+    watermark: Watermark | undefined
+  ): void {
     this.renewed ??= { version: this.version, millis: performance.now(), rows: 0 }
     this.renewed.rows += found.length
     if (watermark === undefined || epochOf(watermark.epoch_version) !== this.epoch || reverse === true || limit === 0)

@@ -79,7 +79,7 @@ const trimLog = (schema: string): string => `${findOldRows(schema)}
  * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners are
  * notified whenever the log has grown by a quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
  */
-export const tellListeners = (schema: string): string => `
+export const notifyListeners = (schema: string): string => `
     if ${crosses(4, setting.certainCommits)} then
       perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
     end if;`

@@ -7,7 +7,7 @@
  * `keeps_lock` is one synchronous transaction instead. A store is *overdue* if it has waited too long for a receipt.
  */
 import { mayHaveListeners } from "./listenersSql.ts"
-import { tellListeners } from "./logSql.ts"
+import { notifyListeners } from "./logSql.ts"
 import { requireSync, sqlStates, takeLock } from "./openSql.ts"
 import { setLocally, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
@@ -39,7 +39,7 @@ export const beginBatch = (schema: string): string => `
   select * into head from ${schema}.heads where name = namespace;`
 
 /** The work that needs no lock. Others see the end of the turn together with the receipt. */
-const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${tellListeners(schema)}
+const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${notifyListeners(schema)}
   if cardinality(ended_turns) > 0 then
     ${endTurn(schema)}
   end if;

@@ -132,7 +132,7 @@ const countAbsent = `
 export const counterValue = (number: string): string => `decode('010000', 'hex') || float8send(${number})`
 
 /** Whether a value is present, and not a counter. */
-export const isNoCounter = (value: string): string => `length(${value}) <> 11 or get_byte(${value}, 0) <> 1`
+export const isNotCounter = (value: string): string => `length(${value}) <> 11 or get_byte(${value}, 0) <> 1`
 
 /** Sets `counter` to the number in a value, or to 0 if that is absent. */
 export const readCounter = (value: string): string => `
@@ -153,7 +153,7 @@ const add = `
           key_index := ${write.key};
           delta := ${write.amount};${countAbsent}
           if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
-            if ${isNoCounter("cell_values[key_index]")} then
+            if ${isNotCounter("cell_values[key_index]")} then
               ${refuse(replyKinds.noCounter)}
             end if;${readCounter("cell_values[key_index]")}
             if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then

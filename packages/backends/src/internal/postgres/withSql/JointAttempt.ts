@@ -120,7 +120,7 @@ export class JointAttempt {
       // index. A statement from such a fiber belongs to no branch.
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
-      const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.obstacleOf(attempt) : undefined
+      const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.blockerOf(attempt) : undefined
       if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.exclusively(self)))
       const before = this.send(() =>
         isOurs

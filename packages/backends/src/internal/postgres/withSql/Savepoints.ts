@@ -25,7 +25,7 @@ export class Savepoints {
   private count = 0
 
   /** Returns what a statement of `attempt` has to wait for, if another branch has the connection. */
-  obstacleOf(attempt: Attempt): Latch.Latch | undefined {
+  blockerOf(attempt: Attempt): Latch.Latch | undefined {
     const path = pathTo(attempt)
     const inUse = this.stack.slice(0, this.firstEnded())
     return inUse.find(({ branch }, depth) => branch !== path[depth])?.ended

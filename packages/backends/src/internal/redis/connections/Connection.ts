@@ -5,7 +5,7 @@
  */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
-import { channelEnd, clusterHashes, keysBeforeHashes } from "../keys.ts"
+import { channelSuffix, clusterHashes, keysBeforeHashes } from "../keys.ts"
 import { ClosedError, failureOf, isTransient, NotSent, textOf } from "../redisError.ts"
 import { type Command, type Head, headOf } from "./clientInternals.ts"
 import { checkCommands, mayUseChannels } from "./commands.ts"
@@ -35,7 +35,7 @@ const maxBlockMillis = 1000
  * lacks a command on them.
  */
 export const connect = async (topology: Topology, keys: ReadonlyArray<string>, database = 0): Promise<Connection> => {
-  const channel = keys[1]! + channelEnd(database)
+  const channel = keys[1]! + channelSuffix(database)
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
   const [, hasChannels, state] = await Promise.all([

@@ -40,7 +40,7 @@ import { fromCounter } from "@weft/domain/core/values/Value"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import * as LogAge from "@weft/domain/core/commits/LogAge"
 import { type Script, scriptOf } from "../connections/Connection.ts"
-import { channelEnd } from "../keys.ts"
+import { channelSuffix } from "../keys.ts"
 import { findOutcomeCodeLua, outcomeCodes, recordOutcomeLua } from "./luaClients.ts"
 import { historyLua } from "./luaEpoch.ts"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
@@ -366,7 +366,7 @@ export const commitScript = ({ database, isCluster, limits, recentBytes }: Commi
   const head = `local WINDOW, MAX_CLIENTS, MAX_DELETED = ${limits.outcomesPerClient}, ${limits.clients}, ${limits.deleteRangeKeys}
 local KEY_BYTES, RECENT_COMMITS, RECENT_BYTES = ${limits.keyBytes}, ${limits.recentCommits}, ${Math.min(recentBytes, Number.MAX_SAFE_INTEGER)}
 local RECENT_MILLIS, CERTAIN_COMMITS = ${limits.recentMillis}, ${LogAge.certainCommits(limits)}
-local CHANNEL = KEYS[2]${database === 0 ? "" : ` .. '${channelEnd(database)}'`}
+local CHANNEL = KEYS[2]${database === 0 ? "" : ` .. '${channelSuffix(database)}'`}
 local PUBLISH, NUMSUB = ${isCluster ? "'SPUBLISH', 'SHARDNUMSUB'" : "'PUBLISH', 'NUMSUB'"}`
   const script = scripts.get(head) ?? scriptOf(head + bodyLua)
   scripts.set(head, script)

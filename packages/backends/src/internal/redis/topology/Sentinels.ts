@@ -136,7 +136,7 @@ export class Sentinels {
   client(): Client {
     const link = this.addLink()
     const send: Client["send"] = (args, raw, blockMillis) =>
-      this.isTrusted() ? link.send(args, raw, blockMillis) : Promise.reject(this.doubt())
+      this.isTrusted() ? link.send(args, raw, blockMillis) : Promise.reject(this.untrustedError())
     return {
       send,
       ask: (args) => send(args, false),
@@ -157,7 +157,7 @@ export class Sentinels {
   }
 
   /** Returns the error that says why no primary may be used. */
-  private doubt(): unknown {
+  private untrustedError(): unknown {
     const { name } = this.options
     if (this.isChoosing) return new NotSent(`the Sentinels are replacing the primary "${name}"`)
     const failed = this.sentinels.filter(({ error }) => error !== undefined)

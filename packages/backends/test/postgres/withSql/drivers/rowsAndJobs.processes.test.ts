@@ -43,17 +43,17 @@ const linesOfChild = (load: ClientLoad) =>
 
 /** Returns the last reported state of each transaction. What a child has not begun runs here, too. */
 const runAll = Effect.fnUntraced(function* (load: ClientLoad) {
-  const said = new Map<string, string>()
-  const hear = (line: string) => {
+  const states = new Map<string, string>()
+  const record = (line: string) => {
     const [, word, name] = /^(begun|committed|failed) (.+)$/.exec(line) ?? []
-    if (name !== undefined) said.set(name, word!)
+    if (name !== undefined) states.set(name, word!)
   }
   const parts = chunksOf(load.transactions, partLength)
   for (const transactions of parts.filter((part) => part.some(([, fate]) => fate.startsWith("killed"))))
-    (yield* linesOfChild({ ...load, transactions })).forEach(hear)
-  yield* runWithFaults({ ...load, transactions: load.transactions.filter(([name]) => !said.has(name)) }, hear)
-  assert.strictEqual(said.size, count)
-  return said
+    (yield* linesOfChild({ ...load, transactions })).forEach(record)
+  yield* runWithFaults({ ...load, transactions: load.transactions.filter(([name]) => !states.has(name)) }, record)
+  assert.strictEqual(states.size, count)
+  return states
 })
 
 const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
@@ -63,7 +63,7 @@ const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
   const worker = yield* Effect.forkScoped(
     jobs.worker((name) => Effect.sync(() => void ran.push(name)), { concurrency: 16 })
   )
-  const said = yield* runAll(load)
+  const states = yield* runAll(load)
   yield* untilRow(
     on.server(),
     "select where not exists (select from pg_stat_activity where usename = 'weft' and backend_xid is not null)"
@@ -81,7 +81,7 @@ const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
   assert.deepStrictEqual(ran.toSorted(), rows.toSorted())
   assert.isEmpty(rows.filter((name) => name.startsWith("dropped")))
   for (const [name, fate] of load.transactions) {
-    if (said.get(name) !== "begun") assert.strictEqual(rows.includes(name), said.get(name) === "committed", name)
+    if (states.get(name) !== "begun") assert.strictEqual(rows.includes(name), states.get(name) === "committed", name)
     if (["rollback", "terminated", "killed"].includes(fate)) assert.notInclude(rows, name)
   }
   assert.isAbove(rows.length, count / 4)

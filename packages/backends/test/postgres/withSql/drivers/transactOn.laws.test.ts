@@ -161,9 +161,9 @@ const ofEachClient = (test: Test): void => {
 
 const ofAnyClient = (test: Test, on: OnPostgres): void => {
   test("an interruption does not wait for a query, whose later statements are rolled back, too", function* (t) {
-    const [hasBegun, mayGoOn] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const [hasBegun, mayContinue] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
     const slow = async (tx: unknown) => {
-      await Effect.runPromise(Effect.andThen(Deferred.succeed(hasBegun, undefined), Deferred.await(mayGoOn)))
+      await Effect.runPromise(Effect.andThen(Deferred.succeed(hasBegun, undefined), Deferred.await(mayContinue)))
       await t.client.insert(tx, "late")
     }
     const first = yield* Effect.forkChild(t.transact((query) => Effect.andThen(t.write(query, "a"), query(slow))))
@@ -171,7 +171,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     yield* Fiber.interrupt(first)
     const next = yield* Effect.forkChild(t.transact((query) => t.write(query, "next")))
     yield* t.written
-    yield* Deferred.succeed(mayGoOn, undefined)
+    yield* Deferred.succeed(mayContinue, undefined)
     yield* Fiber.join(next)
     assert.deepStrictEqual(yield* t.written, both("next"))
   })

@@ -72,7 +72,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
    */
   #isLive(tx: TxView, counter: Counter, period = this.#cells.periodOf(tx, counter)): boolean {
     if (period === undefined || !hasExpired(tx, period.endMillis)) return true
-    this.#base.relyOnEnd(tx, { key: counter.period, value: tx.get(counter.period)! })
+    this.#base.relyOnExpiry(tx, { key: counter.period, value: tx.get(counter.period)! })
     return false
   }
 

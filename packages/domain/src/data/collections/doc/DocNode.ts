@@ -11,7 +11,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { cellPath, of as shapeOf, type Shape } from "../../../core/values/Shape.ts"
 import { Codec } from "../../schema/Codec.ts"
-import { defaultOf, type InStruct, inStructOf } from "../../schema/defaults.ts"
+import { defaultOf, type FieldWrapper, wrapperOf } from "../../schema/defaults.ts"
 import { isBranch, unwrapOptional } from "./branches.ts"
 import { runSchema, type SchemaContext } from "../../schema/synchronous.ts"
 
@@ -32,7 +32,7 @@ export class DocNode {
    * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
-  private readonly inStruct: InStruct | undefined
+  private readonly inStruct: FieldWrapper | undefined
   private cachedShape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
@@ -42,7 +42,7 @@ export class DocNode {
     if (!isBranch(ast)) {
       this.codec = new Codec(this.schema)
       this.cell = { schema: this.schema, codec: this.codec }
-      this.inStruct = isEntry ? undefined : inStructOf(given)
+      this.inStruct = isEntry ? undefined : wrapperOf(given)
       return
     }
     this.cell = { schema: Empty, codec: new Codec(Empty) }

@@ -39,7 +39,7 @@ import { expiryOf, hasSameContent } from "../../../core/values/ValueMetadata.ts"
 import { requestSearch } from "../../expiry/pass.ts"
 import { hasExpired } from "../../expiry/renewals.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { ifEnough } from "../../schema/keptFields.ts"
+import { viewIfSufficient } from "../../schema/keptFields.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { turnOf } from "../../../stm/contention/Contender.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
@@ -103,7 +103,7 @@ export interface Row {
 type Status = "current" | "trusted" | "expired" | "hidden" | "stale"
 
 /** Whether a read returns the entry of a cell with this status. */
-const counts = (status: Status): boolean => status === "current" || status === "trusted"
+const isVisible = (status: Status): boolean => status === "current" || status === "trusted"
 
 /** The key of an entry, for messages. */
 export const formatEntry = (entrySuffix: Key): string => formatPart(decodePart(entrySuffix, 0).part)
@@ -311,7 +311,7 @@ export class IndexCells<K, V> {
     if (Result.isFailure(entry)) return true
     const [decoded, entryKey] = entry.success
     const get = (name: string) => Reflect.get(Object(decoded), name)
-    return ifEnough(fields, get, (view) => this.encode(tx, view, entryKey)) !== undefined
+    return viewIfSufficient(fields, get, (view) => this.encode(tx, view, entryKey)) !== undefined
   }
 
   /** Returns the index keys of an entry without encoding them, or none if this process can't compute them. */
@@ -480,7 +480,7 @@ export class IndexCells<K, V> {
     const among = (cells: ReadonlyArray<Item>) =>
       cells
         .map((each) => this.rowOf(each))
-        .find((row) => row.entrySuffix !== entrySuffix && counts(this.statusOf(tx, row)))?.entrySuffix
+        .find((row) => row.entrySuffix !== entrySuffix && isVisible(this.statusOf(tx, row)))?.entrySuffix
     if (!this.hasDuplicates(tx)) {
       const value = tx.get(cell)
       return value && among([{ key: cell, value }])
@@ -679,7 +679,7 @@ export class IndexCells<K, V> {
    * The ranges that `rows` reads to learn whether it can trust the index cells: the stale flags, and the first cell of
    * the map's expiry index.
    */
-  get doubts(): readonly [staleFlags: CellRange, firstExpiry: CellRange] {
+  get trustRanges(): readonly [staleFlags: CellRange, firstExpiry: CellRange] {
     return [
       { ...rangeWithin(this.staleFlags), limit: maxReadStaleFlags },
       { ...rangeWithin(this.base.index), limit: 1 }
@@ -691,13 +691,13 @@ export class IndexCells<K, V> {
    * that has a stale flag. It reads the other entries only while the map has an expired entry that is not removed yet.
    */
   rows(tx: TxView, range: CellRange): ReadonlyArray<Row> {
-    const { doubts } = this
-    tx.prefetch([], [...doubts, range])
-    const staleFlags = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.staleFlags.length)))
+    const { trustRanges } = this
+    tx.prefetch([], [...trustRanges, range])
+    const staleFlags = new Set(tx.range(trustRanges[0]).map(({ key }) => key.slice(this.staleFlags.length)))
     if (staleFlags.size > 0) this.onStaleFlags(tx)
     const isFlagged = (row: Row) =>
       staleFlags.size === maxReadStaleFlags || (staleFlags.size > 0 && staleFlags.has(staleFlagOf(row.entrySuffix)))
-    const [first] = tx.range(doubts[1])
+    const [first] = tx.range(trustRanges[1])
     const hasExpiredEntry =
       first !== undefined && hasExpired(tx, decodePart(first.key, this.base.index.length).part as number)
     const statusOf = (row: Row): Status => {
@@ -731,7 +731,7 @@ export class IndexCells<K, V> {
         if (out.length === limit) break
         const status = statusOf(row)
         if (status === "stale" && stale.length < maxRemovedCells) stale.push(row)
-        if (counts(status)) out.push(row)
+        if (isVisible(status)) out.push(row)
       }
       if (count === undefined || rows.length < count) break
       if (reverse === true) end = rows.at(-1)!.key

@@ -237,7 +237,7 @@ export class IndexMaintenance {
    * For `migrate`, when no old value is left. Verifies the declared indexes, and rebuilds those that differ. Removes
    * stale cells, and the flaw cells of entries that were corrected.
    */
-  mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
+  repair<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
       // A new generation is verified, too. An interrupted call with other code may have built a part of it.

@@ -60,7 +60,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
    */
   readonly mayHaveFlaws?: true | undefined
   /** Set if `migrate` has built this generation to replace another one, in which index cells were missing. */
-  readonly mends?: Mending | undefined
+  readonly mends?: Replacement | undefined
 }
 
 /** A hash of the defaults for each name of a field. */
@@ -88,7 +88,7 @@ export interface Witness {
 }
 
 /** Records that `migrate` has rebuilt a generation, because another `of` had built the previous one. */
-export interface Mending {
+export interface Replacement {
   /** The generation that is replaced. */
   readonly id: number
   /**
@@ -304,7 +304,7 @@ export class IndexRegistry {
   }
 
   /** Returns the generation that `add` would add, and its definition. */
-  plan(tx: TxView, declared: Declared<any, any>, mends?: Mending) {
+  plan(tx: TxView, declared: Declared<any, any>, mends?: Replacement) {
     const { code, defaults } = declared.fingerprintIn(tx)
     const own = { ...this.complete(tx, declared.definition), verifiedCode: [code], defaults, mends }
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
@@ -317,7 +317,7 @@ export class IndexRegistry {
   }
 
   /** Adds a generation. From this commit on, each writer updates the generation or leaves pending entries in it. */
-  add(tx: TxView, declared: Declared<any, any>, mends?: Mending): Generation {
+  add(tx: TxView, declared: Declared<any, any>, mends?: Replacement): Generation {
     const { definition, generation } = this.plan(tx, declared, mends)
     tx.set(this.listKey, jsonValue([...this.list(tx), generation]))
     tx.set(this.definitionKey(generation.id), jsonValue(definition))

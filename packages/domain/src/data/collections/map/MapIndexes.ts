@@ -66,7 +66,7 @@ const sampleItems = 16
  * While another release writes to the map, stale cells keep appearing, so the search for them would run all the time.
  * After each search, the process therefore pauses this many times as long as the search took.
  */
-const restFactor = 4n
+const pauseFactor = 4n
 
 /** The indexes and totals in the options of a map. */
 export interface Declarations<K, V> {
@@ -497,7 +497,7 @@ export class MapIndexes<K, V> {
     return Effect.flatMap(this.find(declared, true), (index) => {
       if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
       indexes.set(definition.name, index)
-      const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
+      const tidy = thenPause(removeStaleCells(this, index, thenPause), pauseFactor)
       index.onStaleFlags = (tx) =>
         void (index.verified === "all" && this.inStore(tx).background.schedule(index.staleFlags, tidy))
       index.onBacklog = (tx) => this.inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))

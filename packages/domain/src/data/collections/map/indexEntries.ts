@@ -72,7 +72,7 @@ export const hasBacklog = (index: Index, tx: TxView): boolean =>
 export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
   const { reason } = error
   return undecodable(
-    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${withCure(error)}`,
+    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${messageWithAdvice(error)}`,
     {
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
       ...atKey(index.base.items + entrySuffix)
@@ -84,7 +84,7 @@ export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntr
  * Returns the message of an error. If a newer release has written the value, the message says how to read it. After a
  * rollback the operator may rather want to remove the value, so this adds how to do that.
  */
-const withCure = ({ reason }: StoreError): string =>
+const messageWithAdvice = ({ reason }: StoreError): string =>
   reason._tag === "Undecodable" && reason.newerSchema !== undefined
     ? `${reason.message}. Migrations.removeUnreadable removes all such values`
     : reason.message
@@ -172,7 +172,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
   const flaws = new Map<Key, string>()
   for (const { entrySuffix, found, isLive } of entries) {
     if (!isLive || Result.isSuccess(found)) continue
-    const why = withCure(found.failure)
+    const why = messageWithAdvice(found.failure)
     flaws.set(
       entrySuffix,
       `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, so the reads that may include it fail. ${why}`
@@ -293,9 +293,9 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   const flaws = flawsOf(index, tx, entries)
   // An expired entry keeps its flaw cell. If the index had no flaw cell at all, the entry's removal would not look for
   // the cells that it has as a duplicate.
-  const isMended = ({ entrySuffix, found, isLive }: IndexedEntry) =>
+  const isFixed = ({ entrySuffix, found, isLive }: IndexedEntry) =>
     Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
-  const mended = prune ? entries.filter(isMended) : []
+  const mended = prune ? entries.filter(isFixed) : []
   // Delete the flaw cells first, because `index.store` writes one again if the entry can't become the owner of a key.
   for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
   index.store(tx, mended)

@@ -162,7 +162,7 @@ const readPage = <K, V, A>(
   const planOf = (index: IndexCells<K, V>, context: SchemaContext): PagePlan => {
     const range = cellsOf(index, context)
     const usesRows = label === "keys" || label === "count" || range.offset !== undefined
-    return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
+    return { range, page, cells: page.within(range), further: usesRows ? index.trustRanges : [] }
   }
   return read(indexes, name, label, planOf, run)
 }

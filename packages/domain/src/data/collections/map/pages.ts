@@ -59,7 +59,7 @@ const splitFactor = 2
 const cutFactor = 4
 
 /** Returns the part of a range that is still ahead of a reader at `position`, who goes down or up. */
-const behind = ({ end, start }: CellRange, position: Position | undefined, isDown: boolean): CellRange => {
+const remainingRange = ({ end, start }: CellRange, position: Position | undefined, isDown: boolean): CellRange => {
   if (position === undefined) return { start, end }
   // A cursor may come from an end user, so its position may be outside the range.
   const key = position.key < start ? start : position.key > end ? end : position.key
@@ -88,7 +88,7 @@ export const planPage = (
   const most = Math.min(untilCursor === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
   const after = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
   return {
-    cells: { ...behind(behind(range, from, isDown), until, !isDown), limit: most + 1, reverse: isDown },
+    cells: { ...remainingRange(remainingRange(range, from, isDown), until, !isDown), limit: most + 1, reverse: isDown },
     pageOf: (found) => {
       const entries = found.slice(0, most)
       const onward = found.length > most ? after(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })

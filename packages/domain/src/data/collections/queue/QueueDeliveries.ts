@@ -58,8 +58,8 @@ export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseT
    * ones. Then it returns none.
    */
   const find = (tx: TxView, count: number, reader: number | undefined) => {
-    const { isMore, items } = unreadable.nextAvailable(tx, count, reader)
-    return items.length > 0 || isMore ? items : cells.wait(tx, forReader(base, reader))
+    const { hasMore, items } = unreadable.nextAvailable(tx, count, reader)
+    return items.length > 0 || hasMore ? items : cells.wait(tx, forReader(base, reader))
   }
   return {
     base,

@@ -22,12 +22,12 @@ import type { QueueCells } from "./QueueCells.ts"
  * After this many milliseconds, a process discards its skip cursor. It then tries the skipped items again, so that
  * `LeasedHandlers.ts` warns again. It also finds an item that a slow commit has put before the cursor.
  */
-const rememberMillis = retryUnreadableMillis
+const skipTtlMillis = retryUnreadableMillis
 
 /** The minimum number of due items that a take reads while there is a skip cursor. */
 const minPageItems = 128
 
-interface Passed {
+interface SkipCursor {
   /** All due items before this key are undecodable for this process. */
   end: Key
   readonly sinceMillis: number
@@ -36,7 +36,7 @@ interface Passed {
 export class UnreadableItems {
   private readonly base: Collection<any>
   private readonly cells: QueueCells
-  private readonly passed = new WeakMap<object, Passed>()
+  private readonly cursor = new WeakMap<object, SkipCursor>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
     this.base = base
@@ -46,8 +46,8 @@ export class UnreadableItems {
   /** Skips an item, and leaves it to other processes. This does not count as a delivery. */
   leave(tx: TxView, item: Item, reader: number | undefined): void {
     this.cells.setAside(tx, item)
-    const owner = forReader(tx.store, reader)
-    if (!this.passed.has(owner)) this.passed.set(owner, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
+    const cacheKey = forReader(tx.store, reader)
+    if (!this.cursor.has(cacheKey)) this.cursor.set(cacheKey, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
   /** Like `QueueCells.nextAvailable`, without the skipped items. `hasMore` says that it has not read all due items. */
@@ -55,18 +55,18 @@ export class UnreadableItems {
     tx: TxView,
     max: number,
     reader: number | undefined
-  ): { readonly items: ReadonlyArray<Item>; readonly isMore: boolean } {
+  ): { readonly items: ReadonlyArray<Item>; readonly hasMore: boolean } {
     const cells = this.cells
-    const passed = this.passedIn(tx, forReader(tx.store, reader))
-    if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
-    tx.wakeAt(passed.sinceMillis + rememberMillis)
+    const cursor = this.skipCursorOf(tx, forReader(tx.store, reader))
+    if (cursor === undefined) return { items: cells.nextAvailable(tx, max), hasMore: false }
+    tx.wakeAt(cursor.sinceMillis + skipTtlMillis)
     // The operation runs again after each fetch. If `cursor.end` advanced in each of these runs, one transaction would
     // read all due items. So it advances only below, after all reads have succeeded.
-    let [end, isMore] = [passed.end, false]
+    let [end, hasMore] = [cursor.end, false]
     const read = (range: Range) => {
       if (range.start !== cells.delayed) return tx.range(range)
       const [dueEnd, limit] = [cells.dueEnd(tx), Math.max(range.limit!, minPageItems)]
-      const found = passed.end < range.end ? tx.range({ start: passed.end, end: range.end, limit }) : []
+      const found = cursor.end < range.end ? tx.range({ start: cursor.end, end: range.end, limit }) : []
       const due = found.filter(({ key }) => key < dueEnd)
       const { values } = this.base
       const isReadable = values.convertAll(
@@ -75,17 +75,17 @@ export class UnreadableItems {
       )
       const last = due[(isReadable.includes(true) ? isReadable.indexOf(true) : due.length) - 1]
       if (last !== undefined) end = successor(last.key)
-      isMore = due.length === limit
+      hasMore = due.length === limit
       return due.filter((_, i) => isReadable[i]).slice(0, range.limit)
     }
     const items = cells.nextAvailable(tx, max, read)
-    passed.end = end
-    return { items, isMore }
+    cursor.end = end
+    return { items, hasMore }
   }
 
-  private passedIn(tx: TxView, owner: object): Passed | undefined {
-    const passed = this.passed.get(owner)
-    if (passed === undefined || Math.abs(tx.nowMillis() - passed.sinceMillis) < rememberMillis) return passed
-    return void this.passed.delete(owner)
+  private skipCursorOf(tx: TxView, cacheKey: object): SkipCursor | undefined {
+    const cursor = this.cursor.get(cacheKey)
+    if (cursor === undefined || Math.abs(tx.nowMillis() - cursor.sinceMillis) < skipTtlMillis) return cursor
+    return void this.cursor.delete(cacheKey)
   }
 }

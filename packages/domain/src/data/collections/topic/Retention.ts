@@ -33,8 +33,8 @@ interface Sweep {
   readonly from: Key
   readonly startedMillis: number
   /** The number of long-lived messages that the sweep has skipped, and when the first of them expires. */
-  readonly passed: number
-  readonly passedExpiryMillis: number
+  readonly skipped: number
+  readonly skippedExpiryMillis: number
 }
 
 /** What a step of an eviction returns. `nextMillis`: when the next step is due. */
@@ -47,8 +47,8 @@ const never = Number.POSITIVE_INFINITY
 
 const expiresAt = ({ value }: Item): number => expiryOf(value) ?? never
 
-const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): number =>
-  Math.max(passedExpiryMillis, startedMillis + passed * restartMillisPerMessage)
+const restartMillisOf = ({ skipped, skippedExpiryMillis, startedMillis }: Sweep): number =>
+  Math.max(skippedExpiryMillis, startedMillis + skipped * restartMillisPerMessage)
 
 export class Retention {
   /** Removes some expired messages. Returns when to continue, in milliseconds since 1970. */
@@ -115,7 +115,7 @@ export class Retention {
     if (front === undefined || !this.isLongLived(tx, front)) return { nextMillis }
     const last = this.sweeps.get(tx.store)
     const continues = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
-    const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
+    const fresh: Sweep = { from: front.key, startedMillis: now, skipped: 0, skippedExpiryMillis: never }
     return this.sweep(tx, continues ? last : fresh, Math.max(2, limit))
   }
 
@@ -123,7 +123,7 @@ export class Retention {
   private sweep(tx: TxView, before: Sweep, limit: number): Step {
     const now = tx.nowMillis()
     const found = this.page(tx, before.from, limit)
-    let { from, passed, passedExpiryMillis } = before
+    let { from, skipped, skippedExpiryMillis } = before
     let nextMillis = found.length < limit ? never : now
     for (const [i, message] of found.entries()) {
       if (expiresAt(message) <= now) {
@@ -132,14 +132,14 @@ export class Retention {
         from = message.key
       } else if (this.isLongLived(tx, message)) {
         from = successor(message.key)
-        passed++
-        passedExpiryMillis = Math.min(passedExpiryMillis, expiresAt(message))
+        skipped++
+        skippedExpiryMillis = Math.min(skippedExpiryMillis, expiresAt(message))
       } else {
         nextMillis = expiresAt(message)
         break
       }
     }
-    const sweep = { ...before, from, passed, passedExpiryMillis }
+    const sweep = { ...before, from, skipped, skippedExpiryMillis }
     return { sweep, nextMillis: Math.min(nextMillis, restartMillisOf(sweep)) }
   }
 }

@@ -72,12 +72,12 @@ export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
 export class HeldPermits<Id> extends HeldModeRequest<Id> {
   private readonly demand: Demand
   /** Called after each read of the queue, with whether no other request is ahead. */
-  private readonly onLook: (isAlone: boolean) => void
+  private readonly onCheck: (isAlone: boolean) => void
 
-  constructor(held: Options<Id>, demand: Demand, onLook: (isAlone: boolean) => void) {
+  constructor(held: Options<Id>, demand: Demand, onCheck: (isAlone: boolean) => void) {
     super(held)
     this.demand = demand
-    this.onLook = onLook
+    this.onCheck = onCheck
   }
 
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
@@ -88,12 +88,12 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
   }
 
   get isGranted(): Effect.Effect<boolean, Failure, Id> {
-    return this.look((tx) => this.readAhead(tx))
+    return this.checkGrant((tx) => this.readAhead(tx))
   }
 
   private readAhead(tx: TxView) {
     const ahead = modeOps.ticketsAhead(tx, this.queue.prefix, this.actionKey, this.demand)
-    this.onLook(ahead?.tickets.size === 0)
+    this.onCheck(ahead?.tickets.size === 0)
     return ahead
   }
 }

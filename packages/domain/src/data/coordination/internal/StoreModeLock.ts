@@ -26,7 +26,7 @@ import {
   type Asking,
   enqueue,
   limitWait,
-  lookingOnce,
+  checkingOnce,
   type Requester,
   requestUnderSession,
   waitingOf
@@ -184,9 +184,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     // For a client's request, the server has already fetched the session's cell and the front of the queue. A guess
     // would save nothing.
     const guesses = client === undefined
-    return lookingOnce((tx, looks) => {
+    return checkingOnce((tx, checks) => {
       if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
-      const isEmpty = looks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
+      const isEmpty = checks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
       return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
     }, !this.shared.has(engine))
   }
@@ -199,8 +199,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     // not have the functions of a client, only that client's results for its own request. These must not decide for
     // other requests, so a client's grant grants no others.
     if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
-    const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
-    return new HeldPermits(held, { weight, permits: queue.permits }, onLook)
+    const onCheck = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
+    return new HeldPermits(held, { weight, permits: queue.permits }, onCheck)
   }
 
   /** Makes a request under this process's session. If the call fails or is interrupted, the request is removed. */

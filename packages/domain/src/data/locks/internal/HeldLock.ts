@@ -105,7 +105,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
 
   /** [7, 8] Checks once whether the request is granted. */
   get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
-    return this.look((tx) => this.readAhead(tx))
+    return this.checkGrant((tx) => this.readAhead(tx))
   }
 
   private readAhead(tx: TxView) {

@@ -42,7 +42,7 @@ type Failure = LockError | StoreError
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /** Whether the store is in memory or in a file, so that a call of it costs no round trip. */
-export const isNear = (engine: Engine): boolean =>
+export const hasNoRoundTrips = (engine: Engine): boolean =>
   engine.sync !== undefined || engine.backend.capabilities.reach === "host"
 
 /**
@@ -100,9 +100,11 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
     return withinQuota({ label, prefix: queue, store, max: maxWaiters }, this, ({ admit, tryAdmit }) => {
       // The first check waits only if the request can be counted towards `maxWaiters` without a commit. Otherwise it
       // returns false, and `wait` first reserves capacity and then checks again.
-      const look = this.look(read, tryAdmit)
-      const wait = admit.pipe(Effect.andThen(untilNear ?? Effect.void), Effect.andThen(look), Effect.asVoid)
-      return untilNear === undefined ? Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : wait)) : wait
+      const checkGrant = this.checkGrant(read, tryAdmit)
+      const wait = admit.pipe(Effect.andThen(untilNear ?? Effect.void), Effect.andThen(checkGrant), Effect.asVoid)
+      return untilNear === undefined
+        ? Effect.flatMap(checkGrant, (isGranted) => (isGranted ? Effect.void : wait))
+        : wait
     })
   }
 
@@ -115,9 +117,9 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
    * cache, or in the report of an old commit. The exception is a process that was paused beyond its lease. It asks the
    * store, because another process may hold the lock by now.
    */
-  protected look(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
+  protected checkGrant(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
     let grantedAt: Version | undefined
-    const look = (tx: TxView): "granted" | "waits" | "gone" => {
+    const checkGrant = (tx: TxView): "granted" | "waits" | "gone" => {
       if (this.session.mayHaveExpired()) grantedAt = undefined
       if (grantedAt !== undefined) return "granted"
       const ahead = read(tx)
@@ -130,11 +132,11 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
         return requestState !== "waits"
       })
     }
-    const looked = versioned(this.store, `${this.label}.look`, look, {
+    const checked = versioned(this.store, `${this.label}.look`, checkGrant, {
       isFinal: (state) => state !== "gone" && !this.session.mayHaveExpired(),
       knownVersion: () => grantedAt
     })
-    return Effect.flatMap(looked, ({ value, version }) => {
+    return Effect.flatMap(checked, ({ value, version }) => {
       if (value === "waits") return Effect.succeed(false)
       return value === "granted" && this.recordGrant(version) ? Effect.succeed(true) : this.failAsLost()
     })
@@ -171,7 +173,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
     const { engine, store } = this
     return Effect.contextWith((context: Context.Context<Id>) => {
       const isForClient = Context.get(context, ClientRequests.Current) !== undefined
-      if (isForClient || isNear(engine)) return this.release
+      if (isForClient || hasNoRoundTrips(engine)) return this.release
       this.released = true
       const queued = Deferred.makeUnsafe<void>()
       const onQueued = () => void Deferred.doneUnsafe(queued, Effect.void)
@@ -179,7 +181,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
       const deletion = this.deletion as OperationEffect<void>
       const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
       const storeOnly = () => Context.make(store, Context.getUnsafe(context, store))
-      const work = { transaction: withoutFences(release, context), ofRetries: storeOnly, duty: "release" } as const
+      const work = { transaction: withoutFences(release, context), ofRetries: storeOnly, kind: "release" } as const
       const wait = beginEventually(engine, work, context, queued)
       return Effect.flatMapEager(wait, () => untilSent(engine))
     })

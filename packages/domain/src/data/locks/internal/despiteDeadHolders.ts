@@ -28,7 +28,7 @@ export const despiteDeadHolders = <A, E, Id>(
       if ((yield* OfClient) !== undefined) return undefined
       const { engine } = yield* store
       const maxMillis = deadline?.leftMillis ?? Number.POSITIVE_INFINITY
-      const wait: Effect.Effect<boolean, StoreError, Id> = watchOf(engine, store).outwait(holders(), maxMillis)
+      const wait: Effect.Effect<boolean, StoreError, Id> = watchOf(engine, store).waitForSuspects(holders(), maxMillis)
       return (yield* restore(outsideLocks(deadline?.limitCalls(wait, engine.grace) ?? wait)))
         ? (yield* request).held
         : undefined

@@ -103,15 +103,15 @@ export const enqueue = <Id, Other extends string | undefined>(
  * only so in the first attempt. After a conflict the request just queues, without that read. This keeps simultaneous
  * requests from starving each other.
  */
-export const lookingOnce = (
-  request: (tx: TxView, looks: boolean) => Appended | undefined,
+export const checkingOnce = (
+  request: (tx: TxView, checks: boolean) => Appended | undefined,
   mayBeFree = true
 ): ((tx: TxView) => Appended | undefined) => {
   let first: TxView | undefined
   return (tx) => {
-    const looks = mayBeFree && tx === (first ??= tx)
-    const appended = request(tx, looks)
-    if (!looks || appended?.isGranted !== false) return appended
+    const checks = mayBeFree && tx === (first ??= tx)
+    const appended = request(tx, checks)
+    if (!checks || appended?.isGranted !== false) return appended
     // The lock is taken. The request starts over, and queues without reading the tickets. With that read in its read
     // set, a release of the lock in the meantime would make the commit conflict.
     mayBeFree = false
@@ -134,10 +134,10 @@ export const limitWait = <E, R>(
   if (deadline === undefined) return granted
   return Effect.withFiber((fiber) => {
     const isWaiting = Latch.makeUnsafe()
-    const tellCaller = fiber.getRef(OnWait)
+    const notifyCaller = fiber.getRef(OnWait)
     const onWait = () => {
       isWaiting.openUnsafe()
-      tellCaller?.()
+      notifyCaller?.()
     }
     const fail = () => (engine.outages.isDown ? deadline.failNoResponse : deadline.failWaiting)
     const timedOut = isWaiting.await.pipe(Effect.andThen(deadline.passed), Effect.andThen(fail))

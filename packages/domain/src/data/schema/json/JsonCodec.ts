@@ -91,7 +91,7 @@ class Rewriter {
       return link === last ? ast : copy(ast, { encoding: [...ast.encoding.slice(0, -1), link] })
     }
     if (isUntyped(ast)) return encodedAs(ast, Schema.Json.ast, unknownFromJson)
-    if (this.purpose === "storage" && isDisguised(ast)) return withTypeTag(ast, nameOf(ast))
+    if (this.purpose === "storage" && isStringified(ast)) return withTypeTag(ast, nameOf(ast))
     switch (ast._tag) {
       case "Number":
         return encodedAs(ast, NumberJson.ast, numberFromJson)
@@ -147,7 +147,7 @@ class Rewriter {
     // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
     // a member of their own, which gets a type tag.
     const members = hasStrings ? given.flatMap(splitNumber) : given
-    const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isDisguised(member))
+    const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isStringified(member))
     // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a type
     // tag. A *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
@@ -159,7 +159,7 @@ class Rewriter {
       const earlier = names.filter((each) => each === name).length
       names.push(name)
       return withTypeTag(
-        isDisguised(member) ? member : this.rewrite(member),
+        isStringified(member) ? member : this.rewrite(member),
         earlier === 0 ? name : `${name} ${earlier + 1}`
       )
     }
@@ -296,7 +296,7 @@ const isNative = (ast: AST): boolean =>
       (ast._tag === "Literal" && typeof ast.literal !== "bigint")))
 
 /** Whether a value is written as a string or `null` although it is neither. */
-const isDisguised = (ast: AST): boolean =>
+const isStringified = (ast: AST): boolean =>
   ast.encoding === undefined &&
   !isNative(ast) &&
   !hasParameters(ast) &&

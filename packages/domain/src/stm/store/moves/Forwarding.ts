@@ -34,7 +34,7 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { arrivalKey, arrivals, fence } from "../../../core/MoveCells.ts"
 import { toCounter } from "../../../core/values/Value.ts"
 import { locationOf } from "../../../backend/identity/identityCells.ts"
-import { type Location, Whereabouts } from "./Whereabouts.ts"
+import { type Location, StoreLocator } from "./StoreLocator.ts"
 
 type Service = Backend["Service"]
 type Requests = ReadonlyArray<CommitRequest>
@@ -96,7 +96,7 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
 class Forwarding {
   readonly backend: Service
   readonly first: Service
-  private readonly where: Whereabouts
+  private readonly locator: StoreLocator
   /**
    * The client ids of this process's commits that a move has rejected. The commits of these clients can only be in
    * locations that this process has been to. So for them, `outcome` need not look for moves that it has missed.
@@ -105,23 +105,23 @@ class Forwarding {
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     this.first = first
-    const where = (this.where = new Whereabouts(first, scope, context, () => {
-      Object.assign(this.backend, membersOf(where.location.backend, where.away?.name))
+    const locator = (this.locator = new StoreLocator(first, scope, context, () => {
+      Object.assign(this.backend, membersOf(locator.location.backend, locator.redirect?.name))
       // Engines continue reporting outages to the log of the earlier location. That log must probe the location where
       // the store is now, because one of the two may be up while the other is down.
-      const log = backendLogs.get(where.location.origin?.location.backend)
+      const log = backendLogs.get(locator.location.origin?.location.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
     }))
     this.backend = {
       ...first,
       ...membersOf(first),
       read: this.read,
-      commit: (requests) => this.commit(requests, where.location.backend),
+      commit: (requests) => this.commit(requests, locator.location.backend),
       changes: this.changes,
-      outcome: (id) => Effect.suspend(() => this.outcome(id, where.location)),
-      raiseEpoch: first.raiseEpoch && ((above) => where.location.backend.raiseEpoch!(above)),
-      location: () => locationOf(where.location.backend),
-      readCache: readCacheOf(where)
+      outcome: (id) => Effect.suspend(() => this.outcome(id, locator.location)),
+      raiseEpoch: first.raiseEpoch && ((above) => locator.location.backend.raiseEpoch!(above)),
+      location: () => locationOf(locator.location.backend),
+      readCache: readCacheOf(locator)
     }
   }
 
@@ -131,8 +131,8 @@ class Forwarding {
    */
   private readonly read: Service["read"] = (request) =>
     Effect.suspend(() => {
-      const { location } = this.where
-      const read = location.readableAt < 0 ? readWithFence(location, request) : location.backend.read(request)
+      const { location } = this.locator
+      const read = location.confirmedAt < 0 ? readWithFence(location, request) : location.backend.read(request)
       return Effect.flatMap(read, (reply) => {
         if (location.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
         // The reply is from an epoch in which the fence was not read. Even if the store turns out to be here now, it
@@ -142,14 +142,14 @@ class Forwarding {
     })
 
   private get untilReadable(): Effect.Effect<void, StoreError> {
-    return this.where.lookUntil((found) => found !== "moved")
+    return this.locator.pollUntil((found) => found !== "moved")
   }
 
   commit<E>(
     requests: Requests,
     sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
   ): Effect.Effect<Replies, E | StoreError> {
-    const { location } = this.where
+    const { location } = this.locator
     const checked = requests.map((request) => withCheck(request, location.check))
     return Effect.flatMap(sender.commit(checked), (replies) =>
       replies.every(isCommitted) ? Effect.succeed(replies) : this.afterRejection(location, requests, replies)
@@ -169,16 +169,16 @@ class Forwarding {
     const last = replies[isDueToMove.lastIndexOf(true)]
     if (last === undefined || last._tag === "Refused") return Effect.succeed(replies)
     for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.ownClients.add(id.client)
-    const where = this.where
+    const locator = this.locator
     const finalReplies = Effect.sync(() => {
-      const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.location.readableAt, 0), versionWatermark: 0 }
+      const tooOld: Reply = { _tag: "TooOld", version: Math.max(locator.location.confirmedAt, 0), versionWatermark: 0 }
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
     // The wait below may fail, and an error would tell the engine that nothing was applied. So if some requests have
     // committed, this returns immediately, and the next attempts of the others wait instead.
     if (replies.some(isCommitted)) return finalReplies
     return Effect.andThen(
-      where.lookUntil((found) => found === "open" && where.location.readableAt >= last.version),
+      locator.pollUntil((found) => found === "open" && locator.location.confirmedAt >= last.version),
       finalReplies
     )
   }
@@ -205,7 +205,7 @@ class Forwarding {
       // The id may be that of another process, which has followed a move that this process has not noticed. Each move
       // leaves an *arrival* cell in the store, so these tell whether a location was left out.
       const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
-      if (this.where.location !== location) return yield* this.outcome(id, this.where.location)
+      if (this.locator.location !== location) return yield* this.outcome(id, this.locator.location)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
       return hasAskedAll ? outcome : { _tag: "Forgotten" }
     })
@@ -214,12 +214,12 @@ class Forwarding {
   /** Streams the changes of the current location. After a move, it continues in the new location from where it was. */
   private readonly changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
-      const { location } = this.where
+      const { location } = this.locator
       let { from } = request
       const untilMoved = Stream.mapArrayEffect(location.backend.changes(request), (changes) => {
         const end = endOf(changes.at(-1)!)
         const passOn = () => {
-          if (this.where.location !== location || !location.isReadable(end)) return Effect.fail("moved" as const)
+          if (this.locator.location !== location || !location.isReadable(end)) return Effect.fail("moved" as const)
           from = end
           return Effect.succeed(changes)
         }
@@ -235,7 +235,7 @@ class Forwarding {
 const readWithFence = (location: Location, request: ReadRequest) =>
   Effect.map(location.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
     const isUsual = reply.cells.at(-1) === undefined && locationOf(location.backend).loss === location.loss
-    if (isUsual && location.readableAt < 0) location.readableAt = reply.version
+    if (isUsual && location.confirmedAt < 0) location.confirmedAt = reply.version
     return { ...reply, cells: reply.cells.slice(0, -1) }
   })
 
@@ -244,12 +244,12 @@ const readWithFence = (location: Location, request: ReadRequest) =>
  * was not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before any
  * reply does.
  */
-const readCacheOf = (where: Whereabouts): ReadCache => {
-  const cache = () => where.location.backend.readCache
+const readCacheOf = (locator: StoreLocator): ReadCache => {
+  const cache = () => locator.location.backend.readCache
   return {
     version: () => {
       const version = cache()?.version() ?? -1
-      return where.location.isReadable(version) ? version : -1
+      return locator.location.isReadable(version) ? version : -1
     },
     cell: (key) => (cache() === undefined ? "unknown" : cache()!.cell(key)),
     range: (range) => cache()?.range(range),

@@ -29,7 +29,7 @@ const nameOf = ({ cells }: JobQueue<any>, id: string) =>
   `The job ${JSON.stringify(id)} of ${JSON.stringify(cells.name)}`
 
 /** Returns the outcome of the newest job with an id, or that job's serial if it is not done. */
-const look = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | number => {
+const newestOutcome = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | number => {
   const { cells } = queue
   const first = findJob(queue, tx, id)
   if (first === undefined) return gone
@@ -51,7 +51,8 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
   // A *locator* is the cell under a job's id that says where the job is stored. A worker's take moves the job, but
   // leaves its locator alone. So if the job has a locator, the wait reads only that, and a take does not wake it.
   const state = cells.locatedState(tx, id)
-  const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
+  const found =
+    state === undefined || isDone({ state }) ? newestOutcome(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
   // A serial far from the expected one means that the id has vanished and was added again, for an unrelated job.
   if (!Outcomes.isSameLine(typeof found === "number" ? found : found.serial, serial)) return gone
   if (typeof found === "number") throw retry
@@ -104,21 +105,21 @@ export const awaitResult = <A, B>(
   // The wait has two steps: find the serial of the newest job, then wait for the outcome of that serial. An attempt may
   // read an outdated state, and would then find an older job than the caller means. So the first step is a transaction
   // of its own, whose reads the store confirms. It returns the second step as an effect.
-  const lookAtJob = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {
-    const found = look(queue, tx, id)
+  const findThenWait = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {
+    const found = newestOutcome(queue, tx, id)
     return typeof found === "number"
       ? Effect.flatten(step((tx) => resultOf(tx, wait(queue, tx, id, found))))
       : resultOf(tx, found)
   }
   const afterRelay = (tx: TxView, position: Key) => {
     const error = waitForRelay(queue, tx, id, position)
-    if (error === undefined) return lookAtJob(tx)
+    if (error === undefined) return findThenWait(tx)
     const message = `${nameOf(queue, id)} ${reasons.refused} ${error}`
     return Effect.fail(new NoJobResult({ id, state: "refused", message }))
   }
-  const looked = step((tx) => {
+  const firstStep = step((tx) => {
     const [position] = positionsOf(queue, tx, id, 1)
-    return position === undefined ? lookAtJob(tx) : Effect.flatten(step((tx) => afterRelay(tx, position)))
+    return position === undefined ? findThenWait(tx) : Effect.flatten(step((tx) => afterRelay(tx, position)))
   })
-  return Effect.flatten(looked)
+  return Effect.flatten(firstStep)
 }

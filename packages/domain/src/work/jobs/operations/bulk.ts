@@ -22,7 +22,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
-import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
+import { isWaitingOrActive, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { pageOf } from "../stored/pages.ts"
 import * as Flows from "../stored/states/flows.ts"
@@ -178,7 +178,9 @@ class Bulk<A> {
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = metadata
     // `isFreed`: the job may have got a permit of its group in this period, and so the right to start. It may be
     // waiting or active by now, or be *held* by a pause or the rate limit of its group.
-    const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
+    const isFreed = isWaitingOrActive(state)
+      ? isWithin(ready)
+      : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
     const mayBeFromBlocked = (metadata.since ?? metadata.children) !== undefined
     const isNewlyWaiting =
       isFreed && !this.states.includes("blocked") && (mayBeFromBlocked || !this.states.includes("delayed"))

@@ -115,8 +115,8 @@ const ofMetadata = (id: string, change: JobChange, ofId: IdChange): ReadonlyArra
   if (before === undefined) return [added]
   // An import has replaced the job by another one.
   if (after.added !== before.added && before.follows === undefined && endsRun !== true) return [added]
-  const isPutOff = after.state === "delayed" && after.ready !== before.ready
-  if (endsRun === true || isPutOff || after.state !== before.state) return entered(after)
+  const isPostponed = after.state === "delayed" && after.ready !== before.ready
+  if (endsRun === true || isPostponed || after.state !== before.state) return entered(after)
   if (isDone(after) || after.progress === undefined) return []
   const isSame = JSON.stringify(after.progress) === JSON.stringify(before.progress)
   return isSame ? [] : [{ _tag: "Progress", progress: decodeProgress(id, after.progress) }]

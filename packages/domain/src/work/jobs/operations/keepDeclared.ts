@@ -15,13 +15,13 @@ import { isNoSuchTenant } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 
 /** The minimum time between two polls of a process, in milliseconds. */
-export const lookIntervalMillis = 15_000
+export const pollIntervalMillis = 15_000
 
 /**
  * After this many polls, which take five minutes, a challenge without a response succeeds. Kubernetes waits up to that
  * long before it restarts a process that keeps crashing.
  */
-export const maxUncontestedLooks = 20
+export const maxUncontestedPolls = 20
 
 /** What a process has learned of its set. `challenge` is the number of the open challenge, unless the set is in force. */
 export const DeclarationState = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
@@ -35,7 +35,7 @@ export type Look = typeof Look.Type
 
 export const keepDeclared = Effect.fnUntraced(function* <R>(
   queue: string,
-  look: (last: Look | undefined) => Effect.Effect<DeclarationState, StoreError, R>,
+  poll: (last: Look | undefined) => Effect.Effect<DeclarationState, StoreError, R>,
   untilContested: (digest: string) => Effect.Effect<void, StoreError, R>,
   detach: (self: Effect.Effect<never, never, R>) => Effect.Effect<never, never, R>
 ): Effect.fn.Return<void, StoreError, R | Scope.Scope> {
@@ -46,15 +46,15 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
         ? `${label}: the schedules of this process are now in effect`
         : `${label}: another process has declared different schedules. Those of this process take effect five minutes after the last such process has ended`
     )
-  let last = yield* look(undefined)
+  let last = yield* poll(undefined)
   let uncontested = 0
   if (last.challenge !== undefined) yield* log(last)
   const again = Effect.gen(function* () {
     // If the wait fails, the poll reports why.
     if (last.challenge === undefined) yield* Effect.ignore(untilContested(last.digest))
-    yield* Effect.sleep(lookIntervalMillis)
+    yield* Effect.sleep(pollIntervalMillis)
     const before = last
-    last = yield* look({ ...before, isOverdue: uncontested + 1 >= maxUncontestedLooks })
+    last = yield* poll({ ...before, isOverdue: uncontested + 1 >= maxUncontestedPolls })
     uncontested = last.challenge !== undefined && last.challenge === before.challenge ? uncontested + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })

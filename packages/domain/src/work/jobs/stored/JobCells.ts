@@ -27,9 +27,9 @@ import { GroupCells, type Writes } from "./GroupCells.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import {
   entryOf,
-  isTaken,
+  isWaitingOrActive,
   JobKeys,
-  mayPass,
+  mayOvertake,
   type SortKey,
   sortKeyOf,
   priorityPart,
@@ -358,7 +358,7 @@ export class JobCells extends JobKeys {
     }
     const was = before?.metadata.state
     // Waiting and active jobs share one counter, so a move between these two states changes no count.
-    if (was !== state && !(was !== undefined && isTaken(was) && isTaken(state))) {
+    if (was !== state && !(was !== undefined && isWaitingOrActive(was) && isWaitingOrActive(state))) {
       if (was !== undefined) this.adjustCount(tx, was, -1)
       this.adjustCount(tx, state, 1)
     }
@@ -416,7 +416,7 @@ export class JobCells extends JobKeys {
   }
 
   private indexKey(job: StoredJob): Key | undefined {
-    return mayPass(job.metadata) ? this.urgentKey(job) : this.groups.outsideKey(job)
+    return mayOvertake(job.metadata) ? this.urgentKey(job) : this.groups.outsideKey(job)
   }
 
   /** Deletes the cells that `replace` has written. */

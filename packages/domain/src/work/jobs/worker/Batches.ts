@@ -28,7 +28,7 @@ import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.t
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import { workerOptionNames } from "../types/optionNames.ts"
 import type { RunObserver } from "./observeRun.ts"
-import { loggingItsEnd } from "./runWorker.ts"
+import { logOnFailure } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
@@ -134,7 +134,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
         )
       return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
     },
-    (made, observer) => loggingItsEnd(observer.label, made)
+    (made, observer) => logOnFailure(observer.label, made)
   )
 
   private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {

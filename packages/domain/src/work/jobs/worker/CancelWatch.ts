@@ -34,7 +34,7 @@ interface WatchedRun {
   readonly started: number
   readonly fiber: Fiber.Fiber<unknown, unknown>
   /** How many intervals had begun when the run began. The run has lasted through any later interval that has ended. */
-  readonly looks: number
+  readonly intervals: number
 }
 
 /** Waits until the cancellations of a session have another version than `seen`. */
@@ -50,7 +50,7 @@ class SessionWatch<S extends AnySession> {
   private readonly runs = new Set<WatchedRun>()
   private cancelled: ReadonlySet<string> = new Set()
   private seen = 0
-  private looks = 0
+  private intervals = 0
   private isRunning = false
 
   constructor(session: S, next: Next<S>) {
@@ -60,7 +60,7 @@ class SessionWatch<S extends AnySession> {
 
   /** Watches a run until its fiber ends. Returns `false` if it is cancelled already. */
   add(id: string, started: number, fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    const run = { id, started, fiber, looks: this.looks }
+    const run = { id, started, fiber, intervals: this.intervals }
     if (this.isCancelled(run)) return false
     this.runs.add(run)
     fiber.addObserver(() => this.runs.delete(run))
@@ -78,10 +78,10 @@ class SessionWatch<S extends AnySession> {
 
   /** Sleeps for one interval, and returns whether any run has lasted through all of it. */
   private hasLongRun(): Effect.Effect<boolean> {
-    const look = ++this.looks
+    const interval = ++this.intervals
     return Effect.map(inBackground(Effect.sleep(shortRunMillis)), () => {
       const [oldest] = this.runs
-      return oldest !== undefined && oldest.looks < look && !this.session.isLost()
+      return oldest !== undefined && oldest.intervals < interval && !this.session.isLost()
     })
   }
 

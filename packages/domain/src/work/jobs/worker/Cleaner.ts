@@ -179,7 +179,7 @@ const removeBeyond = Effect.fnUntraced(function* (
 ): Effect.fn.Return<boolean, StoreError, any> {
   const { engine }: StoreShape = yield* base.store
   const list = keysAfter(cells.lists[state])
-  const look = (limit: number) =>
+  const readOldest = (limit: number) =>
     Effect.map(
       engine.backend.read({ keys: [cells.counterKey(state), retentionKey(cells.name)], ranges: [{ ...list, limit }] }),
       ({ cells: [counter, stored], ranges: [oldest = []] }) => {
@@ -188,9 +188,10 @@ const removeBeyond = Effect.fnUntraced(function* (
         return { excess, oldest: oldest.slice(0, excess) }
       }
     )
-  const first = yield* look(1)
+  const first = yield* readOldest(1)
   // Entries have their results, so many of them may be too large for one response.
-  const { excess, oldest } = first.excess > 1 ? yield* inSmallSteps(Math.min(first.excess, maxTimedJobs), look) : first
+  const { excess, oldest } =
+    first.excess > 1 ? yield* inSmallSteps(Math.min(first.excess, maxTimedJobs), readOldest) : first
   if (oldest.length === 0) return false
   const removed = yield* inSmallSteps(maxTimedJobs, (batch) =>
     base.operation("keep", (tx) => {

@@ -75,13 +75,13 @@ import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
 import { LendSlot, LentSlots } from "./LentSlots.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
-import type { Running, ActivePeriod } from "./runWorker.ts"
+import type { RunningHandlers, ActivePeriod } from "./runWorker.ts"
 import { backlogJobs, countWaiting, mayRiskConflict, prefetchWithoutTicks } from "./readsWithoutTicks.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 import { TakeDelay } from "./TakeDelay.ts"
 
 /** What a dispatcher needs of its queue. */
-export interface Dispatched<A, B> {
+export interface DispatchQueue<A, B> {
   readonly base: Collection<A>
   readonly cells: JobStates
   readonly limits: JobLimits
@@ -110,7 +110,7 @@ interface Dispatch<A, B> {
   session: Sessions.Session | Sessions.Opening
   readonly hasTicks: boolean
   /** Whether the dispatch reads the waiting list before it takes. */
-  readonly looksFirst: boolean
+  readonly readsFirst: boolean
   /** Whether the dispatch completes the last jobs of the worker, and closes the session unless it takes more. */
   readonly mayClose: boolean
   readonly attempts: Set<object>
@@ -173,9 +173,9 @@ const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
   entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
 
 export class Dispatcher<A, B> {
-  private readonly queue: Dispatched<A, B>
+  private readonly queue: DispatchQueue<A, B>
   private readonly concurrency: number
-  private readonly running: Running
+  private readonly running: RunningHandlers
   private readonly period: ActivePeriod
   /**
    * Without ticks: how many takes the active period has had, and how many of the jobs that it has seen should still
@@ -233,9 +233,9 @@ export class Dispatcher<A, B> {
   private readonly forkUnder: (session: Sessions.Session) => Fork
 
   constructor(
-    queue: Dispatched<A, B>,
+    queue: DispatchQueue<A, B>,
     concurrency: number,
-    running: Running,
+    running: RunningHandlers,
     context: Context.Context<any>,
     period: ActivePeriod
   ) {
@@ -301,13 +301,13 @@ export class Dispatcher<A, B> {
       return resumed === undefined ? this.changed.await : Effect.raceFirst(this.changed.await, resumed)
     }
     permits?.leave(this.notify)
-    const looksFirst = !hasTicks && free > 0 && this.jobsLeft <= 0
+    const readsFirst = !hasTicks && free > 0 && this.jobsLeft <= 0
     const run = (session: Dispatch<A, B>["session"]) =>
       this.runDispatch({
         session,
         hasTicks,
-        looksFirst,
-        mayClose: !hasTicks && hasNoRun && this.succeeded.length > 0 && (looksFirst || this.state === "idle"),
+        readsFirst,
+        mayClose: !hasTicks && hasNoRun && this.succeeded.length > 0 && (readsFirst || this.state === "idle"),
         attempts: new Set(),
         succeeded: this.succeeded.splice(0, maxTakenJobs),
         count: free,
@@ -319,7 +319,7 @@ export class Dispatcher<A, B> {
         isHandedOver: false
       })
     const { store } = this.queue.base
-    const dispatch = looksFirst ? Sessions.withOpening(store, run) : Effect.flatMap(Sessions.ofWorker(store), run)
+    const dispatch = readsFirst ? Sessions.withOpening(store, run) : Effect.flatMap(Sessions.ofWorker(store), run)
     return this.tracked(permits?.during(free, dispatch) ?? dispatch)
   })
 
@@ -343,7 +343,7 @@ export class Dispatcher<A, B> {
   /** Commits a dispatch, and with it the opening or closing of its session. */
   private commit(dispatch: Dispatch<A, B>): Effect.Effect<Versioned<DispatchResult<A, B>>, StoreError, any> {
     const { base } = this.queue
-    const { count, looksFirst, mayClose, session, succeeded } = dispatch
+    const { count, readsFirst, mayClose, session, succeeded } = dispatch
     const counted = (closeIf?: Sessions.CloseIf) => {
       const write = base.operation("worker.take", (tx) => {
         const result = this.write(tx, dispatch)
@@ -356,7 +356,7 @@ export class Dispatcher<A, B> {
       this.pin(mayClose ? undefined : session)
       session.countJobs?.(count)
       // A single operation is cheaper. But in memory it may run twice, so it can't count its attempts.
-      if (!mayClose && !looksFirst)
+      if (!mayClose && !readsFirst)
         return versionedOperation(base.store, "worker.take", this.operation, (tx) => this.write(tx, dispatch))
       if (!mayClose) return counted()
       const ownJobs = count + succeeded.filter(({ job }) => job.session === session).length
@@ -416,14 +416,14 @@ export class Dispatcher<A, B> {
   /** Fetches or assumes what a dispatch reads. */
   private prefetch(tx: TxView, dispatch: Dispatch<A, B>): void {
     const { cells, limits } = this.queue
-    const { count, looksFirst, mayClose, session, succeeded } = dispatch
+    const { count, readsFirst, mayClose, session, succeeded } = dispatch
     const jobs = succeeded.map(({ job }) => job)
     const keys = count > 0 ? [session.existsKey, limits.controls] : []
     for (const { entry, key } of jobs) {
       keys.push(key)
       if (entry !== undefined) assume(tx, key, entry)
     }
-    if ("open" in session || looksFirst || mayClose) prefetchWithoutTicks(tx, cells, keys, dispatch)
+    if ("open" in session || readsFirst || mayClose) prefetchWithoutTicks(tx, cells, keys, dispatch)
     else {
       if (count > 0 && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
       if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
@@ -438,7 +438,7 @@ export class Dispatcher<A, B> {
     const { count, session, succeeded } = dispatch
     const started = (dispatch.started ??= startMillis(tx))
     this.prefetch(tx, dispatch)
-    const waiting = dispatch.looksFirst ? countWaiting(tx, cells, dispatch.attempts) : undefined
+    const waiting = dispatch.readsFirst ? countWaiting(tx, cells, dispatch.attempts) : undefined
     const exists = count > 0 && ("open" in session || Sessions.exists(tx, session))
     const allowed = exists && waiting !== 0 ? this.admit(tx, dispatch) : 0
     const priority = allowed > 0 ? this.priorityInTurn(tx, dispatch) : undefined
@@ -449,7 +449,7 @@ export class Dispatcher<A, B> {
       if (this.session !== session) {
         addCleanup(tx, session, cells)
         sweepLater(tx, base.store, cells.name)
-        if (dispatch.looksFirst) cells.onDeadQueue.announce(tx)
+        if (dispatch.readsFirst) cells.onDeadQueue.announce(tx)
       }
       // This must be the commit's first take, because `runDispatch` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.

@@ -28,7 +28,7 @@ import type { Cleaner } from "./Cleaner.ts"
 import type { ClockRepair } from "./ClockRepair.ts"
 import { type OnDead, unwantedAt } from "./OnDead.ts"
 import { promoteDueJobs } from "./promoteDueJobs.ts"
-import type { Wake } from "./runWorker.ts"
+import type { WakeReason } from "./runWorker.ts"
 
 /**
  * The parked worker of a client wakes this many milliseconds before a delayed job is due. It then has its session and
@@ -70,7 +70,7 @@ export class Parker {
     const { cells, limits } = this.queue
     return this.operation((tx, clock) => {
       this.prefetch(tx)
-      if (Math.min(this.nextDuty(tx, clock), this.nextDue(tx)) <= tx.nowMillis()) return true
+      if (Math.min(this.ticksNeededAt(tx, clock), this.nextDue(tx)) <= tx.nowMillis()) return true
       return tx.range(firstOf(cells.lists.waiting)).length > 0 && limits.countStartable(tx, 1) > 0
     })
   }
@@ -84,18 +84,18 @@ export class Parker {
   }
 
   /** Waits until the queue has work. `isNew` says that the worker has just started. */
-  untilWork(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
+  untilWork(isNew: boolean): Effect.Effect<WakeReason, StoreError, any> {
     // Each run of this effect needs a new wait, which has not been notified of a job yet.
     return Effect.suspend(() => this.wait({ isNew }))
   }
 
   /** Waits until the queue has other work than a waiting job. */
-  get untilTimedWork(): Effect.Effect<Wake, StoreError, any> {
+  get untilTimedWork(): Effect.Effect<WakeReason, StoreError, any> {
     return this.wait({ ignoresJobs: true })
   }
 
   /** Parks a client's worker. Runs on the server, together with `background`. */
-  ofClient(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
+  ofClient(isNew: boolean): Effect.Effect<WakeReason, StoreError, any> {
     return Effect.suspend(() => Effect.raceFirst(this.wait({ isNew, leadMillis: clientLeadMillis }), this.background))
   }
 
@@ -108,13 +108,13 @@ export class Parker {
     return Effect.match(steps, { onFailure: () => true, onSuccess: (isMore) => isMore.includes(true) })
   }
 
-  private wait(options: WaitOptions): Effect.Effect<Wake, StoreError, any> {
+  private wait(options: WaitOptions): Effect.Effect<WakeReason, StoreError, any> {
     const { hasStored = false, ignoresJobs = false } = options
     let { isNew = false } = options
     const { cells, cleaner, limits } = this.queue
-    let hasHeardOfJob = false
-    const look = this.operation((tx, clock): Wake | undefined => {
-      if (hasHeardOfJob) return "job"
+    let isNotifiedOfJob = false
+    const look = this.operation((tx, clock): WakeReason | undefined => {
+      if (isNotifiedOfJob) return "job"
       this.prefetch(tx, isNew ? [cells.scheduler] : [])
       // While all workers are parked, any process sweeps by the stored retention times. These may be those of a worker
       // that has left.
@@ -124,7 +124,7 @@ export class Parker {
       }
       // The options of the newest worker apply, so it takes over from the current scheduler.
       if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
-      const dutyMillis = this.nextDuty(tx, clock)
+      const dutyMillis = this.ticksNeededAt(tx, clock)
       if (dutyMillis <= tx.nowMillis()) return "duty"
       const dueMillis = this.nextDue(tx, options.leadMillis)
       if (dueMillis <= tx.nowMillis()) return "due"
@@ -138,7 +138,7 @@ export class Parker {
       const bringsJob = (key: Key) =>
         hasJob ? key === limits.controls : mayStart && key.startsWith(cells.lists.waiting)
       return retryUntil(tx, (_, keys) => {
-        hasHeardOfJob ||= keys.some(bringsJob)
+        isNotifiedOfJob ||= keys.some(bringsJob)
         return true
       })
     })
@@ -161,19 +161,19 @@ export class Parker {
       [
         ...[...lists, ...kept.map(([state]) => cells.lists[state])].map(firstOf),
         { ...keysAfter(cells.onDeadQueue.list), limit: 1 },
-        ...relay.lookRanges
+        ...relay.pollRanges
       ]
     )
   }
 
   /** Returns the time at which the queue needs ticks again. */
-  private nextDuty(tx: TxView, clock: Clock.Clock): number {
+  private ticksNeededAt(tx: TxView, clock: Clock.Clock): number {
     const { cells, limits, onDead, relay, repair } = this.queue
     const [firstDelayed] = tx.range(firstOf(cells.lists.delayed))
     const isDueNow =
       repair.isNeeded(tx, clock, { firstDelayed, controls: tx.get(limits.controls) }) ||
       tx.counter(cells.setAsideCounter) !== 0 ||
-      relay.lookRanges.some((range) => tx.range(range).length > 0)
+      relay.pollRanges.some((range) => tx.range(range).length > 0)
     if (isDueNow) return Number.NEGATIVE_INFINITY
     return onDead === undefined ? unwantedAt(tx, cells.onDeadQueue) : Infinity
   }

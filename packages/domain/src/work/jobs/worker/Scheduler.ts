@@ -129,7 +129,7 @@ export class Scheduler {
    * Reads the scheduler's cell and the first entry of each list. Workers change these all the time, so a transaction
    * would keep conflicting. The result is only a hint, so this reads the store directly.
    */
-  private look() {
+  private readHints() {
     return Effect.gen({ self: this }, function* () {
       const { base, cells, cleaner, relay } = this.queue
       const { engine }: StoreShape = yield* base.store
@@ -140,7 +140,7 @@ export class Scheduler {
         cells.groups.lapses,
         ...timed.map(([state]) => cells.lists[state])
       ]
-      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...relay.lookRanges]
+      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...relay.pollRanges]
       const keys = [
         cells.scheduler,
         controlsKey(cells.name),
@@ -190,8 +190,9 @@ export class Scheduler {
   ): Effect.Effect<NextTick, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { base, cells, cleaner, onDead, relay, repair } = this.queue
-      const look = yield* this.look()
-      const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } = look
+      const readHints = yield* this.readHints()
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } =
+        readHints
       const nowMillis = yield* base.now
       const { engine }: StoreShape = yield* base.store
       repair.notice(engine, yield* Clock.Clock, seen)
@@ -221,7 +222,7 @@ export class Scheduler {
       // those in the inbox.
       if (isNew && inboxRow !== undefined) yield* relay.step
       if (isScheduler) yield* relay.notice(inboxRow)
-      if (isScheduler && look.recordsDeaths && onDead === undefined) yield* removeUnwanted(base, cells.onDeadQueue)
+      if (isScheduler && readHints.recordsDeaths && onDead === undefined) yield* removeUnwanted(base, cells.onDeadQueue)
       const isMoreDue = isDue && (yield* promoteDueJobs(this.queue, prepare))
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* cleaner.removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(engine, seen, nowMillis))
@@ -232,10 +233,10 @@ export class Scheduler {
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
-      if (look.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
+      if (readHints.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
         untilMillis = nowMillis
-      const hasBacklog = nowMillis - look.readyMillis >= backlogMillis && !isNew
-      const { kept, setAsideVersion } = look
+      const hasBacklog = nowMillis - readHints.readyMillis >= backlogMillis && !isNew
+      const { kept, setAsideVersion } = readHints
       return { isScheduler, hasBacklog, firstDelayed, kept, setAsideVersion, nowMillis, untilMillis }
     })
   }
@@ -293,12 +294,12 @@ export class Scheduler {
       if (this.isScheduler(tx, name)) tx.delete(cells.scheduler)
     })
     // Each of these tasks runs only while this worker is the scheduler, and is interrupted when it loses that role.
-    const duties = [relay.run(taker?.expectJobs), ...(onDead === undefined ? [] : [onDead.run])]
+    const tasks = [relay.run(taker?.expectJobs), ...(onDead === undefined ? [] : [onDead.run])]
     return {
       begin: tick(),
       loops: [
         waitAndRun,
-        ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),
+        ...tasks.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),
         ...(onDead === undefined ? [] : [standsBy.whenOpen(onDead.standBy)])
       ],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))

@@ -55,7 +55,7 @@ export class SetAsideJobs {
    * For each engine and Schema digest, a key of the index. All jobs before that key are unreadable here. So a process
    * decodes each job once. If a slow commit puts a job before that key, the end of its delay brings it back.
    */
-  private readonly passed = new WeakMap<object, Key>()
+  private readonly skipCursors = new WeakMap<object, Key>()
 
   constructor(queue: JobQueue<any>, canRead: (tx: TxView, job: StoredJob) => boolean) {
     this.queue = queue
@@ -68,7 +68,7 @@ export class SetAsideJobs {
     if (tx.counter(cells.setAsideCounter) === 0) return { keys: [], isMore: false }
     const owner = forReader(tx.store, reader)
     const index = tx.range({
-      start: this.passed.get(owner) ?? cells.setAside,
+      start: this.skipCursors.get(owner) ?? cells.setAside,
       end: prefixEnd(cells.setAside),
       limit
     })
@@ -87,7 +87,7 @@ export class SetAsideJobs {
     )
     const keys = all.filter((_, i) => isReadable[i])
     const last = index[(keys.length > 0 ? isReadable.indexOf(true) : index.length) - 1]
-    if (last !== undefined) this.passed.set(owner, successor(last.key))
+    if (last !== undefined) this.skipCursors.set(owner, successor(last.key))
     return { keys, isMore: keys.length === 0 && index.length === limit }
   }
 }

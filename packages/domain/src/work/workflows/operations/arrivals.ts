@@ -51,7 +51,7 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   // of a loop or a retry, and must not be returned for this one.
   const wasInterrupted = history.hasEventsInside(id) && history.eventOf(id) === undefined
   if (run.uses.get(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
-    history.passInside(id)
+    history.skipInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
   coroutine.nextRace = {

@@ -65,7 +65,7 @@ const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next
   return yield* refuse(run, name, text)
 })
 
-const take = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
+const recordPatch = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
   const { failures, journal, patches } = run
   const fiber = yield* Effect.fiber
   const stored = journal.get("patch", name)?.value || undefined
@@ -91,7 +91,7 @@ export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: stri
     return yield* refuse(run, name, text)
   }
   patches.noteAsked(name, next, isNew && runs)
-  if (runs) yield* take(run, name, next)
+  if (runs) yield* recordPatch(run, name, next)
   else if (isNew) journal.put("patch", name, { at: run.nowMillis, value: false }, "later")
   return runs
 })

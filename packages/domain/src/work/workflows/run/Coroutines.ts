@@ -146,7 +146,7 @@ export class Coroutines implements Supervisor.Supervisor {
     if (coroutine === undefined) return
     this.all.delete(fiber)
     for (const set of [this.running, this.rootSet, this.deferred]) set.delete(coroutine)
-    coroutine.signals.passOn()
+    coroutine.signals.copyToOuter()
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
     if (isInterrupted) this.listener.orphaned(coroutine.children)

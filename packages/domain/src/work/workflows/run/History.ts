@@ -171,12 +171,12 @@ export class History {
   }
 
   /** Lets the replay continue without the events inside a race, which it will not run again. */
-  passInside(id: string): void {
+  skipInside(id: string): void {
     for (const event of this.inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
   }
 
   /** Skips the events before a position, because the current code does not ask for them. */
-  passUntil(position: number): void {
+  skipUntil(position: number): void {
     for (let event = this.next; event !== undefined && event.position < position; event = this.next)
       event.state = "passed"
   }

@@ -33,7 +33,7 @@ export class ReceivedSignals {
   }
 
   /** Copies the signals of a coroutine that has ended to the outer coroutine. */
-  passOn(): void {
+  copyToOuter(): void {
     const outer = this.outer
     if (outer === undefined) return
     for (const key of this.positions.keys())

@@ -532,12 +532,12 @@ export class WorkflowRun implements RunState {
     const waits = [...this.waits.values()]
     this.waits.clear()
     for (const areSteps of [true, false]) {
-      const isMeant = ({ step }: Coroutine) => (step !== undefined) === areSteps
-      const roots = this.coroutines.roots.filter(isMeant)
+      const isSelected = ({ step }: Coroutine) => (step !== undefined) === areSteps
+      const roots = this.coroutines.roots.filter(isSelected)
       this.instance.suspended ||= roots.length > 0
-      for (const coroutine of [...roots, ...this.coroutines.deferred].filter(isMeant))
+      for (const coroutine of [...roots, ...this.coroutines.deferred].filter(isSelected))
         this.coroutines.interrupt(coroutine)
-      for (const wait of waits) if (isMeant(wait.coroutine)) wait.resume(suspendFiber)
+      for (const wait of waits) if (isSelected(wait.coroutine)) wait.resume(suspendFiber)
       yield* Fiber.awaitAll(roots.map(({ fiber }) => fiber))
     }
   }

@@ -171,7 +171,7 @@ const interruptFunction = (run: WorkflowRun): void => {
   for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()
 }
 
-const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
+const applyMove = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
   switch (move._tag) {
     case "give":
       return run.give(move.wait, move.entry, move.isLogged)
@@ -191,7 +191,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     case "discardEvent":
       return run.history.discard(move.wait.id)
     case "skipEvents":
-      return run.history.passUntil(move.until)
+      return run.history.skipUntil(move.until)
     case "interruptCoroutine":
       return run.coroutines.interrupt(move.coroutine)
     case "interruptFunction":
@@ -242,7 +242,7 @@ export const driveDry = Effect.fnUntraced(function* (run: WorkflowRun) {
   while (run.state._tag !== "closed" && run.coroutines.roots.length > 0) {
     run.storage.knownMillis = run.nowMillis = Math.max(run.nowMillis, yield* now)
     const move = run.coroutines.isQuiet ? nextMove(run) : undefined
-    if (move !== undefined && replayMoves.has(move._tag)) yield* make(run, fiber, move) ?? Effect.void
+    if (move !== undefined && replayMoves.has(move._tag)) yield* applyMove(run, fiber, move) ?? Effect.void
     else if (move !== undefined && run.coroutines.absent().length === 0) return
     else if (run.nowMillis >= run.lastEventMillis + maxDryWaitMillis) return
     else yield* run.nextChange(fiber, maxDryWaitMillis)
@@ -263,7 +263,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
     else {
-      const action = make(run, fiber, nextMove(run))
+      const action = applyMove(run, fiber, nextMove(run))
       if (action !== undefined) yield* action
     }
   }

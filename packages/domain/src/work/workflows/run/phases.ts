@@ -54,7 +54,7 @@ export type Result = { readonly _tag: "Ended"; readonly exit: AnyExit } | Halted
  * If a coroutine waits for something in memory, no signal will wake its suspended execution. The execution then runs
  * again after half its age, but at least after this many milliseconds.
  */
-const minLookAgainMillis = 60_000
+const minRecheckMillis = 60_000
 
 const isInterruption = (exit: AnyExit): boolean => Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
 
@@ -98,8 +98,8 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   if (run.hasLeftEarly) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   // A coroutine that waits for a semaphore or a queue in memory most likely depends on another coroutine, whose signal
   // will wake the execution. In case it does not, the execution also runs again after a while.
-  const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
-  const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  const recheckMillis = Math.max(minRecheckMillis, (nowMillis - journal.get("start")!.at) / 2)
+  const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + recheckMillis : Infinity
   return {
     _tag: "Suspended",
     labels: awaitedLabels(run),

@@ -116,7 +116,7 @@ export const decodeExit = (
 const ownFaults = ["InvalidInput", "NotUnique", "LimitExceeded"]
 
 /** Whether an error comes from the infrastructure instead of the step, so that the step must run again. */
-const isForeign = (error: unknown): boolean => {
+const isInfrastructure = (error: unknown): boolean => {
   const causes: ReadonlyArray<object> = causesOf(error)
   if (causes.some((cause) => storedErrors.has(cause))) return false
   const ofStore = causes.find(StoreError.is)
@@ -134,7 +134,7 @@ const isForeign = (error: unknown): boolean => {
 export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
   cause.reasons.some((reason) => {
     const error = reason._tag === "Die" ? reason.defect : reason._tag === "Fail" ? reason.error : undefined
-    return isForeign(error) && !(mustEnd && isSqlRefusal(error))
+    return isInfrastructure(error) && !(mustEnd && isSqlRefusal(error))
   })
 
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */

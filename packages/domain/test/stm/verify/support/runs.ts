@@ -16,8 +16,6 @@ export interface RunOptions {
   /** Transactions of each client. */
   readonly transactions: number
   readonly attempts?: Workloads.Attempts | undefined
-  /** Runs concurrently with the clients until they are done. */
-  readonly beside?: ((recorder: History.Recorder, prng: Prng.Prng) => Effect.Effect<unknown, never, Store>) | undefined
   /** Faults that shall come while the clients run: not when the store is opened and filled, nor at the last reads. */
   readonly faults?: Faults | undefined
 }
@@ -44,12 +42,8 @@ export const runOn = (
     finish: (context) => Effect.andThen(calm, workload.finish(context))
   }
   const clients = Workloads.run(calmed, { ...options, prng, recorder })
-  const program =
-    options.beside === undefined
-      ? clients
-      : Effect.raceFirst(clients, Effect.andThen(options.beside(recorder, prng.fork()), Effect.never))
   return Sim.make({ seed: options.seed })
-    .run(Effect.provide(program, Store.layer(backend)))
+    .run(Effect.provide(clients, Store.layer(backend)))
     .then((problems) => ({ history: recorder.history(), problems }))
 }
 

@@ -53,7 +53,7 @@ class Steps {
       else if (draw < 31) yield* this.move(id)
       else if (draw < 40) yield* this.addParent(id)
       else if (draw < 58) yield* this.start()
-      else if (draw < 75) yield* this.goOn()
+      else if (draw < 75) yield* this.advanceHandler()
       else if (draw < 78) yield* this.interrupt()
       else if (draw < 90) yield* this.change(id, draw < 85 ? "retry" : draw < 88 ? "cancel" : "remove")
       else if (draw < 93) yield* this.cancelByValue()
@@ -134,7 +134,7 @@ class Steps {
   }
 
   /** Lets a handler postpone its job, or end. */
-  private goOn() {
+  private advanceHandler() {
     if (this.running.length === 0) return Effect.void
     const running = this.random.pick(this.running)
     const { end, job, run } = running

@@ -8,7 +8,7 @@ import { encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { JobCells } from "../JobCells.ts"
-import { entryOf, mayPass, type StoredJob } from "../JobKeys.ts"
+import { entryOf, mayOvertake, type StoredJob } from "../JobKeys.ts"
 
 /** Each priority costs a round trip, so a batch checks at most this many priorities. */
 const maxPriorities = 16
@@ -37,14 +37,14 @@ const growthOf = ({ name }: JobCells, job: StoredJob): number => {
  * Returns the keys of up to `max` due jobs whose priority `overtakes` accepts, the most urgent first. They are only
  * hints.
  */
-const urgentKeys = (tx: TxView, cells: JobCells, passes: (priority: number) => boolean, max: number): Array<Key> => {
+const urgentKeys = (tx: TxView, cells: JobCells, overtakes: (priority: number) => boolean, max: number): Array<Key> => {
   const { lists, urgent } = cells
   const end = encodePart(tx.nowMillis() + 1)
   const found: Array<{ readonly priority: number; readonly key: Key }> = []
   for (let i = 0, start = urgent; i < maxPriorities && found.length < max; i++) {
     const [first] = tx.peek({ start, end: prefixEnd(urgent), limit: 1 })
     const priority = first && (decodePart(first.key, urgent.length).part as number)
-    if (priority === undefined || !passes(priority)) break
+    if (priority === undefined || !overtakes(priority)) break
     const prefix = urgent + encodePart(priority)
     const due =
       first!.key < prefix + end ? tx.peek({ start: prefix, end: prefix + end, limit: max - found.length }) : []
@@ -54,11 +54,11 @@ const urgentKeys = (tx: TxView, cells: JobCells, passes: (priority: number) => b
     }
     start = prefixEnd(prefix)
   }
-  if (passes(0)) {
+  if (overtakes(0)) {
     const latest = tx.peek({ start: lists.delayed, end: lists.delayed + end, reverse: true, limit: maxLatestJobs })
     for (const entry of latest.toReversed()) {
       const { metadata } = cells.jobAt(entry)
-      if (metadata.priority === 0 && mayPass(metadata)) found.push({ priority: 0, key: entry.key })
+      if (metadata.priority === 0 && mayOvertake(metadata)) found.push({ priority: 0, key: entry.key })
     }
   }
   return found.toSorted((a, b) => a.priority - b.priority).map(({ key }) => key)
@@ -69,8 +69,8 @@ const withUrgent = (tx: TxView, cells: JobCells, front: ReadonlyArray<StoredJob>
   const priorities = front.map(({ metadata }) => metadata.priority)
   const [best, worst] = [Math.min(...priorities), Math.max(...priorities)]
   const known = new Set(front.map(({ id, metadata }) => cells.listKey(id, metadata)))
-  const passes = (priority: number) => priority <= best && priority < worst
-  const keys = urgentKeys(tx, cells, passes, front.length).slice(0, front.length)
+  const overtakes = (priority: number) => priority <= best && priority < worst
+  const keys = urgentKeys(tx, cells, overtakes, front.length).slice(0, front.length)
   const unknown = keys.filter((key) => !known.has(key))
   if (unknown.length === 0) return front
   tx.prefetch(keys, [])

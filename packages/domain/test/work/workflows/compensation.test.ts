@@ -14,10 +14,10 @@ import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
 import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, fails, law, type Code } from "./laws.ts"
+import { all, asChild, aWhile, inParallel, fails, law, type Code } from "./laws.ts"
 
 const counter = DCounter.make("counter")
-const found: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
+const inspected: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
 
 const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
   const queue = DurableQueue.make({
@@ -35,10 +35,10 @@ const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.
 describe("the journal tracks which steps need compensation", () => {
   law("an interrupt undoes the steps after one that a deploy has added", function* ({ does, log, note, undone }) {
     let added: Code = Effect.void
-    const it = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
-    yield* Effect.all([it.work, it.start, aWhile])
+    const app = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
+    yield* Effect.all([app.work, app.start, aWhile])
     added = undone(Activity.make({ name: "check", execute: note("check") }), "uncheck")
-    yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+    yield* Effect.all([app.interrupt, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
@@ -52,8 +52,8 @@ describe("the journal tracks which steps need compensation", () => {
     law(`code with ${change} stalls compensation, until it is rolled back`, function* ({ does, log, undone }) {
       const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
       let part: Code = all(finalizer, charge)
-      const it = yield* scenario(() => all(part, signal("never")))
-      yield* Effect.all([it.work, it.start, aWhile])
+      const app = yield* scenario(() => all(part, signal("never")))
+      yield* Effect.all([app.work, app.start, aWhile])
       part = {
         "a bug": Effect.die("a bug"),
         "no such step": finalizer,
@@ -61,18 +61,18 @@ describe("the journal tracks which steps need compensation", () => {
         "no such finalizer": charge,
         "a new step with a result": all(does("check"), part)
       }[change]
-      yield* Effect.all([it.interrupt, aWhile])
-      assert.match((yield* it.job)!.failure!, /must undo (the step "charge"|what a finalizer)/)
+      yield* Effect.all([app.interrupt, aWhile])
+      assert.match((yield* app.job)!.failure!, /must undo (the step "charge"|what a finalizer)/)
       assert.deepStrictEqual(log, ["charge"])
       part = all(finalizer, charge)
-      yield* Effect.exit(it.result)
+      yield* Effect.exit(app.result)
       assert.deepStrictEqual(log, ["charge", "refund", "mail"])
     })
 
   law("both sides of a race are undone, long after its winner was stored", function* ({ does, log, slow, undone }) {
     const sides = race(undone(slow("late"), "undo late"), undone(does("early"), "undo early"))
-    const it = yield* scenario(() => all(sides, sleep("nap", 10_000), fails))
-    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => all(sides, sleep("nap", 10_000), fails))
+    yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["late begins", "early", "late", "undo late", "undo early"])
   })
 
@@ -81,37 +81,37 @@ describe("the journal tracks which steps need compensation", () => {
       `${what} inside a failing withCompensation halts the execution, until it is aborted`,
       function* ({ does, log, slow, undone }) {
         const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
-        const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
-        yield* Effect.all([it.work, it.start, aWhile, aWhile, it.resume, aWhile])
-        assert.match((yield* it.job)!.failure!, /can't undo the step "book".*by force/)
-        assert.deepStrictEqual([yield* it.state, log.at(-1)], ["failed", "refund"])
-        yield* Effect.all([Workflows.stop(found, it.id, "abort"), Effect.exit(it.result)])
+        const app = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
+        yield* Effect.all([app.work, app.start, aWhile, aWhile, app.resume, aWhile])
+        assert.match((yield* app.job)!.failure!, /can't undo the step "book".*by force/)
+        assert.deepStrictEqual([yield* app.state, log.at(-1)], ["failed", "refund"])
+        yield* Effect.all([Workflows.stop(inspected, app.id, "abort"), Effect.exit(app.result)])
       }
     )
 
   law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
     let part: Code = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
-    const it = yield* scenario(() => beside(part, fails))
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.match((yield* it.job)?.failure ?? "it has ended", /forked outside of it/)
+    const app = yield* scenario(() => inParallel(part, fails))
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.match((yield* app.job)?.failure ?? "it has ended", /forked outside of it/)
     part = Effect.flatMap(Effect.forkChild(undone(slow("book"), "cancel")), Fiber.join)
-    yield* Effect.flip(it.result)
+    yield* Effect.flip(app.result)
     assert.deepStrictEqual(log, ["book begins", "book", "cancel"])
   })
 
   law("two compensations with one name both run", function* ({ does, log, undone }) {
-    const it = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
-    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
+    yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["a", "b", "release", "release"])
   })
 
   law("a compensation that is done does not run again under a new name", function* ({ does, log, undone }) {
     let name = "refund"
     const waits = Workflow.withCompensation(does("reserve"), () => Effect.asVoid(signal("back")))
-    const it = yield* scenario(() => all(waits, undone(does("charge"), name), fails))
-    yield* Effect.all([it.work, it.start, aWhile])
+    const app = yield* scenario(() => all(waits, undone(does("charge"), name), fails))
+    yield* Effect.all([app.work, app.start, aWhile])
     name = "pay back"
-    yield* Effect.all([it.send("back"), Effect.flip(it.result)])
+    yield* Effect.all([app.send("back"), Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["reserve", "charge", "refund"])
   })
 })
@@ -123,22 +123,22 @@ describe("steps in flight finish before compensation begins", () => {
         Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
       )
     const steps = Array.from({ length: 9 }, (_, i): Code => take(i))
-    const it = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, fails), { concurrency: 3 }))
-    yield* it.work
-    for (const key of "012345") yield* Effect.flip(it.call(it.workflow.execute({ key })))
+    const app = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, fails), { concurrency: 3 }))
+    yield* app.work
+    for (const key of "012345") yield* Effect.flip(app.call(app.workflow.execute({ key })))
     assert.strictEqual(yield* counter.get, 0)
   })
 
   law("a plain step finishes first, even if it has no compensation", function* ({ does, log, slow, undone }) {
-    const it = yield* scenario(() => all(undone(does("charge"), "refund"), beside(slow("mail"), fails)))
-    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => all(undone(does("charge"), "refund"), inParallel(slow("mail"), fails)))
+    yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["charge", "mail begins", "mail", "refund"])
   })
 
   law("after an interrupt, a step that a shutdown has cut off runs again", function* ({ does, log, slow, undone }) {
-    const it = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
-    const { stop } = yield* it.work
-    yield* Effect.all([it.start, aWhile, stop, it.interrupt, it.work, Effect.exit(it.result)])
+    const app = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
+    const { stop } = yield* app.work
+    yield* Effect.all([app.start, aWhile, stop, app.interrupt, app.work, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge begins", "charge begins", "charge", "refund"])
   })
 
@@ -146,12 +146,12 @@ describe("steps in flight finish before compensation begins", () => {
     law(`a ${kind} that does not end is reported as overdue after settleTime`, function* () {
       const long = step("long", Effect.sleep("1 minute"))
       const child = yield* scenario(() => long, { workflow: "Child" })
-      const it = yield* scenario(() => (kind === "step" ? long : asChild(child)), { settleTime: "20 seconds" })
-      yield* Effect.all([it.work, child.work, it.start, aWhile, it.interrupt, Effect.sleep("15 seconds")])
-      assert.isUndefined(yield* Workflows.overdue(found))
+      const app = yield* scenario(() => (kind === "step" ? long : asChild(child)), { settleTime: "20 seconds" })
+      yield* Effect.all([app.work, child.work, app.start, aWhile, app.interrupt, Effect.sleep("15 seconds")])
+      assert.isUndefined(yield* Workflows.overdue(inspected))
       yield* Effect.sleep("10 seconds")
-      assert.include((yield* Workflows.overdue(found))?.what, `the ${kind}`)
-      yield* Effect.exit(it.result)
+      assert.include((yield* Workflows.overdue(inspected))?.what, `the ${kind}`)
+      yield* Effect.exit(app.result)
       assert.strictEqual(yield* executions.unsettled.size, 0)
     })
 })
@@ -165,14 +165,14 @@ describe("children, steps and items end with their execution", () => {
       const limited = race(asChild(child), sleep("limit", how === "lost race" ? 2_000 : 60_000))
       const rest =
         how === "failure"
-          ? beside(limited, all(sleep("nap", 2_000), fails))
+          ? inParallel(limited, all(sleep("nap", 2_000), fails))
           : how === "success"
             ? all(child.workflow.execute({ key: "a" }, { discard: true }), sleep("nap", 2_000))
             : all(limited, signal("never"))
-      const it = yield* scenario(() => all(undone(does("charge"), "refund"), rest))
-      yield* Effect.all([it.work, child.work, it.start, aWhile])
-      if (how === "interrupt") yield* it.interrupt
-      if (how === "force") yield* Workflows.stop(found, it.id, "abort")
+      const app = yield* scenario(() => all(undone(does("charge"), "refund"), rest))
+      yield* Effect.all([app.work, child.work, app.start, aWhile])
+      if (how === "interrupt") yield* app.interrupt
+      if (how === "force") yield* Workflows.stop(inspected, app.id, "abort")
       yield* Effect.all([aWhile, child.send("truck"), aWhile])
       assert.deepStrictEqual(log, [
         "charge",
@@ -186,11 +186,11 @@ describe("children, steps and items end with their execution", () => {
     law(`a child survives its parent's interrupt if ${why}`, function* () {
       const child = yield* scenario(() => signal("go"), { workflow: "Child" })
       const detached = child.workflow.execute({ key: "a" }, { discard: true, detached: true })
-      const it = yield* scenario(() => all(why === "it is detached" ? detached : Effect.void, asChild(child)))
+      const app = yield* scenario(() => all(why === "it is detached" ? detached : Effect.void, asChild(child)))
       if (why === "a caller has started it") yield* child.start
-      yield* Effect.all([it.work, child.work, it.start, aWhile])
-      if (why === "another parent waits for it") yield* it.call(it.workflow.execute({ key: "b" }, { discard: true }))
-      yield* Effect.all([aWhile, it.interrupt, Effect.exit(it.result), child.send("go")])
+      yield* Effect.all([app.work, child.work, app.start, aWhile])
+      if (why === "another parent waits for it") yield* app.call(app.workflow.execute({ key: "b" }, { discard: true }))
+      yield* Effect.all([aWhile, app.interrupt, Effect.exit(app.result), child.send("go")])
       assert.strictEqual(yield* child.result, "go")
     })
 
@@ -206,16 +206,16 @@ describe("children, steps and items end with their execution", () => {
         const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
         const both = all(book, asChild(grandchild))
         const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
-        const it = yield* scenario(() => asChild(child), { halts: true })
+        const app = yield* scenario(() => asChild(child), { halts: true })
         yield* Effect.all([
-          it.work,
+          app.work,
           child.work,
           grandchild.work,
-          it.start,
+          app.start,
           aWhile,
-          it.resume,
+          app.resume,
           aWhile,
-          it.resume,
+          app.resume,
           aWhile
         ])
         assert.strictEqual(keys.size, isUndone ? 6 : 2)
@@ -226,8 +226,8 @@ describe("children, steps and items end with their execution", () => {
     const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })
     const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
     const child = yield* scenario(() => all(starts, sleep("nap", 500)), { workflow: "Child" })
-    const it = yield* scenario(() => all(undone(asChild(child), "cancel"), fails))
-    yield* Effect.all([it.work, child.work, grandchild.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => all(undone(asChild(child), "cancel"), fails))
+    yield* Effect.all([app.work, child.work, grandchild.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["pack begins", "pack", "cancel"])
   })
 
@@ -236,17 +236,17 @@ describe("children, steps and items end with their execution", () => {
     const named = (name: Schema.String) =>
       DurableQueue.make({ name: "work", payload: { name }, idempotencyKey: () => "" })
     const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
-    const it = yield* scenario(() =>
+    const app = yield* scenario(() =>
       Effect.provideContext(DurableQueue.process(named(Schema.String), { name: "a" }), queues)
     )
     const worker = DurableQueue.makeWorker(
       named(Schema.String.check(Schema.makeFilter(() => isKnown))),
       () => Effect.void
     )
-    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues))), it.start, aWhile])
-    assert.strictEqual(yield* it.state, "suspended")
+    yield* Effect.all([app.work, Effect.forkScoped(app.call(Effect.provideContext(worker, queues))), app.start, aWhile])
+    assert.strictEqual(yield* app.state, "suspended")
     isKnown = true
-    yield* it.result
+    yield* app.result
   })
 
   law("a step that loses its race while it waits for data never commits", function* () {
@@ -259,8 +259,8 @@ describe("children, steps and items end with their execution", () => {
     )
     const effects = [signal("cancel"), Effect.as(sleep("limit", 60_000), "")] as const
     const givenUp = DurableDeferred.raceAll({ name: "given up", success: Schema.String, error: Schema.Never, effects })
-    const it = yield* scenario(() => all(race(takes, givenUp), signal("never")))
-    yield* Effect.all([it.work, it.start, aWhile, it.send("cancel"), aWhile, counter.add(1), aWhile])
+    const app = yield* scenario(() => all(race(takes, givenUp), signal("never")))
+    yield* Effect.all([app.work, app.start, aWhile, app.send("cancel"), aWhile, counter.add(1), aWhile])
     assert.strictEqual(yield* counter.get, 1)
   })
 
@@ -269,10 +269,17 @@ describe("children, steps and items end with their execution", () => {
     function* ({ log, note, undone }) {
       const item = yield* queueWith((name) => Effect.delay(note(name), "5 seconds"))
       const second = all(sleep("nap", 500), undone(item("b"), "undo b"))
-      const it = yield* scenario(() => beside(undone(item("a"), "undo a"), second), { keep: "10 seconds" })
-      yield* Effect.all([it.work, it.start, aWhile, it.interrupt, Effect.exit(it.result), Effect.sleep("30 seconds")])
+      const app = yield* scenario(() => inParallel(undone(item("a"), "undo a"), second), { keep: "10 seconds" })
+      yield* Effect.all([
+        app.work,
+        app.start,
+        aWhile,
+        app.interrupt,
+        Effect.exit(app.result),
+        Effect.sleep("30 seconds")
+      ])
       assert.deepStrictEqual(log.splice(0), ["a", "undo a"])
-      yield* it.result
+      yield* app.result
       assert.deepStrictEqual(log, ["a", "b"])
     }
   )
@@ -292,13 +299,13 @@ describe("children, steps and items end with their execution", () => {
         "outer step": step("outer", charge),
         child: asChild(child)
       }
-      const it = yield* scenario(() => parts[kind], { halts: true })
-      yield* Effect.all([it.work, child.work])
-      for (const begin of [it.start, it.resume]) {
+      const app = yield* scenario(() => parts[kind], { halts: true })
+      yield* Effect.all([app.work, child.work])
+      for (const begin of [app.start, app.resume]) {
         yield* Effect.andThen(begin, Effect.sleep("60 seconds"))
         assert.lengthOf(log, 1)
         yield* Effect.sleep("20 seconds")
-        assert.deepStrictEqual([log.splice(0).length, yield* it.state], [2, "failed"])
+        assert.deepStrictEqual([log.splice(0).length, yield* app.state], [2, "failed"])
       }
     })
 })
@@ -306,11 +313,11 @@ describe("children, steps and items end with their execution", () => {
 describe("a suspension is not a failure", () => {
   for (const way of ["onError", "catchCause", "ensuring"] as const)
     law(`a step in ${way} runs at a failure, and not at a suspension`, function* ({ does, log }) {
-      const body = all(beside(signal("a"), signal("b")), does("ship"), fails)
-      const it = yield* scenario(() =>
+      const body = all(inParallel(signal("a"), signal("b")), does("ship"), fails)
+      const app = yield* scenario(() =>
         way === "ensuring" ? Effect.ensuring(body, does("undo")) : Effect[way as "onError"](body, () => does("undo"))
       )
-      yield* Effect.all([it.work, it.start, aWhile, it.send("a"), aWhile, it.send("b"), Effect.exit(it.result)])
+      yield* Effect.all([app.work, app.start, aWhile, app.send("a"), aWhile, app.send("b"), Effect.exit(app.result)])
       assert.deepStrictEqual(log, ["ship", "undo"])
     })
 
@@ -326,20 +333,27 @@ describe("a suspension is not a failure", () => {
       [20_000, "limit"]
     ] as const)
       law(`a signal ${where} races by its arrival time, although no worker runs. Winner: ${winner}`, function* () {
-        const it = yield* scenario(() => race(Effect.as(sleep("limit", 15_000), "limit"), side))
-        const { stop } = yield* it.work
-        yield* Effect.all([it.start, aWhile, stop, Effect.delay(it.send("yes"), millis), Effect.sleep(20_000), it.work])
-        assert.strictEqual(yield* it.result, winner)
+        const app = yield* scenario(() => race(Effect.as(sleep("limit", 15_000), "limit"), side))
+        const { stop } = yield* app.work
+        yield* Effect.all([
+          app.start,
+          aWhile,
+          stop,
+          Effect.delay(app.send("yes"), millis),
+          Effect.sleep(20_000),
+          app.work
+        ])
+        assert.strictEqual(yield* app.result, winner)
       })
 
   law("a branch that waits for the permit of a suspended one holds no worker", function* () {
-    const it = yield* scenario(() => {
+    const app = yield* scenario(() => {
       const permits = Semaphore.makeUnsafe(1)
-      return beside(permits.withPermit(signal("a")), permits.withPermit(signal("b")))
+      return inParallel(permits.withPermit(signal("a")), permits.withPermit(signal("b")))
     })
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.strictEqual(yield* it.state, "suspended")
-    yield* Effect.all([it.send("b"), it.send("a"), it.result])
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.strictEqual(yield* app.state, "suspended")
+    yield* Effect.all([app.send("b"), app.send("a"), app.result])
   })
 })
 
@@ -349,8 +363,8 @@ for (const where of ["item", "race"] as const)
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
     const item = yield* queueWith(() => flaky)
-    const it = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))
+    yield* Effect.all([app.work, app.result])
   })
 
 describe("invalid workflows are refused", () => {
@@ -362,19 +376,19 @@ describe("invalid workflows are refused", () => {
   ] as const
   for (const [message, part] of refused)
     law(`with a defect: ${message.source}`, function* () {
-      const it = yield* scenario((): Code => part)
-      yield* it.work
-      assert.match(String(yield* Effect.exit(it.result)), message)
+      const app = yield* scenario((): Code => part)
+      yield* app.work
+      assert.match(String(yield* Effect.exit(app.result)), message)
       assert.strictEqual(yield* counter.get, 0)
     })
 
   law("a child that awaits its parent fails instead of deadlocking", function* () {
     let parent: Code = Effect.void
     const child = yield* scenario(() => parent, { workflow: "Child" })
-    const it = yield* scenario(() => asChild(child))
-    parent = asChild(it)
-    yield* Effect.all([it.work, child.work])
-    assert.match(String(yield* Effect.exit(it.result)), /cannot await itself/)
+    const app = yield* scenario(() => asChild(child))
+    parent = asChild(app)
+    yield* Effect.all([app.work, child.work])
+    assert.match(String(yield* Effect.exit(app.result)), /cannot await itself/)
   })
 
   for (const [message, value] of [
@@ -384,11 +398,11 @@ describe("invalid workflows are refused", () => {
     law(`a step with an unusable result is still compensated: ${message.source}`, function* ({ log, undone }) {
       let result: any = value
       const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
-      const it = yield* scenario(() => all(undone(charge, "refund"), signal("never")))
-      yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
-      assert.match((yield* it.job)!.failure!, message)
+      const app = yield* scenario(() => all(undone(charge, "refund"), signal("never")))
+      yield* Effect.all([app.work, app.start, aWhile, app.interrupt, aWhile])
+      assert.match((yield* app.job)!.failure!, message)
       result = 1
-      yield* Effect.all([it.resume, Effect.exit(it.result)])
+      yield* Effect.all([app.resume, Effect.exit(app.result)])
       assert.deepStrictEqual(log, ["refund"])
     })
 
@@ -401,17 +415,17 @@ describe("invalid workflows are refused", () => {
         Effect.suspend(() => left.shift() ?? Effect.void)
       )
     )
-    const it = yield* scenario(() => pay.annotateMerge(transactional("", Effect.void).annotations))
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => pay.annotateMerge(transactional("", Effect.void).annotations))
+    yield* Effect.all([app.work, app.result])
     assert.strictEqual(yield* counter.get, 1)
   })
 
   law("an execution beyond maxJournalBytes halts, and can still be undone", function* ({ does, log, undone }) {
     const large = undone(step("large", Effect.succeed("é".repeat(600))), "undo")
-    const it = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
-    yield* Effect.all([it.work, it.start, aWhile])
-    assert.match((yield* it.job)!.failure!, /maxJournalBytes is 1000/)
-    assert.isTrue(Exit.hasInterrupts(yield* Effect.andThen(it.interrupt, Effect.exit(it.result))))
+    const app = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
+    yield* Effect.all([app.work, app.start, aWhile])
+    assert.match((yield* app.job)!.failure!, /maxJournalBytes is 1000/)
+    assert.isTrue(Exit.hasInterrupts(yield* Effect.andThen(app.interrupt, Effect.exit(app.result))))
     assert.deepStrictEqual(log, ["undo"])
   })
 })
@@ -422,16 +436,16 @@ law("a parent's cost grows linearly with its children, which end one by one", fu
     workflow: "Child",
     concurrency: 200
   })
-  const it = yield* scenario((key) => {
+  const app = yield* scenario((key) => {
     runs++
-    return beside(...Array.from({ length: Number(key) }, (_, i) => child.workflow.execute({ key: `${key}/${i}` })))
+    return inParallel(...Array.from({ length: Number(key) }, (_, i) => child.workflow.execute({ key: `${key}/${i}` })))
   })
   const callsForEach = Effect.fnUntraced(function* (children: number) {
     counts.calls = 0
-    yield* it.call(it.workflow.execute({ key: `${children}` }))
+    yield* app.call(app.workflow.execute({ key: `${children}` }))
     return counts.calls / children
   })
-  yield* Effect.all([it.work, child.work])
+  yield* Effect.all([app.work, child.work])
   const [few, many] = [yield* callsForEach(50), yield* callsForEach(200)]
   assert.isAtMost(many, few * 1.1)
   assert.strictEqual(runs, 2)

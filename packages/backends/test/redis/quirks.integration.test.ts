@@ -11,7 +11,7 @@ import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import type { RedisServer } from "../services/redis.ts"
 import { textOf, value } from "../file/support.ts"
-import { addressOf, ask, Client, follow, losesNoTrust, nextChange, open, refusal, serverOf } from "./support.ts"
+import { addressOf, ask, Client, follow, assertLossDetectedAt, nextChange, open, refusal, serverOf } from "./support.ts"
 
 const runId = (server: RedisServer) =>
   Effect.map(ask(server, "INFO", "server"), (info) => /run_id:(\w+)/.exec(info)![1])
@@ -32,43 +32,41 @@ onRedis("quirks of Redis", ({ fresh, server: shared }) => {
         yield* follow(a, b)
         yield* ask(a, "REPLICAOF", "NO", "ONE")
         assert.strictEqual(yield* runId(a), before, "run_id does not show the loss")
-        yield* losesNoTrust(client, { url: a.url }, "a", lost)
+        yield* assertLossDetectedAt(client, { url: a.url }, "a", lost)
         assert.strictEqual(yield* client.get("kept"), "1")
       })
     )
   )
 
-  it.live(
-    "a paused server runs buffered commands when it resumes, but a commit past its deadline has no effect",
-    () =>
-      Effect.scoped(
-        Effect.gen(function* () {
-          const one = yield* serverOf()
-          const options = { url: one.url, failoverTimeout: 1000, responseTimeout: 500 }
-          // A busy machine can exceed these limits without a pause.
-          const retrying = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 20 })
-          const client = yield* retrying(open({ ...options, outageTimeout: 1500 }))
-          yield* retrying(client.set("a", "before"))
-          const raw = yield* Effect.promise(() => createClient({ url: one.url }).connect())
-          const base = yield* retrying(client.version)
-          yield* Effect.promise(() => one.pause())
-          const byHand = raw.set("raw", "done")
-          // The client's own time limit covers only the wait to be sent.
-          const withShortTimeout = raw.withCommandOptions({ timeout: 100 }).get("raw")
-          const request = client.request(base, [{ _tag: "Set", key: "a", value: value("late") }])
-          const error = yield* Effect.flip(client.store.commit([request]))
-          assert.strictEqual(error.reason._tag, "CommitUnknown")
-          const firstSettled = Promise.race([byHand, withShortTimeout, Promise.resolve("neither")])
-          assert.strictEqual(yield* Effect.promise(() => firstSettled), "neither", "the client still waits")
-          one.resume()
-          assert.strictEqual(yield* Effect.promise(() => byHand), "OK", "a plain command is acknowledged")
-          yield* Effect.promise(() => withShortTimeout)
-          raw.destroy()
-          assert.strictEqual(yield* retrying(client.get("a")), "before")
-          assert.strictEqual((yield* retrying(client.store.outcome(request.id!)))._tag, "Rejected")
-          yield* retrying(client.set("a", "after"))
-        })
-      )
+  it.live("a paused server runs buffered commands when it resumes, but a commit past its deadline has no effect", () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const one = yield* serverOf()
+        const options = { url: one.url, failoverTimeout: 1000, responseTimeout: 500 }
+        // A busy machine can exceed these limits without a pause.
+        const retrying = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 20 })
+        const client = yield* retrying(open({ ...options, outageTimeout: 1500 }))
+        yield* retrying(client.set("a", "before"))
+        const raw = yield* Effect.promise(() => createClient({ url: one.url }).connect())
+        const base = yield* retrying(client.version)
+        yield* Effect.promise(() => one.pause())
+        const byHand = raw.set("raw", "done")
+        // The client's own time limit covers only the wait to be sent.
+        const withShortTimeout = raw.withCommandOptions({ timeout: 100 }).get("raw")
+        const request = client.request(base, [{ _tag: "Set", key: "a", value: value("late") }])
+        const error = yield* Effect.flip(client.store.commit([request]))
+        assert.strictEqual(error.reason._tag, "CommitUnknown")
+        const firstSettled = Promise.race([byHand, withShortTimeout, Promise.resolve("neither")])
+        assert.strictEqual(yield* Effect.promise(() => firstSettled), "neither", "the client still waits")
+        one.resume()
+        assert.strictEqual(yield* Effect.promise(() => byHand), "OK", "a plain command is acknowledged")
+        yield* Effect.promise(() => withShortTimeout)
+        raw.destroy()
+        assert.strictEqual(yield* retrying(client.get("a")), "before")
+        assert.strictEqual((yield* retrying(client.store.outcome(request.id!)))._tag, "Rejected")
+        yield* retrying(client.set("a", "after"))
+      })
+    )
   )
 
   it.live("versions of 1e14 and more, which Lua writes as 1e+14, stay exact", () =>

@@ -34,7 +34,7 @@ const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode:
 const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
 
 /** Returns how many entries a call has converted, and the most of them between two iterations of the event loop. */
-const watched = Effect.fnUntraced(function* (call: Call) {
+const countConversions = Effect.fnUntraced(function* (call: Call) {
   const all = new Set<number>()
   let most = 0
   const endIteration = () => {
@@ -104,7 +104,7 @@ const calls: Record<string, Call> = {
   removeMany: map.removeMany(ids)
 }
 
-const folder = mkdtempSync(join(tmpdir(), "weft-breathing-"))
+const folder = mkdtempSync(join(tmpdir(), "weft-yields-"))
 afterAll(() => rmSync(folder, { recursive: true }))
 
 describe.each([
@@ -119,7 +119,7 @@ describe.each([
   const seen = new Map<string, { all: number; most: number }>()
   beforeAll(async () => {
     await runtime.runPromise(Effect.forEach(ids, (id) => counters.add(id, 1), { concurrency: 500 }))
-    for (const [name, call] of Object.entries(calls)) seen.set(name, await runtime.runPromise(watched(call)))
+    for (const [name, call] of Object.entries(calls)) seen.set(name, await runtime.runPromise(countConversions(call)))
     await runtime.dispose()
   })
   it.each(Object.keys(calls))("%s", (name) => {

@@ -241,48 +241,46 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
     })
   )
 
-  it.live(
-    "an osd refuses large writes: a batch is split, and a request that is too large gets LimitExceeded",
-    () =>
-      Effect.scoped(
-        Effect.gen(function* () {
-          const options = fresh()
-          if (isFullScale) {
-            const raw = yield* objects({ ...options, responseTimeout: "20 seconds" })
-            const put = [["x", new Uint8Array(91 * 1024 * 1024)]] as const
-            assert.strictEqual(yield* Effect.promise(() => raw.write("o", { create: true, expect: [], put })), -90)
-          }
-          const client = yield* open({ ...options, maxWriteBytes: 100_000 })
-          const base = yield* client.version
-          const large = value("x".repeat(6000))
-          const set = (key: string): Write => ({ _tag: "Set", key, value: large })
-          const batch = Array.from({ length: 5 }, (_, i) =>
-            client.request(
-              base,
-              [1, 2, 3, 4].map((n) => set(`k${i}-${n}`))
-            )
+  it.live("an osd refuses large writes: a batch is split, and a request that is too large gets LimitExceeded", () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const options = fresh()
+        if (isFullScale) {
+          const raw = yield* objects({ ...options, responseTimeout: "20 seconds" })
+          const put = [["x", new Uint8Array(91 * 1024 * 1024)]] as const
+          assert.strictEqual(yield* Effect.promise(() => raw.write("o", { create: true, expect: [], put })), -90)
+        }
+        const client = yield* open({ ...options, maxWriteBytes: 100_000 })
+        const base = yield* client.version
+        const large = value("x".repeat(6000))
+        const set = (key: string): Write => ({ _tag: "Set", key, value: large })
+        const batch = Array.from({ length: 5 }, (_, i) =>
+          client.request(
+            base,
+            [1, 2, 3, 4].map((n) => set(`k${i}-${n}`))
           )
-          // This request depends on the first one, which is written long before.
-          const next = client.request(base, [{ _tag: "Delete", key: "k0-1" }], {
-            reads: [{ key: "k0-1", version: 0, after: 0 }]
-          })
-          const reading = yield* Effect.forkChild(Effect.forever(client.get("k0-1")))
-          const replies = yield* client.store.commit([...batch, next])
-          yield* Fiber.interrupt(reading)
-          assert.deepStrictEqual(
-            replies.map((reply) => reply._tag === "Committed" && reply.version - base),
-            Array.from({ length: 6 }, (_, i) => i + 1)
-          )
-          const removeAll = client.request(base + 6, [{ _tag: "DeleteRange", start: "k", end: "l" }])
-          const after = client.request(base + 6, [{ _tag: "Set", key: "z", value: value("1") }])
-          const [refused, done] = yield* client.store.commit([removeAll, after])
-          assert.ok(refused!._tag === "Refused" && refused!.reason === "LimitExceeded")
-          assert.strictEqual(done!._tag, "Committed")
-          assert.strictEqual(yield* client.get("z"), "1")
-          assert.strictEqual((yield* client.store.outcome(removeAll.id!))._tag, "Rejected")
-          assert.strictEqual((yield* client.get("k4-4"))?.length, 6000)
+        )
+        // This request depends on the first one, which is written long before.
+        const next = client.request(base, [{ _tag: "Delete", key: "k0-1" }], {
+          reads: [{ key: "k0-1", version: 0, after: 0 }]
         })
-      )
+        const reading = yield* Effect.forkChild(Effect.forever(client.get("k0-1")))
+        const replies = yield* client.store.commit([...batch, next])
+        yield* Fiber.interrupt(reading)
+        assert.deepStrictEqual(
+          replies.map((reply) => reply._tag === "Committed" && reply.version - base),
+          Array.from({ length: 6 }, (_, i) => i + 1)
+        )
+        const removeAll = client.request(base + 6, [{ _tag: "DeleteRange", start: "k", end: "l" }])
+        const after = client.request(base + 6, [{ _tag: "Set", key: "z", value: value("1") }])
+        const [refused, done] = yield* client.store.commit([removeAll, after])
+        assert.ok(refused!._tag === "Refused" && refused!.reason === "LimitExceeded")
+        assert.strictEqual(done!._tag, "Committed")
+        assert.strictEqual(yield* client.get("z"), "1")
+        assert.strictEqual((yield* client.store.outcome(removeAll.id!))._tag, "Rejected")
+        assert.strictEqual((yield* client.get("k4-4"))?.length, 6000)
+      })
+    )
   )
 
   it.live("a wrong key looks like a monitor that is down: the error names both. A missing pool is reported", () =>

@@ -57,7 +57,7 @@ type Op = Effect.Effect<unknown, unknown, Store>
 /** A write of its own, so that reads alone are validated by a commit too. */
 const other = DCounter.make("other").increment
 
-const apart: ReadonlyArray<readonly [string, Op, Op]> = [
+const independent: ReadonlyArray<readonly [string, Op, Op]> = [
   ["map set and set of another key", map.set("new1", 1), map.set("new2", 2)],
   ["map set of a new key and removal of another", map.set("new1", 1), map.remove("b")],
   ["map removal of a key and set of a new one", map.remove("b"), map.set("new1", 1)],
@@ -104,7 +104,7 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
   ["job list with a limit and add behind the last returned", jobs.list("waiting", { limit: 1 }), jobs.add(9)]
 ]
 
-const meeting: ReadonlyArray<readonly [string, Op, Op]> = [
+const conflicting: ReadonlyArray<readonly [string, Op, Op]> = [
   ["map get and set of the key", map.get("a"), map.set("a", 9)],
   ["map getAndSet and set of the key", map.getAndSet("a", 8), map.set("a", 9)],
   ["map has of an absent key and set of it", map.has("new"), map.set("new", 9)],
@@ -188,10 +188,10 @@ const attempts = (mine: Op, theirs: Op, wrap: boolean): Promise<number> =>
 
 for (const wrap of [false, true]) {
   describe(`read sets ${wrap ? "without" : "with"} the synchronous methods`, () => {
-    for (const [name, mine, theirs] of apart) {
+    for (const [name, mine, theirs] of independent) {
       it(`no conflict: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(1))
     }
-    for (const [name, mine, theirs] of meeting) {
+    for (const [name, mine, theirs] of conflicting) {
       it(`conflict: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(2))
     }
   })

@@ -44,9 +44,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
     Effect.gen(function* () {
       yield* items.set("a", 1)
       for (const between of [Effect.void, items.set("a", 2)]) {
-        const untold = (yield* Tx.transact(Effect.andThen(items.takeFirst(), taken)))!
+        const takenItems = (yield* Tx.transact(Effect.andThen(items.takeFirst(), taken)))!
         yield* between
-        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, takenItems))
         assert.strictEqual(yield* items.size, 1)
       }
       assert.deepStrictEqual(yield* items.get("a"), Option.some(2))
@@ -65,9 +65,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
         [Effect.void, [1, 2]],
         [Effect.andThen(map.remove(2), map.set(3, 7)), [3]]
       ] as const) {
-        const untold = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
+        const takenItems = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
         yield* between
-        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, takenItems))
         assert.deepStrictEqual(
           (yield* map.by.value.entries({ equals: 7 })).map(([key]) => key),
           [...left]
@@ -88,9 +88,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
         for (const taker of [map, plain]) {
           for (const between of [Effect.void, total, Effect.andThen(DMap.dropUnusedIndexes(plain), total)]) {
             yield* writer.set(1, ++n)
-            const untold = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
+            const takenItems = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
             yield* between
-            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, takenItems))
             assert.deepStrictEqual(yield* total, { count: 1, sum: n })
           }
         }
@@ -109,9 +109,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
         for (const taker of [map, plain]) {
           for (const between of [Effect.void, keys]) {
             yield* writer.set(1, { n: ++n })
-            const untold = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
+            const takenItems = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
             yield* between
-            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, takenItems))
             assert.deepStrictEqual(yield* keys, [[1], [1]], `case ${n}`)
           }
         }
@@ -126,9 +126,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
         DMap.indexed("built", { ...options, indexes: { value: { key: Schema.Int, of: (n) => [1 / n], version } } })
       const whileGone = <A>(map: typeof plain, between: Effect.Effect<A, StoreError, Store>) =>
         Effect.gen(function* () {
-          const untold = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
+          const takenItems = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
           yield* between
-          yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+          yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, takenItems))
         })
       yield* plain.set(1, 1)
       for (const version of [1, 2]) {

@@ -33,7 +33,7 @@ const migrate = (jobs: Jobs) => Effect.map(TestClock.withLive(Migrations.migrate
 const resultsOf = (jobs: Jobs, parent: DJobs.JobRef) =>
   Effect.map(jobs.childrenOf(parent), (all) => all.map(({ result }) => Option.getOrUndefined(result)))
 
-export const reportLaws: ReadonlyArray<Law> = [
+export const outputLaws: ReadonlyArray<Law> = [
   {
     name: "`check` finds an old result that only a parent in another queue keeps, and `migrate` converts it",
     run: Effect.gen(function* () {

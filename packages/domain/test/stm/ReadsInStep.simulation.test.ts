@@ -14,7 +14,7 @@ import { farStore } from "./verify/support/farStore.ts"
 const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
 
 /** Four callers begin at different times, and each of their transactions reads a new key. A round trip takes 2 ms. */
-const besideWriters = Effect.fnUntraced(function* (sim: Sim, syncMillis: () => number) {
+const withFourWriters = Effect.fnUntraced(function* (sim: Sim, syncMillis: () => number) {
   const random = new Prng(1)
   const process = yield* farStore()({
     hasCache: true,
@@ -49,7 +49,7 @@ it(
   "four writers share each read and each commit",
   simulate(
     Effect.fnUntraced(function* (sim) {
-      const { counts, seen } = yield* besideWriters(sim, () => 1)
+      const { counts, seen } = yield* withFourWriters(sim, () => 1)
       const [calls, writes] = [counts.calls, seen.writes]
       yield* Effect.sleep(100)
       expect((counts.calls - calls) / (seen.writes - writes)).toBeLessThan(0.6)
@@ -61,7 +61,7 @@ it(
   "a reader does not wait for the sync of the writers",
   simulate(
     Effect.fnUntraced(function* (sim) {
-      const { run, timedRead } = yield* besideWriters(sim, () => 5)
+      const { run, timedRead } = yield* withFourWriters(sim, () => 5)
       const look = Tx.fn("look")(function* () {
         yield* timedRead
       })
@@ -78,7 +78,7 @@ it(
   simulate(
     Effect.fnUntraced(function* (sim) {
       let syncMillis = 1
-      const { run, seen, write } = yield* besideWriters(sim, () => syncMillis)
+      const { run, seen, write } = yield* withFourWriters(sim, () => syncMillis)
       syncMillis = 500
       yield* Effect.sleep(50)
       seen.readMillis = Infinity
@@ -95,7 +95,7 @@ it(
   "a reader in an unlabelled Tx.versioned does not wait for the writers",
   simulate(
     Effect.fnUntraced(function* (sim) {
-      const { run, seen, timedRead } = yield* besideWriters(sim, () => 5)
+      const { run, seen, timedRead } = yield* withFourWriters(sim, () => 5)
       const versionedWrite = Tx.versioned(Effect.suspend(() => numbers.set(seen.keys++, 1)))
       for (let i = 0; i < 16; i++) {
         yield* run(versionedWrite)

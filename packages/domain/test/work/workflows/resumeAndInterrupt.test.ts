@@ -7,7 +7,7 @@ import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, fails, law, type Code, resumeWith } from "./laws.ts"
+import { all, asChild, aWhile, inParallel, fails, law, type Code, resumeWith } from "./laws.ts"
 
 /** A step that fails `failures` times, each with a new error object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
@@ -16,7 +16,7 @@ const flaky = (log: Array<string>, name: string, failures = 1) =>
     Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
   )
 
-const family = Effect.fnUntraced(function* (body: () => Code, options?: { readonly keep: number }) {
+const startParentAndChild = Effect.fnUntraced(function* (body: () => Code, options?: { readonly keep: number }) {
   const child = yield* scenario(body, { ...options, workflow: "Child" })
   const parent = yield* scenario(() => asChild(child), { ...options, halts: true })
   yield* Effect.all([parent.work, child.work, parent.start, aWhile])
@@ -32,7 +32,7 @@ describe("the resume of a parent", () => {
       Effect.sync(() => ++bookings)
     )
     const ship = flaky(log, "ship")
-    const { parent } = yield* family(() =>
+    const { parent } = yield* startParentAndChild(() =>
       Effect.andThen(
         DurableDeferred.into(undone(book, "cancel"), booking),
         Effect.tap(DurableDeferred.await(booking), ship)
@@ -45,7 +45,7 @@ describe("the resume of a parent", () => {
   law("reruns only the child's failed and compensated steps, and keeps its signals", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship", 2)
     const reserve = undone(step("outer", does("reserve")), "release")
-    const { child, parent } = yield* family(() =>
+    const { child, parent } = yield* startParentAndChild(() =>
       all(undone(signal("before"), "thank"), reserve, does("charge"), ship, signal("after"))
     )
     yield* Effect.all([
@@ -70,7 +70,7 @@ describe("the resume of a parent", () => {
         Effect.orDie(step("release", noted("release")))
       )
       const ship = step("ship", all(noted("ship"), flaky(log, "call", 2).execute))
-      const { parent } = yield* family(() => all(reserve, ship))
+      const { parent } = yield* startParentAndChild(() => all(reserve, ship))
       yield* Effect.all([parent.resume, aWhile, parent.resume, parent.result])
       assert.deepStrictEqual(
         Object.values(keys).map(({ size }) => size),
@@ -81,7 +81,7 @@ describe("the resume of a parent", () => {
 
   law("requires --step if a compensation that wraps no step has run", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship")
-    const { child, parent } = yield* family(() =>
+    const { child, parent } = yield* startParentAndChild(() =>
       all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
     )
     yield* Effect.all([parent.resume, aWhile, Effect.flip(Effect.sandbox(child.resume))])
@@ -95,15 +95,15 @@ describe("the resume of a parent", () => {
     const charge = Effect.suspend(() => step("charge", card))
     const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
     const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
-    const it = yield* scenario(() => asChild(child), { halts: true })
-    yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
+    const app = yield* scenario(() => asChild(child), { halts: true })
+    yield* Effect.all([app.work, child.work, app.start, aWhile, app.resume, aWhile])
     assert.match((yield* child.job)!.failure!, /--step.*charge/)
     card = Effect.void
-    yield* Effect.all([resumeWith(child, "charge"), it.result])
+    yield* Effect.all([resumeWith(child, "charge"), app.result])
   })
 
   law("does not start a child that has expired", function* ({ does, log }) {
-    const { parent } = yield* family(() => all(does("charge"), fails), { keep: 5_000 })
+    const { parent } = yield* startParentAndChild(() => all(does("charge"), fails), { keep: 5_000 })
     yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, aWhile])
     assert.match((yield* parent.job)!.failure!, /has expired/)
     assert.deepStrictEqual(log, ["charge"])
@@ -114,15 +114,14 @@ describe("a resume", () => {
   const forms: Record<string, (charge: Code, other: Code) => Code> = {
     "is rethrown after a refund": (charge, other) => Effect.tapError(charge, () => other),
     "is rethrown after a finalizer": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
-    "is rethrown after a race": (charge, other) =>
-      Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
+    "is rethrown after a race": (charge, other) => Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
     "interrupts a branch that has a finalizer": (charge, other) =>
-      beside(
+      inParallel(
         charge,
         Effect.onError(signal("go"), () => Effect.orDie(other))
       ),
     "interrupts a step that has a finalizer": (charge, other) =>
-      beside(
+      inParallel(
         all(sleep("nap", 500), charge),
         step(
           "outer",
@@ -134,7 +133,7 @@ describe("a resume", () => {
       ),
     "reaches another branch through a Deferred": (charge, other) =>
       Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
-        beside(
+        inParallel(
           all(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
           Effect.tapError(Deferred.await(charged), () => other)
         ).pipe(Effect.raceFirst(Effect.catch(Deferred.await(charged), () => Effect.never)))
@@ -154,19 +153,19 @@ describe("a resume", () => {
   for (const [how, form] of Object.entries(forms))
     law(`requires --step to rerun a step whose error ${how}`, function* ({ does, log }) {
       const charge = flaky(log, "charge")
-      const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
-      yield* Effect.all([it.work, it.start, aWhile])
-      assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(it.resume))), /not resumed.*--step charge\n/s)
-      assert.match((yield* it.job)!.failure!, /only if you name it.*--step charge\)/)
+      const app = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
+      yield* Effect.all([app.work, app.start, aWhile])
+      assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(app.resume))), /not resumed.*--step charge\n/s)
+      assert.match((yield* app.job)!.failure!, /only if you name it.*--step charge\)/)
       assert.deepStrictEqual(log, ["charge", "other"])
-      yield* Effect.all([it.send("go"), resumeWith(it, "charge"), it.result])
+      yield* Effect.all([app.send("go"), resumeWith(app, "charge"), app.result])
       assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
     })
 
   law("reruns a failed step if only a sleep has followed it", function* ({ log }) {
     const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
-    const it = yield* scenario(() => charge, { halts: true })
-    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    const app = yield* scenario(() => charge, { halts: true })
+    yield* Effect.all([app.work, app.start, aWhile, app.resume, app.result])
     assert.deepStrictEqual(log, ["charge", "charge"])
   })
 
@@ -175,8 +174,8 @@ describe("a resume", () => {
     const attempt = Effect.flatMap(step("rent", Activity.CurrentAttempt), (machine) =>
       all(compute, note(`on ${machine}`))
     )
-    const it = yield* scenario(() => Activity.retry(attempt, { times: 1 }), { halts: true })
-    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    const app = yield* scenario(() => Activity.retry(attempt, { times: 1 }), { halts: true })
+    yield* Effect.all([app.work, app.start, aWhile, app.resume, app.result])
     assert.deepStrictEqual(log, ["compute", "compute", "compute", "on 2"])
   })
 
@@ -184,14 +183,14 @@ describe("a resume", () => {
     law(`requires --step if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
       const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
       const child = yield* scenario(() => body, { workflow: "Child" })
-      const it = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
+      const app = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
         halts: true
       })
-      const asks = where === "child" ? child : it
-      yield* Effect.all([it.work, child.work, it.start, aWhile, Effect.exit(it.resume), aWhile])
-      assert.match((yield* asks.job)!.failure!, /--step .*card/)
+      const halted = where === "child" ? child : app
+      yield* Effect.all([app.work, child.work, app.start, aWhile, Effect.exit(app.resume), aWhile])
+      assert.match((yield* halted.job)!.failure!, /--step .*card/)
       assert.deepStrictEqual(log, ["card", "invoice"])
-      yield* Effect.all([resumeWith(asks, "card"), it.result])
+      yield* Effect.all([resumeWith(halted, "card"), app.result])
       assert.deepStrictEqual(log, ["card", "invoice", "card"])
     })
 
@@ -201,14 +200,14 @@ describe("a resume", () => {
         const late = step(`${i}`, Effect.delay(flaky(log, `${i}`).execute, 100 * i))
         return { alone: late, "in a step": step(`outer ${i}`, late), "with a compensation": undone(late, "undo") }[how]
       })
-      const it = yield* scenario(() => beside(...parts), { halts: true })
-      yield* Effect.all([it.work, it.start, aWhile, it.resume, aWhile])
-      assert.deepStrictEqual([yield* it.state, log.join("")], ["ended", "123123"])
+      const app = yield* scenario(() => inParallel(...parts), { halts: true })
+      yield* Effect.all([app.work, app.start, aWhile, app.resume, aWhile])
+      assert.deepStrictEqual([yield* app.state, log.join("")], ["ended", "123123"])
     })
 
   law("is not needed for an error that the workflow body handles", function* ({ does }) {
-    const it = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
-    yield* Effect.all([it.work, it.result])
+    const app = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
+    yield* Effect.all([app.work, app.result])
   })
 })
 
@@ -216,23 +215,26 @@ describe("an interrupt", () => {
   const errors = { "a failed SQL login": "28P01", "a statement timeout": "57014", "a lost connection": "08006" }
   for (const [what, code] of Object.entries(errors))
     for (const where of ["a step", "a step with a compensation", "a finalizer"] as const)
-      law(`waits only if a transient error stalls work that must finish: ${what} in ${where}`, function* ({ does, log, undone }) {
-        const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
-        const parts = {
-          "a step": read,
-          "a step with a compensation": undone(read, "unread"),
-          "a finalizer": Effect.ensuring(signal("never"), Effect.orDie(read))
+      law(
+        `waits only if a transient error stalls work that must finish: ${what} in ${where}`,
+        function* ({ does, log, undone }) {
+          const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
+          const parts = {
+            "a step": read,
+            "a step with a compensation": undone(read, "unread"),
+            "a finalizer": Effect.ensuring(signal("never"), Effect.orDie(read))
+          }
+          const app = yield* scenario(() => all(undone(does("charge"), "refund"), parts[where]))
+          yield* Effect.all([app.work, app.start, aWhile])
+          assert.deepStrictEqual(log, ["charge"])
+          yield* Effect.all([app.interrupt, aWhile])
+          // A lost connection is transient, so the interrupt waits: a compensable step may have taken effect, and a
+          // finalizer must run.
+          const waits = code === "08006" && where !== "a step"
+          assert.deepStrictEqual(
+            [(yield* app.state) === "ended", log],
+            waits ? [false, ["charge"]] : [true, ["charge", "refund"]]
+          )
         }
-        const it = yield* scenario(() => all(undone(does("charge"), "refund"), parts[where]))
-        yield* Effect.all([it.work, it.start, aWhile])
-        assert.deepStrictEqual(log, ["charge"])
-        yield* Effect.all([it.interrupt, aWhile])
-        // A lost connection is transient, so the interrupt waits: a compensable step may have taken effect, and a
-        // finalizer must run.
-        const waits = code === "08006" && where !== "a step"
-        assert.deepStrictEqual(
-          [(yield* it.state) === "ended", log],
-          waits ? [false, ["charge"]] : [true, ["charge", "refund"]]
-        )
-      })
+      )
 })

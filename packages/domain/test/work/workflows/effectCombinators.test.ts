@@ -6,15 +6,15 @@ import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, beside, fails, law } from "./laws.ts"
+import { all, asChild, aWhile, inParallel, fails, law } from "./laws.ts"
 
 law(
   "a step that finished after its Effect.timeout also times out in each replay",
   function* ({ does, log, slow, undone }) {
     const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
     const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
-    const it = yield* scenario(() => all(decide, sleep("nap", 10_000), fails))
-    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const app = yield* scenario(() => all(decide, sleep("nap", 10_000), fails))
+    yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["charge begins", "charge", "apologize", "refund"])
   }
 )
@@ -24,44 +24,44 @@ law("a run does not suspend for a signal while another part of its stream is bus
     Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
     Stream.take(1)
   )
-  const it = yield* scenario(() => Stream.runDrain(first))
-  yield* Effect.all([it.work, it.start, aWhile, aWhile])
-  assert.strictEqual(yield* it.state, "ended")
+  const app = yield* scenario(() => Stream.runDrain(first))
+  yield* Effect.all([app.work, app.start, aWhile, aWhile])
+  assert.strictEqual(yield* app.state, "ended")
 })
 
 law("a step that releases a resource of the workflow's scope runs at the end", function* ({ does, log }) {
   const rented = Workflow.provideScope(Effect.acquireRelease(does("rent"), () => does("return")))
-  const it = yield* scenario(() => all(rented, signal("go")))
-  yield* Effect.all([it.work, it.start, aWhile])
-  assert.deepStrictEqual([yield* it.state, log], ["suspended", ["rent"]])
-  yield* Effect.all([it.send("go"), it.result])
+  const app = yield* scenario(() => all(rented, signal("go")))
+  yield* Effect.all([app.work, app.start, aWhile])
+  assert.deepStrictEqual([yield* app.state, log], ["suspended", ["rent"]])
+  yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["rent", "return"])
 })
 
 law("a compensation's own compensation does not run", function* ({ does, log }) {
   const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
-  const it = yield* scenario(() =>
+  const app = yield* scenario(() =>
     all(
       Workflow.withCompensation(does("charge"), () => transfer),
       fails
     )
   )
-  yield* Effect.all([it.work, Effect.flip(it.result)])
+  yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["charge", "refund"])
 })
 
 law("a detached fork starts no step during compensation", function* ({ does, log, slow }) {
   const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
-  const it = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
-  yield* Effect.all([it.work, Effect.flip(it.result)])
+  const app = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
+  yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
 
 law("an endless retry that waits for one signal is refused", function* () {
-  const it = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
-  yield* Effect.all([it.send("go"), it.work, it.start, aWhile])
-  assert.match((yield* it.job)!.failure!, /more than 20 times.*add the index/)
-  yield* Effect.all([it.interrupt, Effect.exit(it.result)])
+  const app = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
+  yield* Effect.all([app.send("go"), app.work, app.start, aWhile])
+  assert.match((yield* app.job)!.failure!, /more than 20 times.*add the index/)
+  yield* Effect.all([app.interrupt, Effect.exit(app.result)])
 })
 
 for (const detached of [false, true])
@@ -71,8 +71,8 @@ for (const detached of [false, true])
     })
     const start = (options = {}) => child.workflow.execute({ key: "a" }, { ...options, discard: true })
     const loses = race(all(start(), signal("never")), sleep("limit", 3_000))
-    const it = yield* scenario(() => all(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
-    yield* Effect.all([it.work, child.work, it.result])
+    const app = yield* scenario(() => all(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
+    yield* Effect.all([app.work, child.work, app.result])
     assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
   })
 
@@ -86,8 +86,8 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
         })
         const start = make("start", child.workflow.execute({ key: "a" }, { discard: true }))
         const loses = race(all(start, signal("never")), sleep("limit", millis))
-        const it = yield* scenario(() => all(loses, sleep("rest", 30_000)))
-        yield* Effect.all([it.work, child.work, it.result])
+        const app = yield* scenario(() => all(loses, sleep("rest", 30_000)))
+        yield* Effect.all([app.work, child.work, app.result])
         assert.deepStrictEqual(log, ["pack", "unpack"])
       }
     )
@@ -95,16 +95,18 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
 law("an uninterruptible branch can wait for one that waits for a signal", function* () {
   const isReady = yield* Deferred.make<void>()
   const open = Deferred.succeed(isReady, undefined)
-  const it = yield* scenario(() => beside(all(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady))))
-  yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
-  assert.strictEqual(yield* Effect.ensuring(it.state, open), "ended")
+  const app = yield* scenario(() =>
+    inParallel(all(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady)))
+  )
+  yield* Effect.all([app.work, app.start, aWhile, app.send("go"), aWhile])
+  assert.strictEqual(yield* Effect.ensuring(app.state, open), "ended")
 })
 
 law("two compensations whose races have one name both run", function* ({ does, log }) {
   const book = (name: string) =>
     Workflow.withCompensation(does(name), () => Effect.orDie(race(does(`cancel ${name}`), signal("by hand"))))
-  const it = yield* scenario(() => all(book("car"), book("room"), fails))
-  yield* Effect.all([it.work, Effect.flip(it.result)])
+  const app = yield* scenario(() => all(book("car"), book("room"), fails))
+  yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
 })
 
@@ -114,9 +116,9 @@ law("an interrupt undoes the steps before one whose result can't be stored", fun
     // @effect-diagnostics-next-line lazyPromiseInEffectSync:off -- this is the mistake that the engine refuses
     Effect.sync(() => Promise.resolve(log.push("mail")))
   )
-  const it = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
-  yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
-  assert.deepStrictEqual([yield* it.state, log], ["ended", ["charge", "mail", "refund"]])
+  const app = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
+  yield* Effect.all([app.work, app.start, aWhile, app.interrupt, aWhile])
+  assert.deepStrictEqual([yield* app.state, log], ["ended", ["charge", "mail", "refund"]])
 })
 
 law("a transactional step starts a child anew that is still stopping", function* ({ does, log, undone }) {
@@ -124,19 +126,19 @@ law("a transactional step starts a child anew that is still stopping", function*
     workflow: "Child"
   })
   const again = transactional("again", child.workflow.execute({ key: "a" }, { discard: true }))
-  const it = yield* scenario(() => all(race(asChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
-  yield* Effect.all([it.work, child.work, it.result])
+  const app = yield* scenario(() => all(race(asChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
+  yield* Effect.all([app.work, child.work, app.result])
   assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })
 
 law("a race with a compensation stalls if its replay has another result", function* ({ does, undone }) {
   let result = "first"
   const branch = Effect.map(undone(does("book"), "cancel"), () => result)
-  const it = yield* scenario(() => Effect.tap(race(branch), signal("go")))
-  yield* all(it.work, it.start, aWhile)
+  const app = yield* scenario(() => Effect.tap(race(branch), signal("go")))
+  yield* all(app.work, app.start, aWhile)
   result = "second"
-  yield* all(it.send("go"), aWhile)
-  assert.include((yield* it.job)?.failure ?? "", "a different result than before")
+  yield* all(app.send("go"), aWhile)
+  assert.include((yield* app.job)?.failure ?? "", "a different result than before")
   result = "first"
-  assert.strictEqual(yield* it.result, "first")
+  assert.strictEqual(yield* app.result, "first")
 })

@@ -9,7 +9,7 @@ import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { DJobs, Lock, Store } from "../../../src/index.ts"
 import { LendSlot } from "../../../src/work/jobs/worker/LentSlots.ts"
-import { type Running, runWorker } from "../../../src/work/jobs/worker/runWorker.ts"
+import { type RunningHandlers, runWorker } from "../../../src/work/jobs/worker/runWorker.ts"
 import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -31,7 +31,7 @@ import {
   value,
   warmUp,
   type World
-} from "./restingWorld.ts"
+} from "./workerWorld.ts"
 
 describe("a parked worker makes no call", () => {
   test("after its start, and commits nothing if the queue has its options", function* ({ callsIn, note, open, start }) {
@@ -167,7 +167,7 @@ describe("a worker does not park", () => {
   test("if a handler starts while the worker asks the store for work", function* ({ run }) {
     const noLoops = { loops: [Effect.never], stop: Effect.void }
     const handler = yield* Effect.forkScoped(Effect.never)
-    let running: Running
+    let running: RunningHandlers
     let idlePeriods = 0
     const worker = runWorker({
       label: "mails",

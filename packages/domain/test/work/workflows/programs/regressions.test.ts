@@ -9,11 +9,11 @@ import { type Incident, type Kind, type Node, print, type Scenario } from "./Pro
 let nodes = 0
 const node = (kind: Kind, ...parts: ReadonlyArray<Node>): Node => ({ kind, id: ++nodes, parts })
 const lasting = (millis: number, self: Node): Node => ({ ...self, millis })
-const undone = (body: Node) => node("compensate", body, node("step"))
+const compensable = (body: Node) => node("compensate", body, node("step"))
 /** The sleep causes a replay. */
 const thenFails = (first: Node) => node("sequence", first, lasting(1_200, node("sleep")), node("fail"))
 
-const keepsLaws = (program: Node, incident?: Omit<Incident, "commits">, options?: Partial<Scenario>) => async () => {
+const checkLaws = (program: Node, incident?: Omit<Incident, "commits">, options?: Partial<Scenario>) => async () => {
   for (let commits = 1; commits <= (incident ? 14 : 1); commits++) {
     const scenario = { seed: 1, program, incidents: incident ? [{ ...incident, commits }] : [], ...options }
     assert.deepStrictEqual(await judge(scenario), [], print(scenario))
@@ -22,17 +22,17 @@ const keepsLaws = (program: Node, incident?: Omit<Incident, "commits">, options?
 
 it(
   "a compensation around a race of timers runs after a replay",
-  keepsLaws(thenFails(undone(lasting(3, node("limit", node("fail"))))))
+  checkLaws(thenFails(compensable(lasting(3, node("limit", node("fail"))))))
 )
 
 it(
   "a DurableQueue item is compensated although a deploy has stopped its worker",
-  keepsLaws(
+  checkLaws(
     node(
       "all",
-      undone(node("item")),
+      compensable(node("item")),
       { ...lasting(14, node("transaction")), flaw: { kind: "error" } },
-      undone({ ...node("data"), comes: 1_200 })
+      compensable({ ...node("data"), comes: 1_200 })
     ),
     { kind: "deploy", delay: 9, millis: 500 },
     { seed: 492, twoWorkers: true }
@@ -41,7 +41,7 @@ it(
 
 it(
   "a replay delivers the interrupt before it runs the steps of finalizers",
-  keepsLaws(
+  checkLaws(
     node(
       "ensuring",
       node("ensuring", node("compensate", node("step"), lasting(1_200, node("sleep"))), node("transaction")),

@@ -18,7 +18,7 @@ import { model } from "../../support/lockModel/lockModel.ts"
 import { type Action, type State, tree } from "../../support/lockModel/state.ts"
 
 /** Describes a change of one cell, normalized for comparison: without session ids and stamps. */
-const shape = (key: Key, before: Cell | undefined, after: Cell | undefined): string | undefined => {
+const describeChange = (key: Key, before: Cell | undefined, after: Cell | undefined): string | undefined => {
   const sign = before === undefined ? "+" : after === undefined ? "-" : "~"
   if (key.startsWith(tree)) {
     const { mode, node } = Cells.ticketOf(key, tree)
@@ -30,7 +30,7 @@ const shape = (key: Key, before: Cell | undefined, after: Cell | undefined): str
   return `${sign} cleanup action of ${nodes.join(", ")}, holding ${cleanup.holding.length}${cleanup.upgrades === undefined ? "" : ", upgrades"}`
 }
 
-const shapes = (changes: ReadonlyArray<string | undefined>): string =>
+const describeCommit = (changes: ReadonlyArray<string | undefined>): string =>
   changes
     .filter((change) => change !== undefined)
     .sort()
@@ -45,12 +45,12 @@ const ofModel = (script: ReadonlyArray<Action>): ReadonlyArray<string> => {
     const [before, after] = [state.store, step.to.store]
     const keys = new Set([...before.cells, ...after.cells].map(({ key }) => key))
     const changed = [...keys].filter((key) => before.cell(key)?.version !== after.cell(key)?.version)
-    commits.push(shapes(changed.map((key) => shape(key, before.cell(key), after.cell(key)))))
+    commits.push(describeCommit(changed.map((key) => describeChange(key, before.cell(key), after.cell(key)))))
     state = step.to
   }
 }
 
-const ofProgram = (script: ReadonlyArray<Action>): Promise<ReadonlyArray<string>> =>
+const ofImplementation = (script: ReadonlyArray<Action>): Promise<ReadonlyArray<string>> =>
   Effect.gen(function* () {
     const locks = Lock.make("t")
     const held: Array<{ readonly lock: Lock.Held<Lock.Path, Store>; readonly scope: Scope.Closeable }> = []
@@ -79,7 +79,7 @@ const ofProgram = (script: ReadonlyArray<Action>): Promise<ReadonlyArray<string>
       Stream.runCollect
     )
     return Array.from(commits, ({ changes }) =>
-      shapes(changes.map(({ after, before, key }) => shape(key, before, after)))
+      describeCommit(changes.map(({ after, before, key }) => describeChange(key, before, after)))
     ).filter((commit) => commit !== "")
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
 
@@ -102,7 +102,7 @@ describe("one client of the model makes the same commits as the implementation",
   }
   for (const [name, script] of Object.entries(scripts)) {
     it(name, async () => {
-      const commits = await ofProgram(script)
+      const commits = await ofImplementation(script)
       assert.isAtLeast(commits.length, 2)
       assert.deepStrictEqual(commits, ofModel(script))
     })

@@ -23,7 +23,7 @@ const mails = DJobs.make("mails", { value: Schema.Int })
  * The calls and the bytes of a process that runs a live query, a worker and transactions on two maps, while `others`
  * processes write other maps.
  */
-const beside = (others: number) =>
+const trafficWith = (others: number) =>
   run(
     Effect.gen(function* () {
       const open = farStore()
@@ -46,7 +46,7 @@ const beside = (others: number) =>
   )
 
 it("a process's calls and received bytes are the same whether 2 or 64 others write other collections", async () => {
-  const [few, many] = [await beside(2), await beside(64)]
+  const [few, many] = [await trafficWith(2), await trafficWith(64)]
   expect([few.calls, many.calls]).toEqual([20, 20])
   expect(many.bytes).toBe(few.bytes)
 })

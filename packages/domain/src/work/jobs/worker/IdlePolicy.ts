@@ -13,7 +13,7 @@ import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
  * The longest wait for a job, in lease durations. By default that is 40 seconds, so a job each minute never keeps it
  * awake.
  */
-export const maxQuietLeases = 4
+export const maxIdleLeases = 4
 
 /** What waking costs a kind of worker. */
 export interface WakingCost {
@@ -29,7 +29,7 @@ export const withTicks: WakingCost = { longPauseLeases: 3, maxShortPauses: 0 }
 /** A brief active period needs no commit of its own. But all parked workers race for its job, which starts later. */
 export const withoutTicks: WakingCost = { longPauseLeases: 1 / 4, maxShortPauses: 2 }
 
-export class Pace {
+export class IdlePolicy {
   private readonly clock: Clock.Clock
   private readonly cost: WakingCost
   private pausedSinceMillis = Number.NEGATIVE_INFINITY
@@ -51,6 +51,6 @@ export class Pace {
     const isLong = monotonicMillis(this.clock) - this.pausedSinceMillis >= longPauseLeases * leaseMillis
     this.shortPauses = isLong ? 0 : this.shortPauses + 1
     if (this.shortPauses <= maxShortPauses) return 0
-    return this.shortPauses === maxShortPauses + 1 ? 1 : maxQuietLeases
+    return this.shortPauses === maxShortPauses + 1 ? 1 : maxIdleLeases
   }
 }

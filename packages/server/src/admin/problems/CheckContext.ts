@@ -10,7 +10,7 @@ import type { Read } from "../Viewer.ts"
 import type { Past } from "./Past.ts"
 
 /** Each `Read` gives `undefined` if the command that asks has no permission for that data. */
-export interface Look {
+export interface CheckContext {
   readonly nowMillis: number
   readonly past: Past
   /** The last day, in finer steps than `past` has. */

@@ -25,7 +25,7 @@ const space = StoreTupleSpace.make("render", { tuple: Schema.Tuple([Schema.Strin
 const printers = Coordination.semaphore("printers", { permits: 1 })
 
 const timeout = "10 seconds"
-const limited = (body: Any) => Tx.transactWith(body, { label: "poll", timeout })
+const withTimeout = (body: Any) => Tx.transactWith(body, { label: "poll", timeout })
 const nested = (body: Any) => Tx.transactWith(Tx.transactWith(body, { timeout }), { label: "poll" })
 const arrives = Effect.flatMap(messages.get(1), (found) => Tx.check(found._tag === "Some" && found.value < 0))
 const takeLock = Lock.request({ write: ["/export"] }, { timeout }).withLock(Effect.void)
@@ -45,7 +45,7 @@ interface Scene {
 }
 
 /** Runs `wait` three times concurrently in one process. Returns the errors, and the problems reported afterwards. */
-const play = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) => {
+const runScene = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) => {
   const server = MemoryBackend.make()
   const program = Effect.gen(function* () {
     const neighbour = yield* openProcess(remote(server))
@@ -81,23 +81,23 @@ const play = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) 
 const wasWaiting = (errors: ReadonlyArray<any>) => errors.map((error) => (error.reason ?? error).wasWaiting)
 
 const slowly = (body: Any) => Effect.andThen(Effect.andThen(messages.get(1), Effect.sleep(200)), body)
-const often = Effect.repeat(
+const frequentWrites = Effect.repeat(
   messages.modifyAt(1, (last) => Option.some(Option.getOrElse(last, () => 0) + 1)),
   Schedule.spaced(100)
 )
 
 it.each<[string, Any, Scene?]>([
-  ["data", limited(arrives)],
+  ["data", withTimeout(arrives)],
   ["data, in a nested transaction", nested(arrives)],
-  ["data, while other changes keep waking it", limited(slowly(arrives)), { other: often }],
-  ["an item", limited(uploads.take)],
-  ["a tuple", limited(space.take(["task"]))],
-  ["a job's result", limited(mails.awaitResult("a")), { other: mails.add(1, { id: "a", delay: "1 day" }) }],
+  ["data, while other changes keep waking it", withTimeout(slowly(arrives)), { other: frequentWrites }],
+  ["an item", withTimeout(uploads.take)],
+  ["a tuple", withTimeout(space.take(["task"]))],
+  ["a job's result", withTimeout(mails.awaitResult("a")), { other: mails.add(1, { id: "a", delay: "1 day" }) }],
   ["a lock", takeLock, { other: holdBoth }],
   ["a permit", takePermit, { other: holdBoth }],
-  ["data, under a lock", Lock.read("/feed").withLock(limited(arrives))]
+  ["data, under a lock", Lock.read("/feed").withLock(withTimeout(arrives))]
 ])("a wait for %s that times out is not reported as a problem", async (_, wait, scene) => {
-  const { errors, problems } = await play(wait, scene)
+  const { errors, problems } = await runScene(wait, scene)
   expect(wasWaiting(errors)).toEqual([true, true, true])
   expect(problems).toEqual([])
 })
@@ -111,12 +111,12 @@ const afterArrival = (body: Any) => Effect.andThen(Effect.flatMap(messages.has(2
 const arrivesLate = Effect.delay(messages.set(2, 0), "8 seconds")
 
 it.each<[string, Any, Scene?]>([
-  ["conflicts", conflicting, { other: often }],
-  ["a body that hangs", limited(Effect.never)],
-  ["a body that hangs after its wait", limited(afterArrival(Effect.never)), { other: arrivesLate }],
+  ["conflicts", conflicting, { other: frequentWrites }],
+  ["a body that hangs", withTimeout(Effect.never)],
+  ["a body that hangs after its wait", withTimeout(afterArrival(Effect.never)), { other: arrivesLate }],
   ["a nested body that hangs after its wait", nested(afterArrival(Effect.never)), { other: arrivesLate }],
-  ["a slow store", limited(arrives), { store: { does: "hang", afterMillis: 0 } }],
-  ["a store that goes away during a wait", limited(arrives), { store: { does: "fail", afterMillis: 1_000 } }],
+  ["a slow store", withTimeout(arrives), { store: { does: "hang", afterMillis: 0 } }],
+  ["a store that goes away during a wait", withTimeout(arrives), { store: { does: "fail", afterMillis: 1_000 } }],
   ["a slow store, for a free lock", takeLock, { store: { does: "hang", afterMillis: 0 } }],
   ["a slow store, for a free permit", takePermit, { store: { does: "hang", afterMillis: 0 } }],
   [
@@ -125,12 +125,12 @@ it.each<[string, Any, Scene?]>([
     { other: holdBoth, store: { does: "fail", afterMillis: 1_000 } }
   ]
 ])("a timeout because of %s is reported as a problem", async (_, wait, scene) => {
-  const { errors, problems } = await play(wait, scene)
+  const { errors, problems } = await runScene(wait, scene)
   expect(wasWaiting(errors)).toEqual([false, false, false])
   expect(problems).toEqual([expect.stringMatching(/Timeout.*the last 3 calls failed/)])
 })
 
 it("a lock that is held for minutes is reported, although its waiters have timed out", async () => {
-  const { problems } = await play(takeLock, { other: holdBoth, delay: "5 minutes" })
+  const { problems } = await runScene(takeLock, { other: holdBoth, delay: "5 minutes" })
   expect(problems).toEqual([expect.stringMatching(/^lock "export": has been held for \dm, and others skip their work/)])
 })

@@ -1,3 +1,4 @@
+/** `GroupTake` lets concurrent consumers of a queue share one commit. None of them may be left waiting. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Exit, Latch, Scheduler } from "effect"
 import { GroupTake } from "../../../src/data/collections/queue/GroupTake.ts"

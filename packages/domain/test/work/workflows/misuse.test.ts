@@ -50,39 +50,41 @@ const declared = {
 law("an activity inside a transactional step commits with that step, or not at all", function* () {
   const add = step("add", counter.add(1))
   const failing = transactional("failing", Effect.andThen(add, Effect.fail("no")))
-  const it = yield* scenario(() => Effect.andThen(Effect.ignore(failing), transactional("working", add)))
-  yield* Effect.andThen(it.work, it.result)
+  const app = yield* scenario(() => Effect.andThen(Effect.ignore(failing), transactional("working", add)))
+  yield* Effect.andThen(app.work, app.result)
   assert.strictEqual(yield* counter.get, 1)
 })
 
 law("an activity inside a plain Tx.transact is a defect, and does not run", function* () {
   const log: Array<string> = []
-  const it = yield* scenario(() => Tx.transact(logged(log, "mail")))
-  yield* it.work
-  assert.include(yield* defectOf(it.result), `The activity "mail" can't run inside a transaction`)
+  const app = yield* scenario(() => Tx.transact(logged(log, "mail")))
+  yield* app.work
+  assert.include(yield* defectOf(app.result), `The activity "mail" can't run inside a transaction`)
   assert.isEmpty(log)
 })
 
 law("a transactional step refuses a store other than its workflow's", function* () {
-  const it = yield* scenario(() => Effect.provide(transactional("add", counter.add(1)), Layer.fresh(Store.layerMemory)))
-  yield* it.work
-  assert.include(yield* defectOf(it.result), "not of the workflows' store")
+  const app = yield* scenario(() =>
+    Effect.provide(transactional("add", counter.add(1)), Layer.fresh(Store.layerMemory))
+  )
+  yield* app.work
+  assert.include(yield* defectOf(app.result), "not of the workflows' store")
   assert.strictEqual(yield* counter.get, 0)
 })
 
 law("an error that does not match its Schema is a defect", function* () {
-  const it = yield* scenario(() => Activity.make({ name: "half", error: Schema.Int, execute: Effect.fail(0.5) }))
-  yield* it.work
-  assert.include(yield* defectOf(it.result), "0.5")
+  const app = yield* scenario(() => Activity.make({ name: "half", error: Schema.Int, execute: Effect.fail(0.5) }))
+  yield* app.work
+  assert.include(yield* defectOf(app.result), "0.5")
 })
 
 law("a step whose result is too large for the store runs once, and fails its execution", function* () {
   let runs = 0
   const large = Effect.sync(() => String(++runs).repeat(valueBytes))
-  const it = yield* scenario(() => step("large", large))
-  yield* Effect.all([it.work, it.start])
-  assert.include(yield* failureOf(it), "can't store what it has done")
-  assert.deepStrictEqual([yield* it.state, runs], ["failed", 1])
+  const app = yield* scenario(() => step("large", large))
+  yield* Effect.all([app.work, app.start])
+  assert.include(yield* failureOf(app), "can't store what it has done")
+  assert.deepStrictEqual([yield* app.state, runs], ["failed", 1])
 })
 
 for (const [what, schemas, message] of [
@@ -90,34 +92,34 @@ for (const [what, schemas, message] of [
   ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not match its Schema"]
 ] as const)
   law(`an execution stalls while its ${what} fails its Schema, and ends after a deploy`, function* () {
-    const it = yield* scenario(() => Effect.succeed("done"))
+    const app = yield* scenario(() => Effect.succeed("done"))
     const wrongCode = Workflow.make("Law", { ...declared, ...schemas }).toLayer(() => Effect.succeed(0.5))
-    yield* it.start
-    assert.include(yield* Effect.scoped(Effect.andThen(it.call(Layer.build(wrongCode)), failureOf(it))), message)
-    yield* it.work
-    assert.strictEqual(yield* asTimePasses(it.result), "done")
+    yield* app.start
+    assert.include(yield* Effect.scoped(Effect.andThen(app.call(Layer.build(wrongCode)), failureOf(app))), message)
+    yield* app.work
+    assert.strictEqual(yield* asTimePasses(app.result), "done")
   })
 
 law("a caller with suspendedRetrySchedule gets the result before its next retry", function* () {
-  const it = yield* scenario(() => signal("paid"))
+  const app = yield* scenario(() => signal("paid"))
   const hourly = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.spaced("1 hour") })
   const fewRetries = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
-  yield* Effect.all([it.work, it.start, it.reaches("suspended")])
-  const caller = yield* Effect.forkChild(it.call(hourly.execute({ key: "a" })))
-  assert.include(yield* defectOf(it.call(fewRetries.execute({ key: "a" }))), "suspendedRetrySchedule")
-  yield* it.send("paid")
+  yield* Effect.all([app.work, app.start, app.reaches("suspended")])
+  const caller = yield* Effect.forkChild(app.call(hourly.execute({ key: "a" })))
+  assert.include(yield* defectOf(app.call(fewRetries.execute({ key: "a" }))), "suspendedRetrySchedule")
+  yield* app.send("paid")
   assert.strictEqual(yield* Fiber.join(caller), "paid")
 })
 
 law("a caller that has missed both the result and its expiry fails instead of hanging", function* () {
-  const it = yield* scenario(() => Effect.void)
+  const app = yield* scenario(() => Effect.void)
   const { waiters } = (yield* Store).engine
-  const caller = yield* Effect.forkChild(defectOf(it.result))
+  const caller = yield* Effect.forkChild(defectOf(app.result))
   yield* waitUntil(
     "the caller waits",
     Effect.sync(() => waiters.size > 0)
   )
-  yield* executions.journal.remove(["Law", it.id, "start", ""])
+  yield* executions.journal.remove(["Law", app.id, "start", ""])
   // As after a gap in the stream of changes.
   waiters.wakeAll()
   assert.include(yield* Fiber.join(caller), "its result has expired")

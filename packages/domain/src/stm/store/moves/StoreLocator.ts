@@ -54,7 +54,7 @@ export class Location {
    * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next
    * location, so all reads in the epoch of this version are current.
    */
-  readableAt: Version = -1
+  confirmedAt: Version = -1
   /** The condition that the fence has not changed since it was last seen to allow writes. */
   check: ReadCheck = { key: Cells.fence, version: 0 }
   /** The last loss of commits that the backend has reported. */
@@ -70,12 +70,12 @@ export class Location {
    * Returns a loss of commits that is new since the last poll: one that the backend has noticed, or a restore that has
    * replaced the data. `lastImport` is the store's record of the last move or restore into this location.
    */
-  takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
+  takeLostCommits(lastImport: Origin | undefined, version: Version): LostCommits | undefined {
     const { loss } = locationOf(this.backend)
     if (loss !== this.loss) return (this.loss = loss)
-    if (filled?.hasReplaced !== true || this.readableAt < 0) return undefined
-    const isSince = epochOf(this.readableAt) < filled.epoch && filled.epoch <= epochOf(version)
-    return isSince ? { kind: "wentBack" } : undefined
+    if (lastImport?.hasReplaced !== true || this.confirmedAt < 0) return undefined
+    const isNewImport = epochOf(this.confirmedAt) < lastImport.epoch && lastImport.epoch <= epochOf(version)
+    return isNewImport ? { kind: "wentBack" } : undefined
   }
 
   get firstEpoch(): number {
@@ -88,7 +88,7 @@ export class Location {
    * since.
    */
   isReadable(version: Version): boolean {
-    return epochOf(version) === epochOf(this.readableAt)
+    return epochOf(version) === epochOf(this.confirmedAt)
   }
 }
 
@@ -96,7 +96,7 @@ export class Location {
  * What a poll of the fence has found. `open`: reads and writes may continue. `fenced`: only reads may. `closed`: the
  * same, and no mover will lift the fence. `moved`: the mover has not opened the next location yet.
  */
-type Found = "open" | "fenced" | "closed" | "moved"
+type PollResult = "open" | "fenced" | "closed" | "moved"
 
 /**
  * Makes the error for a process that can't open the target. Until the store has been handed over, calls still succeed,
@@ -111,7 +111,7 @@ const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
     { code: "Moved" }
   )
 
-const moverIsGone = (): StoreError =>
+const moveTimedOutError = (): StoreError =>
   unavailable(
     `The store is being moved, and the mover has not handed it over in ${maxWaitMillis} ms. Nothing was read or written. ` +
       "If `weft move` was stopped, run it again, or cancel the move"
@@ -123,24 +123,24 @@ export const howToOpen = "To open it again, run `weft move --cancel` with only i
  * The error for a write to a store that is closed for writes. It is retryable, so that a browser client keeps its edits
  * until a server of the new partitions responds.
  */
-const isClosed = (): StoreError =>
+const writesClosedError = (): StoreError =>
   unavailable(
     "The store is closed for writes, because `copyFrom` is copying it into partitions, or has done so. Nothing was written. " +
       `Use the new partitions. ${howToOpen}`,
     { code: "Moved" }
   )
 
-export class Whereabouts {
+export class StoreLocator {
   location: Location
   /**
    * Set while the store is not at the URL that this process was configured with. `mover` has taken it away from
    * that URL, and `name` is where it is now.
    */
-  away: { readonly mover: string; readonly name: string } | undefined
+  redirect: { readonly mover: string; readonly name: string } | undefined
   private readonly scope: Scope.Scope
   private readonly context: Context.Context<never>
   private readonly onMove: () => void
-  private looking: Fiber.Fiber<Found, StoreError> | undefined
+  private polling: Fiber.Fiber<PollResult, StoreError> | undefined
   /** The target of the last move that this process knows of, until the process switches to it. */
   private target:
     | { readonly mover: string; readonly backend: Backend["Service"]; readonly scope: Scope.Closeable }
@@ -155,19 +155,19 @@ export class Whereabouts {
   }
 
   /** Reads the fence until `isDone`. Fails if the process can't follow, if the store is closed, or after `maxWaitMillis`. */
-  lookUntil(isDone: (found: Found) => boolean): Effect.Effect<void, StoreError> {
+  pollUntil(isDone: (found: PollResult) => boolean): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const clock = Context.get(this.context, Clock.Clock)
       const endMillis = monotonicMillis(clock) + maxWaitMillis
       // The first poll may have begun before the caller got its reply, so the second follows immediately.
-      for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
-        const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
+      for (let polls = 0; polls < 2 || monotonicMillis(clock) < endMillis; polls++) {
+        const exit = yield* Fiber.await(this.sharedPoll(polls < 2 ? 0 : pollMillis))
         if (Exit.hasInterrupts(exit)) return yield* closedError()
         const found = yield* exit
         if (isDone(found)) return
-        if (found === "closed" && looks > 0) return yield* isClosed()
+        if (found === "closed" && polls > 0) return yield* writesClosedError()
       }
-      return yield* moverIsGone()
+      return yield* moveTimedOutError()
     })
   }
 
@@ -175,13 +175,13 @@ export class Whereabouts {
    * Starts a poll, or returns the running one (single-flight). A poll has a fiber of its own. Otherwise, if its callers
    * had short time limits, it would never finish opening the target.
    */
-  private sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
-    if (this.looking !== undefined && this.looking.pollUnsafe() === undefined) return this.looking
-    const look = delayMillis === 0 ? this.look : Effect.delay(this.look, delayMillis)
-    return (this.looking = Fiber.runIn(Effect.runForkWith(this.context)(look), this.scope))
+  private sharedPoll(delayMillis: number): Fiber.Fiber<PollResult, StoreError> {
+    if (this.polling !== undefined && this.polling.pollUnsafe() === undefined) return this.polling
+    const poll = delayMillis === 0 ? this.poll : Effect.delay(this.poll, delayMillis)
+    return (this.polling = Fiber.runIn(Effect.runForkWith(this.context)(poll), this.scope))
   }
 
-  private readonly look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
+  private readonly poll: Effect.Effect<PollResult, StoreError> = Effect.gen({ self: this }, function* () {
     const { location } = this
     const { cells, version } = yield* location.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
     const [cell, origin] = cells
@@ -189,28 +189,28 @@ export class Whereabouts {
     if (fence?.state === "moved") return yield* this.follow(fence)
     const loss = location.takeLostCommits(originOf(origin), version)
     if (loss !== undefined) yield* reportLostCommits(location.backend, loss, version)
-    location.readableAt = version
+    location.confirmedAt = version
     if (fence?.state === "fenced" || fence?.state === "closed") return fence.state
     if (fence?.state === "copying" && cell!.version !== location.check.version)
-      yield* this.respondToRollCall(fence, cell!.version, version)
+      yield* this.reportReadiness(fence, cell!.version, version)
     location.check = { key: Cells.fence, version: cell?.version ?? 0 }
     return "open"
   })
 
   /** Switches to the next location, if the mover has opened it. The store may have left that one, too. */
-  private follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
+  private follow(fence: Cells.Fence): Effect.Effect<PollResult, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const { arrival, backend } = yield* this.reach(fence)
+      const { arrival, backend } = yield* this.connectToTarget(fence)
       if (arrival === undefined) return "moved"
       this.target = undefined
       this.location = new Location(backend, { location: this.location, mover: fence.mover, arrivedAt: arrival.version })
-      const { mover } = this.away ?? fence
+      const { mover } = this.redirect ?? fence
       // A move back names the mover whose move it `undoes`. If that is the mover that took the store from this
       // process's URL, the store is at that URL again.
-      this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
+      this.redirect = fence.undoes === mover ? undefined : { mover, name: fence.name }
       this.onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
-      return yield* this.look
+      return yield* this.poll
     })
   }
 
@@ -219,7 +219,7 @@ export class Whereabouts {
    * that it is the target, by a cell that the same mover has written: its completion marker (`arrivalKey`) once the
    * move is complete, or its restore marker before that.
    */
-  private reach(fence: Cells.Fence) {
+  private connectToTarget(fence: Cells.Fence) {
     return Effect.gen({ self: this }, function* () {
       if (this.target?.mover !== fence.mover) yield* Effect.andThen(this.closeTarget, this.openTarget(fence))
       const { backend } = this.target!
@@ -256,24 +256,23 @@ export class Whereabouts {
    * the move, and withdraws it when this process has opened the target. The veto is written before the next commit of
    * this process. So once the mover has seen a heartbeat, it knows that the process has responded.
    */
-  private respondToRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
+  private reportReadiness(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { location } = this
       const writer = yield* DirectWriter.make(location.backend)
       const key = Cells.objectionKey(writer.client)
       const process = (yield* Owner) ?? writer.client
-      const write = (only: Write) =>
-        writer.commit({ base, reads: [{ key: Cells.fence, version: fenceVersion }], writes: [only] })
-      const object = (hasFailed: boolean) => write({ _tag: "Set", key, value: jsonValue({ process, hasFailed }) })
+      const write = (change: Write) =>
+        writer.commit({ base, reads: [{ key: Cells.fence, version: fenceVersion }], writes: [change] })
+      const veto = (hasFailed: boolean) => write({ _tag: "Set", key, value: jsonValue({ process, hasFailed }) })
       // A process that may only read can't write a veto, and must still continue.
-      yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
+      yield* Effect.catch(veto(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
       const untilReached = Effect.gen({ self: this }, function* () {
         for (let tries = 1; this.location === location && location.check.version <= fenceVersion; tries++) {
-          const reached = yield* Effect.result(this.reach(fence))
+          const reached = yield* Effect.result(this.connectToTarget(fence))
           if (reached._tag === "Success") return
           // The first failure may be a short outage, so only the second is reported.
-          if (tries === 2)
-            yield* Effect.andThen(Effect.logWarning(reached.failure.message), Effect.ignore(object(true)))
+          if (tries === 2) yield* Effect.andThen(Effect.logWarning(reached.failure.message), Effect.ignore(veto(true)))
           yield* inBackground(Effect.sleep(reopenMillis))
         }
       })

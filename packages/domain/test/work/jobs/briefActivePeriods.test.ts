@@ -30,7 +30,7 @@ import {
   untilIdle,
   value,
   warmUp
-} from "./restingWorld.ts"
+} from "./workerWorld.ts"
 
 const aSecond = Effect.sleep(second)
 
@@ -39,7 +39,7 @@ const startIn = <E>(process: Process, worker: Effect.Effect<unknown, E, Store>) 
   Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
 
 describe("the commits of a job, with its add", () => {
-  const rhythms = [1, 2, 3, 12, 60, 3_600]
+  const intervals = [1, 2, 3, 12, 60, 3_600]
   /**
    * Commits per job. `awake` is for the first two intervals, at which workers stay active. `brief` is for all others.
    */
@@ -56,11 +56,11 @@ describe("the commits of a job, with its add", () => {
     { name: "a rate limit", options: { rateLimit: { max: 9, per: second } }, awake: [5.4, 5.8], brief: 4 }
   ]
   for (const { awake, brief, concurrency, delay, name, options, workers = 1 } of rows)
-    test(`with ${name}, at pauses of ${rhythms.join(", ")} s`, function* ({ callsIn, run, start }) {
+    test(`with ${name}, at pauses of ${intervals.join(", ")} s`, function* ({ callsIn, run, start }) {
       const jobs = DJobs.make("mails", { value, ...options })
       let [added, runs] = [0, 0]
       yield* Effect.replicateEffect(start(jobs.worker(() => Effect.sync(() => void runs++), { concurrency })), workers)
-      for (const seconds of rhythms) {
+      for (const seconds of intervals) {
         const one = Effect.suspend(() =>
           Effect.andThen(run(jobs.add(`${added++}`, { delay })), Effect.sleep(seconds * second))
         )
@@ -144,7 +144,7 @@ describe("a brief active period", () => {
 })
 
 /** Injects a fault into one of the next commits of a process. The returned function says whether it has happened. */
-const hitCommit = ({ state }: Process, number: number, fault: (commit: Commit) => Commit) => {
+const injectFault = ({ state }: Process, number: number, fault: (commit: Commit) => Commit) => {
   let commits = 0
   state.aroundCommit = (commit) => Effect.suspend(() => (++commits === number ? fault(commit) : commit))
   return () => commits >= number
@@ -161,7 +161,7 @@ test("takes that fail in an outage neither pile up nor hold up other callers", f
   const queues = ["a", "b", "c", "d"].map((name) => DJobs.make(name, { value }))
   const process = yield* open
   for (const jobs of queues) yield* Effect.tap(Effect.forkScoped(process.run(jobs.worker(note))), aSecond)
-  hitCommit(
+  injectFault(
     process,
     1,
     meanwhile(2, () => (process.state.isRefused = true))
@@ -182,7 +182,7 @@ describe("the take that opens a session", () => {
     const process = yield* open
     const worker = yield* startIn(process, mails.worker(note))
     const interrupt = meanwhile(2, () => worker.interruptUnsafe())
-    hitCommit(process, 1, interrupt)
+    injectFault(process, 1, interrupt)
     yield* Effect.andThen(run(mails.add("a")), aSecond)
     expect([(yield* run(mails.counts)).waiting, yield* sessionCells]).toEqual([1, 0])
   })
@@ -228,7 +228,7 @@ describe("the completion that closes a session", () => {
     const process = yield* open
     yield* startIn(process, mails.worker(note))
     const isSent = Latch.makeUnsafe()
-    hitCommit(process, 2, (commit) => Effect.andThen(isSent.open, commit))
+    injectFault(process, 2, (commit) => Effect.andThen(isSent.open, commit))
     const session = yield* Effect.andThen(run(mails.add("a")), isSent.whenOpen(getSession(process)))
     expect(yield* Effect.delay(run(exists(session)), second)).toBe(true)
   })
@@ -237,7 +237,7 @@ describe("the completion that closes a session", () => {
     const process = yield* open
     const worker = yield* startIn(process, mails.worker(note, { grace: 0 }))
     const [isSent, arrives] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
-    hitCommit(process, 2, (commit) => Effect.tap(commit, Effect.andThen(isSent.open, arrives.await)))
+    injectFault(process, 2, (commit) => Effect.tap(commit, Effect.andThen(isSent.open, arrives.await)))
     yield* Effect.all([run(mails.add("a")), isSent.await])
     worker.interruptUnsafe()
     const getting = yield* Effect.forkScoped(getSession(process))
@@ -310,7 +310,7 @@ for (const [number, edge] of [
         const worker = mails.worker(() => Effect.map(Clock.currentTimeMillis, (now) => void starts.push(now)))
         const process = yield* open
         const fiber = yield* Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
-        const hasHit = hitCommit(process, number, fault(process, fiber))
+        const hasHit = injectFault(process, number, fault(process, fiber))
         const since = yield* Clock.currentTimeMillis
         yield* Effect.all([run(mails.add("a")), aSecond, start(worker), untilIdle])
         const isCompletionLost = number === 2 && name === "dies on its way"
@@ -342,7 +342,7 @@ describe("a workflow that spans two brief active periods runs each step once", (
       for (let isKilled = true; isKilled;) {
         const process = yield* open
         const first = yield* Effect.tap(Effect.forkScoped(process.run(work)), aSecond)
-        const hasHit = hitCommit(process, ++orders, killAfter(millis, process))
+        const hasHit = injectFault(process, ++orders, killAfter(millis, process))
         yield* run(Effect.provide(Order.execute({ id: `${orders}` }, { discard: true }), WeftWorkflow.layer()))
         yield* Effect.sleep(3 * minute)
         isKilled = hasHit()

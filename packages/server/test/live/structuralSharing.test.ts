@@ -2,7 +2,7 @@
 import { DateTime, Option, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
-import { withUnchangedParts } from "../../src/client/live/unchanged.ts"
+import { withUnchangedParts } from "../../src/client/live/structuralSharing.ts"
 
 class Task extends Schema.Class<Task>("Task")({
   id: Schema.Int,

@@ -11,7 +11,7 @@ import type { ChangesRequest } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { changesWithRareProgress } from "../../src/serve/store/rareProgress.ts"
+import { changesWithRareProgress } from "../../src/serve/store/throttleProgress.ts"
 import { serve } from "../support/served.ts"
 
 const set = (store: Backend["Service"], key: string) =>

@@ -15,61 +15,61 @@ import { all, aWhile, type Code, fails, law } from "./laws.ts"
 
 const approval = DurableDeferred.make("approval")
 
-const refusedAfter = (self: Code) => all(self, Effect.fail("no"))
+const thenFail = (self: Code) => all(self, Effect.fail("no"))
 
 for (const [what, bodyOf] of Object.entries({
-  step: (call: Code) => step("charge", refusedAfter(call)),
+  step: (call: Code) => step("charge", thenFail(call)),
   compensation: (call: Code) =>
     all(
-      Workflow.withCompensation(Effect.void, () => Effect.orDie(step("refund", refusedAfter(call)))),
+      Workflow.withCompensation(Effect.void, () => Effect.orDie(step("refund", thenFail(call)))),
       fails
     )
 }))
   law(`a worker that stops while it stores the failure of a ${what} does not resume it`, function* ({ log, note }) {
-    const it = yield* scenario(() => bodyOf(note("call")), { halts: what === "step" })
-    const halt = ["Law", it.id, "halt", ""] as const
+    const app = yield* scenario(() => bodyOf(note("call")), { halts: what === "step" })
+    const halt = ["Law", app.id, "halt", ""] as const
     // The replies to this worker are slow. So it stops between the commit of the halt and the death of the job.
     const { backend } = (yield* Store).engine
     const commit: typeof backend.commit = (requests) => Effect.tap(backend.commit(requests), Effect.sleep(500))
     const slow = yield* openProcess({ ...backend, commit })
-    const { stop } = yield* slow.run(Scope.provide(it.work, yield* Effect.scope))
-    yield* all(it.start, Tx.transact(Effect.flatMap(executions.journal.has(halt), Tx.check)), stop)
-    assert.notStrictEqual(yield* it.state, "failed")
-    yield* all(it.work, aWhile)
-    assert.deepStrictEqual([yield* it.state, log], ["failed", ["call"]])
+    const { stop } = yield* slow.run(Scope.provide(app.work, yield* Effect.scope))
+    yield* all(app.start, Tx.transact(Effect.flatMap(executions.journal.has(halt), Tx.check)), stop)
+    assert.notStrictEqual(yield* app.state, "failed")
+    yield* all(app.work, aWhile)
+    assert.deepStrictEqual([yield* app.state, log], ["failed", ["call"]])
     // A retry of the job does not count as a resume.
-    yield* all(executions.queue("Law").retry(it.id), aWhile)
-    assert.deepStrictEqual([yield* it.state, log], ["failed", ["call"]])
-    yield* all(it.resume, aWhile, inspect.resumeFailed(inspect.of(executions, "Law")), aWhile)
+    yield* all(executions.queue("Law").retry(app.id), aWhile)
+    assert.deepStrictEqual([yield* app.state, log], ["failed", ["call"]])
+    yield* all(app.resume, aWhile, inspect.resumeFailed(inspect.of(executions, "Law")), aWhile)
     assert.lengthOf(log, 3)
   })
 
 law("a replay does not interrupt a new execution with the key of an old one", function* () {
   const other = yield* scenario(() => signal("go"), { workflow: "Other" })
   const stops = other.workflow.interrupt(other.id)
-  const it = yield* scenario(() => all(race(stops), stops, signal("first"), signal("second"), stops))
-  yield* all(other.work, other.start, it.work, it.start, Effect.exit(other.result))
-  yield* all(other.call(WeftWorkflow.remove(other.workflow, other.id)), other.start, it.send("first"), aWhile)
+  const app = yield* scenario(() => all(race(stops), stops, signal("first"), signal("second"), stops))
+  yield* all(other.work, other.start, app.work, app.start, Effect.exit(other.result))
+  yield* all(other.call(WeftWorkflow.remove(other.workflow, other.id)), other.start, app.send("first"), aWhile)
   assert.strictEqual(yield* other.state, "suspended")
-  yield* all(it.send("second"), aWhile)
+  yield* all(app.send("second"), aWhile)
   assert.strictEqual(yield* other.state, "ended")
 })
 
 law("a replay of an interrupt does not repeat a failed compensation", function* ({ log, note }) {
-  const refund = () => Effect.orDie(step("refund", refusedAfter(note("refund"))))
+  const refund = () => Effect.orDie(step("refund", thenFail(note("refund"))))
   const other = yield* scenario(() => all(Workflow.withCompensation(Effect.void, refund), signal("go")), {
     workflow: "Other"
   })
-  const it = yield* scenario(() => all(other.workflow.interrupt(other.id), sleep("a", 9_000), sleep("b", 9_000)))
-  yield* all(other.work, other.start, aWhile, it.work, it.result, aWhile)
+  const app = yield* scenario(() => all(other.workflow.interrupt(other.id), sleep("a", 9_000), sleep("b", 9_000)))
+  yield* all(other.work, other.start, aWhile, app.work, app.result, aWhile)
   assert.deepStrictEqual([yield* other.state, log], ["failed", ["refund"]])
 })
 
 law("a replay does not signal a new execution with the key of an old one", function* ({ does, log }) {
   const other = yield* scenario(() => all(DurableDeferred.await(approval), does("pay")), { workflow: "Other" })
   const token = DurableDeferred.tokenFromExecutionId(approval, { workflow: other.workflow, executionId: other.id })
-  const it = yield* scenario(() => all(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go")))
-  yield* all(other.work, other.start, it.work, it.start, other.result)
-  yield* all(other.call(WeftWorkflow.remove(other.workflow, other.id)), other.start, it.send("go"), aWhile)
+  const app = yield* scenario(() => all(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go")))
+  yield* all(other.work, other.start, app.work, app.start, other.result)
+  yield* all(other.call(WeftWorkflow.remove(other.workflow, other.id)), other.start, app.send("go"), aWhile)
   assert.deepStrictEqual(log, ["pay"])
 })

@@ -20,7 +20,7 @@ const many = (length: number, options: DJobs.AddOptions) =>
   jobs.addMany(Array.from({ length }, () => ({ value: "one of many", ...options })))
 
 /** Starts a worker whose handlers fail for the values that `fails` selects. Returns the values that it has received. */
-const work = (fails = (_value: string, _run: DJobs.Run) => false, millis = 0) => {
+const startWorker = (fails = (_value: string, _run: DJobs.Run) => false, millis = 0) => {
   const log: Array<string> = []
   const handler = (value: string, run: DJobs.Run) => {
     log.push(value)
@@ -46,7 +46,7 @@ for (const owner of ["queue", "group"]) {
     yield* many(20, { group, startWithin: "1 second" })
     yield* Effect.sleep("2 seconds")
     for (const value of "abc") yield* jobs.add(value, { group, startWithin: "1 minute" })
-    const log = yield* work()
+    const log = yield* startWorker()
     yield* Effect.sleep("2 seconds")
     expect([log, (yield* jobs.counts).dead]).toEqual([["a", "b"], 20])
   })
@@ -54,7 +54,7 @@ for (const owner of ["queue", "group"]) {
 
 simulate("a debounced job past its `maxWait` is not starved while its group is rate-limited", function* () {
   const group = { key: "g", rateLimit: { max: 1, per: "3 seconds" } } as const
-  const log = yield* work()
+  const log = yield* startWorker()
   for (let second = 0; second < 15; second++) {
     yield* jobs.add("debounced", { id: "d", group, onDuplicate: "debounce", delay: "2 seconds", maxWait: "2 seconds" })
     if (second % 2 === 0) yield* jobs.add("other", { group })
@@ -67,18 +67,18 @@ simulate("`startWithin` counts from now if a debounced add replaces an overdue j
   const options = { id: "d", onDuplicate: "debounce", delay: 1_000, maxWait: 2_000 } as const
   yield* jobs.add("old", options)
   yield* Effect.delay(jobs.add("new", { ...options, startWithin: 5_000 }), "1 minute")
-  const log = yield* work()
+  const log = yield* startWorker()
   yield* Effect.sleep("1 second")
   expect(log).toEqual(["new"])
 })
 
 simulate("an old job of a schedule that is retried does not hold up the schedule", function* () {
   yield* jobs.repeat("report", "10 seconds", "")
-  let isMended = false
+  let isFixed = false
   let first: string | undefined
-  yield* work((_, { id }) => id === (first ??= id) || !isMended)
+  yield* startWorker((_, { id }) => id === (first ??= id) || !isFixed)
   yield* Effect.sleep("25 seconds")
-  isMended = true
+  isFixed = true
   expect(yield* jobs.retry(first!)).toBe(true)
   yield* Effect.sleep("1 minute")
   expect((yield* jobs.counts).completed).toBeGreaterThanOrEqual(6)
@@ -92,13 +92,13 @@ simulate("`removeAll` skips the jobs of a held group that its own removals unblo
 
 simulate("`cancelAll` skips the blocked jobs of a group that workers start meanwhile", function* () {
   yield* many(10, { group: "g" })
-  yield* work(undefined, 60_000)
+  yield* startWorker(undefined, 60_000)
   yield* Effect.sleep(500)
   expect(yield* jobs.cancelAll({ state: ["waiting", "active"] }, { onProgress: () => Effect.sleep(200) })).toBe(1)
 })
 
 simulate("`cancelAll` finds the delayed jobs that become due while it runs", function* () {
-  yield* Effect.all([jobs.pause, many(10, { delay: "1 second" }), work()])
+  yield* Effect.all([jobs.pause, many(10, { delay: "1 second" }), startWorker()])
   const onProgress = () => Effect.sleep("2 seconds")
   expect(yield* jobs.cancelAll({ state: ["waiting", "delayed"] }, { onProgress })).toBe(10)
 })

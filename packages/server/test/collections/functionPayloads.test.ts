@@ -158,7 +158,8 @@ it("a declaration throws if its payload is neither fields, a struct nor a class"
       expect(() => make("f", { payload })).toThrow('The payload of "f" must be')
 })
 
-const located = /at inner \(definition\) \(.*likeRpcs\.test\.ts.*at (write|read) \(definition\) \(.*likeRpcs\.test\.ts/s
+const located =
+  /at inner \(definition\) \(.*functionPayloads\.test\.ts.*at (write|read) \(definition\) \(.*functionPayloads\.test\.ts/s
 
 it.each([false, true])("logs the frames of a failure. The caller may see defects: %s", (seesDefects) =>
   run(
@@ -177,12 +178,12 @@ it.each([false, true])("logs the frames of a failure. The caller may see defects
             expect(log.splice(0).join("\n"), kind).toMatch(located)
             // Clients share the run of a live query, so none gets its defect.
             if (seesDefects && call !== live && kind !== "hidden") expect(stack).toMatch(located)
-            else expect(stack).not.toMatch(/likeRpcs|inner/)
+            else expect(stack).not.toMatch(/functionPayloads|inner/)
           }
         }
         const id = yield* api.jobs.add(1)
         yield* Effect.exit(api.jobs.process(() => Effect.die(new Error("bug"))))
-        expect(JSON.stringify(yield* remote.jobs.failures(id)).includes("likeRpcs")).toBe(seesDefects)
+        expect(JSON.stringify(yield* remote.jobs.failures(id)).includes("functionPayloads")).toBe(seesDefects)
       }).pipe(Effect.provideContext(services))
     })
   )
