@@ -38,9 +38,9 @@ describe("no take starves", () => {
   const longest = async (name: string, load: Load) =>
     Math.max(...(await measure(ways["without a cache"]!, table[name]!, load, seed)))
 
-  it(`during offers to a queue that is nearly empty (WEFT_SEED=${seed})`, async () =>
+  it(`while items are offered to a nearly empty queue (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.offer to takers", { processes: 1, callsPerRoundTrip: 2, calls: 800 })).toBeLessThan(30))
 
-  it(`during two-phase takes of its own process (WEFT_SEED=${seed})`, async () =>
+  it(`while its own process runs two-phase takes (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.poll", { processes: 3, callsPerRoundTrip: 8, calls: 800 })).toBeLessThan(60))
 })

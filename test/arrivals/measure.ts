@@ -8,7 +8,7 @@ import { type Handles, handles, type Row } from "./table.ts"
 
 export interface Load {
   readonly processes: number
-  /** Of all processes together. */
+  /** The total for all processes. */
   readonly callsPerRoundTrip: number
   readonly calls: number
 }

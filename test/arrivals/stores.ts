@@ -1,4 +1,6 @@
-/** The ways by which processes reach a store in simulated time. Each has other batching on its way. */
+/**
+ * The kinds of connection (`Way`) by which processes reach a store in simulated time. Each batches calls differently.
+ */
 import { Context, Effect, Layer, Redacted, type Scope } from "effect"
 import type { Protocol } from "effect/rpc/RpcClient"
 import { makeCluster } from "@weft/backends/test/raftCluster"
@@ -30,7 +32,7 @@ export interface Way {
   readonly roundTripMillis: number
   /** The process has no store, only the handles of a typed client. */
   readonly isTyped?: true
-  /** Only these rows run, except at full size. Default: all. */
+  /** Only these rows of `table.ts` run, except with `WEFT_SCALE=full`. Default: all. */
   readonly rows?: ReadonlyArray<string>
   /** Makes a store. The result opens a process. */
   readonly start: (sim: Sim, random: Prng) => Opening<Opening<Process>>
@@ -73,7 +75,7 @@ const onRaft: Way["start"] = Effect.fnUntraced(function* (sim) {
   let opened = 0
   return Effect.suspend(() => {
     const node = Context.get(nodes[opened++ % nodes.length]!, Backend)
-    // The clock of a cluster is the real one of its leader.
+    // A cluster uses the real clock of its leader.
     return FarStore.openProcess({ ...node, capabilities: { ...node.capabilities, reach: "network", clock: undefined } })
   })
 })

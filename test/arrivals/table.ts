@@ -24,14 +24,14 @@ export type Handles = typeof handles
 type Prepare = (handles: Handles, numbers: ReadonlyArray<number>) => Step
 
 export interface Row {
-  /** Runs first. `numbers` are those of all calls. */
+  /** Runs first. `numbers` has the number of each call. */
   readonly prepare?: Prepare
   readonly call: (handles: Handles, n: number) => Step
   /** Runs in other processes than the calls. A call then lasts until a consumer has seen its number. */
   readonly consume?: (handles: Handles, see: (n: number) => Effect.Effect<void>) => Step
   /** A typed client can't make the call. */
   readonly isLocal?: true
-  /** The limit of the p90, if it is not the usual one. */
+  /** The limit of the p90 latency, in round trips. Default: 20. */
   readonly maxRoundTrips?: number
   /** With more processes, the calls conflict, and so can't share commits. */
   readonly maxProcesses?: number

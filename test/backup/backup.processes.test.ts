@@ -78,7 +78,7 @@ onRedis("weft backup and weft restore", ({ address }) => {
     run(
       Effect.gen(function* () {
         const here = yield* directory
-        // Its process dies while it holds locks, a queue item, a tuple and a job.
+        // The process that fills this store dies while it holds locks, a queue item, a tuple and a job.
         spawnSync(process.execPath, [
           ...script("../../packages/server/test/sampleStore.ts"),
           "file",
@@ -119,7 +119,7 @@ onRedis("weft backup and weft restore", ({ address }) => {
           const killed = yield* started([...program, "backup", file, "--store", store])
           while (!fs.readdirSync(here).some((name) => name.startsWith("busy.backup"))) yield* Effect.sleep(1)
           yield* kill(killed)
-          // On a busy machine it may have ended before the signal. Then it must be complete.
+          // On a busy machine, the backup may have ended before the signal. Then its file must be complete.
           if (!fs.existsSync(file)) yield* weft("backup", file, "--store", store)
           yield* kill(writer)
           expect(fs.readdirSync(here).join()).not.toContain(".part")

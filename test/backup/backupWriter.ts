@@ -1,4 +1,7 @@
-/** Moves money between accounts as fast as it can, until it is killed: `node backupWriter.ts STORE`. The sum stays. */
+/**
+ * Moves money between accounts as fast as it can, until it is killed: `node backupWriter.ts STORE`. The sum of all
+ * balances is preserved.
+ */
 import { Effect, Option, Schema } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { DMap, Store, Tx } from "@weft/domain"

@@ -1,4 +1,7 @@
-/** What the guides say of the billing service is true. */
+/**
+ * The guides quote the code of the billing service (`apps/billing`) correctly, and its browser bundle is as small as
+ * they say.
+ */
 import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { gzipSync } from "node:zlib"
@@ -15,7 +18,7 @@ it.each(["first-service.md", "web.md"])("%s quotes the service as it is", (name)
   for (const [, path, code] of quotes) expect(readFileSync(join(app, path!), "utf8")).toContain(code)
 })
 
-it("the page has nothing of the server, and stays below 125 kB without React", async () => {
+it("the browser bundle has no server code, and stays below 125 kB gzipped without React", async () => {
   const { metafile, outputFiles } = await build({
     entryPoints: [join(app, "web", "main.tsx")],
     external: ["react", "react-dom", "scheduler"],

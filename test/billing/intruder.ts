@@ -1,4 +1,4 @@
-/** A script that a customer runs on the page, to get at the invoices of another one. */
+/** A script that a customer runs on the page, to try to access another customer's invoices. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"

@@ -26,7 +26,7 @@ const app = join(root, "apps", "billing")
 const secret = "only for this test, and 32 letters"
 const polling = { timeout: hangMillis, interval: 10 }
 
-/** Ada has the even numbers, and Bob the odd ones. */
+/** Ada owns the invoices with even ids, and Bob those with odd ids. */
 const [ada, bob] = [1, 2]
 const ownerOf = (id: number) => (id % 2 === 0 ? ada : bob)
 /** Invoices from here on may be open. Ada's first four pages have all of them, so their sum is what she owes. */
@@ -166,7 +166,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     }
   }
 
-  /** Waits until the list is the beginning of the stored one, and reaches beyond all open invoices. */
+  /** Waits until the page's list is a prefix of the stored invoices, and extends at least to `throughId`. */
   const agrees = (page: Page, customerId: number, throughId: number) =>
     expect
       .poll(async () => {
@@ -181,7 +181,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
       }, polling)
       .toBe(true)
 
-  it("logs in by a link, and gives a customer nothing of another one, by any call", async () => {
+  it("logs in by a link, and no call reveals another customer's data", async () => {
     const [adas, page] = [await visitor(), await visitor()]
     // Ada's equal queries are running on the server while Bob tries.
     await setCookie(adas, ada, 3600)
@@ -286,7 +286,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     await agrees(bobs, bob, Infinity)
     expect(await adas.getByRole("alert").count()).toBe(0)
 
-    // A query that is slow says so, and may then lag behind the other one.
+    // A slow query marks the page as busy, and may then lag behind the other query.
     const states = (await adasStates()).filter(({ isBusy }) => !isBusy)
     expect(states.length).toBeGreaterThan(commits / 10)
     const stages = new Map<number, number>()

@@ -1,4 +1,7 @@
-/** The billing service and the first half of its guide, each bundled as they say, on every kind of store. */
+/**
+ * Bundles two versions of the billing service by their documented commands: `half` from the code in the first half of
+ * its guide, and `whole` from `apps/billing`. On every kind of store, `whole` must take over the data of `half`.
+ */
 import { execFile, spawn } from "node:child_process"
 import { once } from "node:events"
 import * as fs from "node:fs"
@@ -97,9 +100,9 @@ const upgrade = async (store: string) => {
   await whole.stop()
 }
 
-it("runs on a file", () => upgrade(`file:${inHome("billing.weft")}`))
+it("the service is upgraded on a file store", () => upgrade(`file:${inHome("billing.weft")}`))
 
-it("runs on a server", async () => {
+it("the service is upgraded on a Weft server", async () => {
   const server = await Effect.runPromise(weftServe("memory"))
   onTestFinished(() => void server.process.kill())
   await upgrade(`weft://127.0.0.1:${server.port}`)

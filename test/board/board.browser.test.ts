@@ -107,7 +107,7 @@ const suite = () => {
   })
   afterAll(() => browser?.close())
 
-  /** Ada's tab is of the servers' release, and Bob's of the next one. */
+  /** Ada's tab runs the same release as the servers, and Bob's tab the next release. */
   const start = async () => {
     const site = await startSite()
     return { site, ada: await openTab(browser, site, "ada"), bob: await openTab(browser, site, "bob", 2) }
@@ -129,7 +129,7 @@ const suite = () => {
     await expectAllEdits([ada, bob])
   })
 
-  it("loses no edit in rolling deploys, and a new column leaves old tabs their rows", async () => {
+  it("loses no edit in rolling deploys, and old tabs keep their rows when a task moves to a new column", async () => {
     const { ada, bob, site } = await start()
     const workDuringDeploy = async (release: number, connection: string) => {
       const deployed = site.deploy(release).then(() => true)

@@ -10,7 +10,7 @@ import { freePort, Running, temporaryDirectory, until } from "../../packages/bac
 
 const html = `<!doctype html><link rel="icon" href="data:,"><main></main><script type="module" src="/main.js"></script>`
 
-/** The location is that of the guide. The rest keeps nginx in one process, and its files in its folder. */
+/** The `location` block comes from the guide. The rest keeps nginx in one process, and its files in its folder. */
 const nginxConfig = (port: number, servers: ReadonlyArray<number>) => `
 daemon off;
 master_process off;

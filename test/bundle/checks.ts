@@ -21,7 +21,7 @@ const formats: Readonly<Record<string, BuildOptions>> = {
 
 const unbundled = (project: Project) => [process.execPath, "--no-warnings", join(project.folder, "program.ts")]
 
-/** Whether a server can start. If not, this says so, or throws in CI. */
+/** Whether a server can start. If not, this prints a notice, or throws in CI. */
 const has = (lacking: string | undefined): boolean => {
   if (lacking !== undefined && process.env["WEFT_REQUIRE_SERVICES"] === "1") throw new Error(lacking)
   if (lacking !== undefined) console.log(`NOT RUN on one store, because ${lacking}`)

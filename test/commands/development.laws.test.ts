@@ -30,7 +30,7 @@ const commandsCreateNothing = (address: () => string) =>
     const refused = { exitCode: 1, errors: expect.stringContaining("does not exist") }
     expect(await weft("list")).toMatchObject(refused)
     expect(await weft("set", "users", "ada", "1", "--create")).toMatchObject({ exitCode: 0 })
-    // If one of them created the store, the next would succeed.
+    // If one of these commands created the store, the next would succeed.
     for (const command of [["backup", file], ["problems"], ["reset", "--yes"], ["list"]])
       expect(await mistyped(...command)).toMatchObject(refused)
     expect(existsSync(file)).toBe(false)

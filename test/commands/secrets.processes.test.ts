@@ -23,7 +23,7 @@ const count = isFullScale ? 1000 : 15
 
 const marks = [..."@@??&&==//::#%,.+;[]\\\"' \n\0é", "%40", "//", "\ud800", "6379"]
 
-/** Each part of it that is worth hiding contains "zq". */
+/** Returns a random secret. Each part that is worth hiding contains "zq", which the tests search for. */
 const secret = (from = marks): string =>
   Array.from(
     { length: prng.between(1, 8) },
@@ -81,7 +81,7 @@ it("the command line does not repeat the password of an address that it did not 
   expect(stderr).not.toContain("zq")
 })
 
-it("a password in an address needs no encoding, unless it could be a setting", async () => {
+it("a password in an address needs no percent-encoding, unless it looks like a query parameter", async () => {
   const plain = marks.filter((mark) => !["=", "%", "%40", "\ud800"].includes(mark))
   for (const password of Array.from({ length: count }, () => secret(plain))) {
     const [url = ""] = nodeUrls(`redis://ada:${password}@host:1/2`) ?? []

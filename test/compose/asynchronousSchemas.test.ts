@@ -35,7 +35,7 @@ const [key, card] = [Schema.Int, { text: "abc" }]
 const inStore = (program: () => Program) =>
   run(Effect.provide(Effect.scoped(Effect.suspend(program)), Store.layerMemory))
 
-/** Serves an API, and runs a client of it. The casts only spare each case the types of its API. */
+/** Serves an API, and runs a client of it. The casts only save each test from writing the types of its API. */
 const asClient = (api: object, use: (remote: any) => Effect.Effect<unknown, unknown, any>, known = api) =>
   Effect.flatMap(Layer.build(StoreServer.layerWith(api as {}, { port: 0 })), (server) =>
     Effect.provide(
@@ -188,7 +188,7 @@ test("a query's list with an asynchronous Schema is streamed in chunks", functio
   expect(yield* Stream.runCollect(chunks)).toEqual([[card]])
 })
 
-test("a call works, and a client tells a wrong payload from a result that it can't read", function* () {
+test("a call with asynchronous Schemas works, and reports an invalid payload or unreadable result", function* () {
   const apiOf = (success: Text) => ({
     echo: ServerFunction.make("echo", {
       payload: { value: Asynchronous },

@@ -47,7 +47,7 @@ export interface Feature {
   readonly kind: "reads" | "writes" | "commitsAlone" | "isRefused"
   readonly before?: Step
   readonly call: Step
-  /** How often the call has taken effect. A call without it changes nothing. */
+  /** Counts how often the call has taken effect. Absent if the call changes nothing. */
   readonly count?: Step<number>
   /** Set if the call takes effect some time after it has returned. */
   readonly isLate?: true
@@ -242,7 +242,7 @@ export const features: ReadonlyArray<Feature> = [
   )
 ]
 
-/** The public modules of `domain`, `tuplespace` and `server` that have no row, by the reason. */
+/** The public modules of `domain`, `tuplespace` and `server` that have no row, grouped by the reason why. */
 export const others: Record<string, string> = {
   "It is a place in places.ts, or the Layer of one.": "StoreServer Tcp Client Worker Workers",
   "It makes a Layer or a backend, which code does not call.": `
@@ -258,7 +258,9 @@ const farClient = Layer.unwrap(
   Effect.map(SocketServer.SocketServer, ({ address }) => Client.layer(far, `weft://${address}`))
 ).pipe(Layer.provide(StoreServer.layerWith(far, { port: 0 })), Layer.provide(Store.layer(MemoryBackend.layer())))
 
-/** All services and workers that the rows need, on the `Store` that it is given, but for the client of "Collections". */
+/**
+ * All services and workers that the rows need, on the `Store` of the context, except for the client of "Collections".
+ */
 export const withoutSockets = Layer.mergeAll(
   Plain.toLayer(({ id }) => countStep(id)),
   Waiting.toLayer(({ id }) => Effect.andThen(DurableDeferred.await(Go), countStep(id))),

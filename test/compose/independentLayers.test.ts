@@ -44,7 +44,10 @@ const visit = visits.addAndGet(1)
 const shop = { visits }
 const remoteVisit = Collections.remote(shop).visits.addAndGet(1)
 
-/** Builds `make(0)` and `make(1)` in one program. `count` returns how often it has run on the one that it is given. */
+/**
+ * Builds `make(0)` and `make(1)` in one program. `count` increments a counter in the instance that it runs on. It runs
+ * twice on the first instance and once on the second, so independent instances give 1, 2, 1.
+ */
 const row =
   <S, E, E2>(make: (at: number) => Layer.Layer<S, E>, count: Effect.Effect<number, E2, NoInfer<S> | Scope.Scope>) =>
   (expected = [1, 2, 1]) =>
@@ -205,7 +208,7 @@ describe("Effect builds a constant Layer once", () => {
     )
   })
 
-  it.live("one service's Layer stays on its first store, unless it is fresh", () => {
+  it.live("a service's Layer that is reused stays on its first store, unless wrapped in Layer.fresh", () => {
     const layer = WeftKeyValueStore.layer()
     const count = KeyValueStore.KeyValueStore.use((it) => Effect.andThen(it.set(`${runs++}`, "x"), it.size))
     return Effect.andThen(row(() => onStore(layer), count)([1, 2, 3]), row(() => onStore(Layer.fresh(layer)), count)())

@@ -1,4 +1,7 @@
-/** A Schema sees the context of its caller, or that of the Layer of its store or client. It never sees an empty one. */
+/**
+ * A Schema's transformations run with the Effect context of their caller, or of the Layer of their store or client, and
+ * never with an empty context. The tests detect which by the value of the reference `Setting`.
+ */
 import { Context, Effect, Layer, Option, Schema, SchemaGetter, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as InprocBackend from "@weft/backends/InprocBackend"
@@ -41,7 +44,9 @@ const indexed = (value: Text) => DMap.indexed("map", { key: int, value, indexes 
 const withDefault = (text: Text) =>
   Schema.Struct({ n: int, text: text.pipe(Schema.withDecodingDefaultKey(Effect.succeed("a"))) })
 
-/** The server and the client have the setting "layer". The casts only spare each case the types of its API. */
+/**
+ * The server and the client have the setting "layer". The casts only save each test from writing the types of its API.
+ */
 const asClient = (api: object, use: (remote: any) => Effect.Effect<unknown, unknown, any>) =>
   Effect.flatMap(Layer.build(Layer.provide(StoreServer.layerWith(api as {}, { port: 0 }), set("layer"))), (server) =>
     Effect.provide(
@@ -118,7 +123,7 @@ const inLayer: Readonly<Record<string, (text: Text) => Program>> = {
   }
 }
 
-it.each(Object.entries(inLayer))("sees only the Layer's context: %s", async (_, use) => {
+it.each(Object.entries(inLayer))("the Schema of %s sees only the Layer's context", async (_, use) => {
   expect(await settingsSeenBy(use)).toEqual(["layer"])
 })
 
@@ -135,7 +140,7 @@ const inCaller: Readonly<Record<string, (text: Text) => Program>> = {
   "a local lock path": (path) => LocalLock.make("tree", { path }).write("a").withLock(Effect.void)
 }
 
-it.each(Object.entries(inCaller))("sees only the caller's context: %s", async (_, use) => {
+it.each(Object.entries(inCaller))("the Schema of %s sees only the caller's context", async (_, use) => {
   expect(await settingsSeenBy(use)).toEqual(["caller"])
 })
 

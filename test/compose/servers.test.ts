@@ -75,7 +75,7 @@ it("two servers of the same kind each use their own store", () =>
           Effect.sync(() => calls.push(call(portOf(Context.get(context, SocketServer.SocketServer)))))
         )
       )
-      // Each is built after the one before, so it finds whatever that one has shared.
+      // The servers are built in sequence, so each would find any state that an earlier server has shared.
       yield* Layer.build(servers.reduce((all, server) => Layer.provide(server, all)))
       expect(yield* Effect.all(calls)).toEqual([1, 1, 1, 1, 1, 1])
     })

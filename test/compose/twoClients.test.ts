@@ -102,7 +102,7 @@ describe("with two APIs whose members have the same names", () => {
       }) as Effect.Effect<void, unknown, Scope.Scope>
   )
 
-  it.live("a run and a held lock keep their connection where another client of the API is provided", () =>
+  it.live("a job's run and a held lock keep their connection where another client of the API is provided", () =>
     Effect.gen(function* () {
       const [first, second] = [yield* serve(billing), yield* serve(billing)]
       const { jobs, locks } = Collections.remote({ jobs: billing.jobs, locks: billing.locks })
@@ -173,7 +173,10 @@ describe("which client gets a write", () => {
   const twin = Api.implement(declared, { settings: settingsOf() })
   Api.implement(declared, billing)
 
-  /** The API of the handle, those of the outer and the inner client, and who has the write or what the error says. */
+  /**
+   * Each row has the API of the handle, the APIs of the outer and the inner client, and which client gets the write or
+   * what the error says.
+   */
   const rows: Record<string, readonly [{ readonly settings: typeof settings }, object | undefined, object, string]> = {
     "its API is the outer one": [billing, billing, shipping, "outer"],
     "its API is the inner one": [billing, shipping, billing, "inner"],

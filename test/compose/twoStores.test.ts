@@ -101,7 +101,7 @@ it.live("a leased item and a leased tuple are settled in their own store", () =>
   })
 )
 
-it.live("a lock checks only its own Store, and its token protects a write through another one", () =>
+it.live("a lost lock fails only writes through its own Store, and its token fences writes through another Store", () =>
   Effect.gen(function* () {
     const backend = memory()
     // `second` has the same data as `own`. `rival` is another process.

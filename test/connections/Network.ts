@@ -1,4 +1,7 @@
-/** Proxies between one process and its servers. They can silence each connection, as a NAT that has forgotten it. */
+/**
+ * Proxies between one process and its servers. They can silence each connection (a `Wire`): drop its bytes without
+ * closing it, like a NAT whose mapping has expired.
+ */
 import { once } from "node:events"
 import * as net from "node:net"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -19,7 +22,7 @@ export interface Wire {
   purpose: (typeof purposes)[number][0] | "calls"
   /** No bytes pass any more, and neither does a close. */
   isSilent: boolean
-  /** Whether the process still has it. */
+  /** Whether the process still keeps the connection open. */
   isOpen: boolean
 }
 
@@ -37,9 +40,12 @@ export class Network {
   ])
   /** The number of next connections that are silent from the start. */
   silentHandshakes = 0
-  /** Of each direction, for all connections together. */
+  /** The bandwidth in each direction, for all connections together. */
   bytesPerSecond = Infinity
-  /** Gets what the process sends, as latin1. What it returns arrives, even if it silences the wire. */
+  /**
+   * Gets what the process sends, as latin1. The text that this hook returns reaches the server, even if the hook
+   * silences the wire.
+   */
   onRequest: (wire: Wire, text: string) => string = (_, text) => text
   onResponse: (wire: Wire, text: string) => void = () => {}
   /** The port of the proxy for each port of a server. */

@@ -90,7 +90,7 @@ const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, 
       assert.deepStrictEqual([first, second], [Option.some("the old value"), Option.some("the old value")])
       assert.notInclude(reader.received, "xxxxx")
       assert.isBelow(reader.received.length, 1e6)
-      // It has arrived as the old value of the last commit, and not also as a new one.
+      // The intermediate value has arrived as the old value of the last commit, and not also as a new value.
       assert.lengthOf(reader.received.match(/a passing value/g)!, 2)
     })
   )
@@ -145,7 +145,7 @@ const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, 
         yield* writer.run(writeForeign(50))
         yield* writer.run(flags.set("shared", `${round}`))
         yield* reader.run(append)
-        // The response to that commit has told the cache of the other key.
+        // The response to that commit has invalidated the other key in the cache.
         assert.strictEqual(reader.cache.cell(encode(["flags", true, "shared"])), "unknown")
         assert.deepStrictEqual(yield* reader.run(flags.get("shared")), Option.some(`${round}`))
       }
@@ -154,7 +154,7 @@ const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, 
     })
   )
 
-  it.live("a live query gets no values of its own collection but those that it reads", () =>
+  it.live("a live query receives only the values that it reads, and no others of the same collection", () =>
     Effect.gen(function* () {
       const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]

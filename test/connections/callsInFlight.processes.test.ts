@@ -96,7 +96,7 @@ const register = (address: Effect.Effect<string, unknown, Scope.Scope>): void =>
   it.live.each([
     ["reads", (key: string) => Effect.asVoid(names.get(key))],
     ["commits", (key: string) => names.set(key, 1)]
-  ] as const)("three %s are sent although none has its response", ([, request]) =>
+  ] as const)("three %s are sent without waiting for each other's responses", ([, request]) =>
     Effect.gen(function* () {
       const { line, run } = yield* openProcess(yield* address)
       yield* run(Effect.andThen(names.set("first", 0), names.get("second")))
@@ -108,7 +108,7 @@ const register = (address: Effect.Effect<string, unknown, Scope.Scope>): void =>
         yield* until(() => line.sent.includes(key))
       }
       assert.isTrue(fibers.every((fiber) => fiber.pollUnsafe() === undefined))
-      // A call that has timed out makes way for the next one, too. But then it is sent again.
+      // A timeout would also let the next call be sent, but then the first call would have been sent twice.
       assert.lengthOf(line.sent.split("held 1"), 2)
       released.resolve()
       yield* Fiber.joinAll(fibers)

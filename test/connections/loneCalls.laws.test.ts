@@ -57,8 +57,8 @@ const costOf = Effect.fnUntraced(function* <E>(writes: Writes, call: Effect.Effe
 })
 
 /**
- * Returns the minimum of 30 calls. The first ones still wait for concurrent calls to batch with, and any may coincide
- * with a ping or a check of its connection.
+ * Returns the minimum cost of 30 calls. The first calls still wait for concurrent calls to batch with, and any call may
+ * coincide with a ping or a check of its connection.
  */
 const leastCostOf = <E>(writes: Writes, call: Effect.Effect<unknown, E>) =>
   Effect.map(Effect.replicateEffect(costOf(writes, call), 30), (costs) => {
@@ -72,8 +72,8 @@ const costsOf = Effect.fnUntraced(function* (writes: Writes, client: Client) {
   return { read: yield* leastCostOf(writes, client.get("b")), commit: yield* leastCostOf(writes, Effect.suspend(add)) }
 })
 
-// A read has the fiber of `Calls.ts`. A commit gets that from the engine, above `Backend`.
-onPostgres("a lone call of PostgreSQL", ({ fresh, url }) => {
+// `Calls.ts` forks a fiber for a read. For a commit, the engine forks that fiber above `Backend`, so it is not counted.
+onPostgres("a lone call to PostgreSQL", ({ fresh, url }) => {
   it.live("is one message, and waits for nothing but its response", () =>
     Effect.gen(function* () {
       assert.deepStrictEqual(yield* costsOf(yield* recordWrites, yield* open(url(), { schema: fresh().schema })), {
@@ -90,7 +90,7 @@ const openServed = Effect.gen(function* () {
 })
 
 // The counts include the server. `effect/rpc` has one fiber on each side.
-it.live("a lone call of a server is one message each way, and neither side waits for anything else", () =>
+it.live("a lone call to a server is one message each way, and neither side waits for anything else", () =>
   Effect.gen(function* () {
     assert.deepStrictEqual(yield* costsOf(yield* recordWrites, yield* openServed), {
       read: { messages: 2, fibers: 3, deferrals: 0 },
@@ -99,7 +99,7 @@ it.live("a lone call of a server is one message each way, and neither side waits
   })
 )
 
-it.live("concurrent calls of a server are written together, except the first after lone calls", () =>
+it.live("concurrent calls to a server share a socket write, except the first one after lone calls", () =>
   Effect.gen(function* () {
     const writes = yield* recordWrites
     const client = yield* openServed

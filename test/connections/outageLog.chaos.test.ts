@@ -19,7 +19,10 @@ const makeLog = () => {
     if (what !== undefined) lines.push(what)
   })
   const has = (what: string) => until(() => lines.includes(what), { pause: Effect.sleep(50) })
-  /** `call` succeeds, so the warning came before any caller saw a failure. */
+  /**
+   * Expects a warning while `call` waits, and a second line after `mend` has ended the outage. `call` must succeed, so
+   * the warning comes before any caller sees a failure.
+   */
   const check = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown>, mend: Effect.Effect<unknown>) {
     const waiting = yield* Effect.forkChild(call)
     yield* has("fail")

@@ -19,19 +19,19 @@ const waitUntil = (what: string, isTrue: () => boolean) =>
 
 const nameOf = ({ purpose, server }: Wire): string => `${purpose} of server ${server}`
 
-/** Waits until the process has the connections that it keeps, and no probe. Returns their names. */
+/** Waits until the process has exactly its permanent connections, and none for a probe. Returns their names. */
 const settled = Effect.fnUntraced(function* (network: Network, purposes: ReadonlyArray<string>) {
   const kept = () => new Map(network.open.map((wire) => [nameOf(wire), wire.purpose]))
   yield* waitUntil("its connections", () => String([...kept().values()].sort()) === String(purposes.toSorted()))
   return [...kept().keys()]
 })
 
-/** Silences the next connection of a name that commits. Its request arrives, and the response is lost. */
+/** Silences the next connection with this name that sends a commit. The request arrives, and the response is lost. */
 const silenceNextCall = (network: Network, name: string) =>
   Effect.callback<ReadonlyArray<Wire>>((resume) => {
     const { onRequest } = network
     network.onRequest = (wire, text) => {
-      // A frame of a WebSocket is masked, so any counts.
+      // WebSocket frames are masked, so any frame counts as a commit.
       const isCommit = text.includes("writes") || /^[\x81\x82]/.test(text)
       if (nameOf(wire) !== name || !isCommit) return text
       network.onRequest = onRequest

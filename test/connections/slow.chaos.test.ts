@@ -78,7 +78,10 @@ const largeName = "a large commit or response keeps its connection on a slow lin
 
 const shortLeaseName = "a short lease makes the checks of a silent connection more frequent"
 
-/** The warning counts checks, and each takes a fortieth of the lease. So on any machine, it names a multiple of that. */
+/**
+ * The time in the warning is a number of checks times their interval, which is a fortieth of the lease. So on any
+ * machine, it is a multiple of 97 ms.
+ */
 const underShortLease = Effect.fnUntraced(function* (server: Server) {
   const opened = yield* Effect.provideService(openThrough(server), Sessions.Lease, 40 * 97)
   for (const wire of opened.wires) wire.isSilent = true

@@ -49,7 +49,7 @@ export interface Target<R> {
   readonly office: Office<R>
   /** The connections that a process keeps. The pool of PostgreSQL counts as one. */
   readonly purposes: ReadonlyArray<Wire["purpose"]>
-  /** Matches the notification of a commit. Set for stores where polling would hide a missing one. */
+  /** Matches the notification of a commit. Set for stores where polling would hide a missing notification. */
   readonly push?: RegExp
 }
 

@@ -43,7 +43,7 @@ const guarded = {
 
 const minified = await bundle()
 
-it("each copy has the guards, whichever has opened the store", async () => {
+it("the guards work in the original and the minified copy, whichever has opened the store", async () => {
   for (const opener of [original, minified])
     for (const user of [original, minified]) expect(await run(user, opener)).toEqual(guarded)
 })
@@ -59,7 +59,7 @@ it("the guard of caches turns itself off and warns, if a lookup looks like an or
     name: "another Cache",
     setup: ({ onLoad }) => onLoad({ filter: /effect.dist.Cache\.js$/ }, () => ({ contents }))
   }
-  // Another version shares no samples with the other tests of this process.
+  // With another version, this copy shares no samples of Effect's fibers with the other tests of this process.
   const copy = await bundle([otherCache], "0.0.0-cache")
   expect(await run(copy, copy)).toEqual({
     ...guarded,
@@ -95,7 +95,7 @@ it("a workflow of another copy runs its compensations", async () => {
   expect(done).toEqual(["charge", "refund"])
 })
 
-it("a compensation of another copy than that of its workflow stops the execution before its step", async () => {
+it("withCompensation from a different copy of Effect suspends the workflow before its step runs", async () => {
   const Order = OwnWorkflow.make("Order", { payload: {}, idempotencyKey: () => "1" })
   let charges = 0
   const charge = Activity.make({ name: "charge", execute: Effect.sync(() => void charges++) })

@@ -25,7 +25,7 @@ const assertRefusal = (error: unknown): void => {
   for (const part of ["99.0.0", weftVersion, "Install one version"]) assert.include(String(error), part)
 }
 
-it("every package has the version that the code knows", () => {
+it("the version in every package.json equals weftVersion", () => {
   const files = globSync("packages/*/package.json", { cwd: root })
   assert.isNotEmpty(files)
   for (const file of files) assert.strictEqual(JSON.parse(readFileSync(`${root}/${file}`, "utf8")).version, weftVersion)
@@ -59,7 +59,7 @@ for (const [where, backend] of Object.entries({
   "in memory": () => MemoryBackend.layer(),
   "on a file": () => FileBackend.layer({ path: newFile() })
 })) {
-  describe(`our store ${where} refuses, of another version,`, () => {
+  describe(`our store ${where} refuses this operation from another version of Weft:`, () => {
     for (const [name, use] of Object.entries(uses)) {
       it.live(name, () => Effect.map(Effect.provide(Effect.flip(use), Store.layer(backend())), assertRefusal))
     }

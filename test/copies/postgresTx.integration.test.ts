@@ -9,7 +9,7 @@ import { loadCopy, second } from "./loadCopy.ts"
 const copy = await loadCopy<typeof PostgresTx>(second, "@weft/backends/PostgresTx")
 
 onPostgres("PostgresTx of a second copy", ({ url }) => {
-  it.live("commits both sides or neither", () => {
+  it.live("commits the SQL and the Weft writes together or not at all", () => {
     const location = locationAt(url())
     return Effect.gen(function* () {
       const { write, written } = yield* makeTable(location)

@@ -1,6 +1,6 @@
 /**
  * One process loads the same version of Weft twice, as bundlers may cause, and can mix the two copies freely. The
- * second one has its own Effect, too.
+ * second copy has its own Effect, too.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
@@ -55,7 +55,7 @@ for (const [where, store] of Object.entries(stores)) {
       assert.strictEqual(yield* copy.DCounter.make("visits").get, 3)
     })
 
-    test("lose no update in transactions with handles of both", function* () {
+    test("lose no update in transactions that mix their handles", function* () {
       yield* ours.set("ada", 0)
       const addOne = Effect.gen(function* () {
         const age = Option.getOrThrow(yield* theirs.get("ada"))
@@ -67,7 +67,7 @@ for (const [where, store] of Object.entries(stores)) {
       assert.deepStrictEqual(yield* ours.values(), [40])
     })
 
-    test("a transaction waits, and takes another branch, at the other copy's retry", function* () {
+    test("Tx.retry of one copy makes a transaction of the other wait, or take the branch of orElse", function* () {
       assert.strictEqual(yield* Tx.transact(Tx.orElse(copy.Tx.retry, () => Effect.succeed("other"))), "other")
       const ada = Effect.flatMap(theirs.has("ada"), (has) => (has ? Effect.void : copy.Tx.retry))
       const waiter = yield* Effect.forkChild(Tx.transact(ada), { startImmediately: true })
@@ -75,26 +75,26 @@ for (const [where, store] of Object.entries(stores)) {
       yield* Fiber.join(waiter)
     })
 
-    test("a live query follows handles of both", function* () {
+    test("a live query follows handles of both copies", function* () {
       const next = yield* Stream.toPull(copy.Tx.live(Effect.all([ours.size, theirs.size])))
       assert.deepStrictEqual(yield* next, [[0, 0]])
       yield* ours.set("ada", 1)
       assert.deepStrictEqual(yield* next, [[1, 1]])
     })
 
-    test("an error of one is an error, not a defect, in a transaction of the other", function* () {
+    test("a StoreError of one copy stays an error, not a defect, in a transaction of the other", function* () {
       const error = yield* Effect.flip(Tx.transact(theirs.set("ada", 0.5)))
       assert.isTrue(StoreError.is(error) && error.reason._tag === "InvalidInput")
       assert.isFalse(StoreError.is({ ...error }))
     })
 
-    test("a stamp of one is a key for the other", function* () {
+    test("a Stamp of one copy works as a key in a map of the other", function* () {
       const notes = DMap.make("notes", { key: Key.StampSchema, value: Schema.String })
       yield* notes.set(new copy.Key.Stamp(7, 1), "seen")
       assert.deepStrictEqual(yield* notes.keys(), [new Key.Stamp(7, 1)])
     })
 
-    test("a worker of one runs the jobs of both, also in one flow", function* () {
+    test("a worker of one copy runs the jobs of both, also as parent and child", function* () {
       const parents = DJobs.make("mails", { value: Schema.Int })
       const others = copy.DJobs.make("mails", { value: CopySchema.Int })
       const child = yield* others.add(1)
@@ -106,7 +106,7 @@ for (const [where, store] of Object.entries(stores)) {
       assert.deepStrictEqual(seen, [1, 2])
     })
 
-    test("a lock of one excludes the other, which knows that it is held already", function* () {
+    test("a lock excludes holders in the other copy, and nesting it there fails with AlreadyHeld", function* () {
       const [first, other] = [Lock.write("/a"), copy.Lock.write("/a")]
       const again = yield* first.withLock(Effect.flip(other.withLock(Effect.void)))
       assert.isTrue(Lock.LockError.is(again) && again.reason._tag === "AlreadyHeld")
@@ -153,7 +153,7 @@ it.effect("jobs that two copies add in one millisecond have different ids", () =
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("layerMemory of both is one store below one provide", () =>
+it.live("Store.layerMemory of both copies is the same store within one Layer build", () =>
   Effect.gen(function* () {
     const stores: Array<unknown> = []
     const user = () => Layer.effectDiscard(Effect.map(Store, (store) => stores.push(store)))
@@ -164,7 +164,7 @@ it.live("layerMemory of both is one store below one provide", () =>
   })
 )
 
-it.live("a local tuple space collects into one of the other copy", () =>
+it.live("a local tuple space collects into a local space of the other copy", () =>
   Effect.gen(function* () {
     const tuple = Schema.Tuple([Schema.Int])
     const from = LocalTupleSpace.make("from", { tuple })
@@ -174,7 +174,7 @@ it.live("a local tuple space collects into one of the other copy", () =>
   })
 )
 
-it.live("Raft knows the local network of the other copy", () =>
+it.live("RaftBackend recognizes a LocalNetwork of the other copy as in-process", () =>
   Effect.gen(function* () {
     const backend = RaftBackend.layer({ id: "a", members: { a: "a" }, transport: new LocalNetwork() })
     const context = yield* Layer.build(copy.Store.layer(backend))
@@ -182,7 +182,7 @@ it.live("Raft knows the local network of the other copy", () =>
   })
 )
 
-it.live("a server offers handles of the other copy, and a connection of that copy carries ours", () => {
+it.live("a server serves handles of both copies, and one client serves the remote handles of both", () => {
   const shop = {
     ages: copy.DMap.make("ages", { key: CopySchema.String, value: CopySchema.Struct({ years: CopySchema.Int }) }),
     news: DTopic.make("news", { value: Schema.String }),

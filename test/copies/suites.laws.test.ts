@@ -1,6 +1,6 @@
 /**
- * Runs the law suites with a store that another copy of Weft has opened. The short form runs a third of each suite on one
- * store, and `WEFT_SCALE=full` all on both.
+ * Runs the law suites with a store that another copy of Weft has opened. By default, a third of each suite runs on one
+ * kind of store. `WEFT_SCALE=full` runs all tests, in memory and on a file.
  */
 import { Effect, Layer } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"

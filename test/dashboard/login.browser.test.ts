@@ -57,7 +57,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
   })
   afterAll(() => browser.close())
 
-  it("opens with the token, even alongside another server, but not for other web sites", async () => {
+  it("logs in with the token, keeps separate logins for two servers, and refuses other origins", async () => {
     const [first, second, other] = await Promise.all([
       serveDashboard("secret"),
       serveDashboard("second"),

@@ -79,7 +79,7 @@ const start = async (collections: ReadonlyArray<typeof customers>) => {
 }
 
 describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map on the dashboard", () => {
-  it("is searched in steps, and listed in any order", { timeout: 900_000 }, async () => {
+  it("can be searched with stops and retries, and sorted by key or index", { timeout: 900_000 }, async () => {
     const { errors, find, keys, open, photograph, press, see, service, tab } = await start([])
     await service.runPromise(customers.setMany(all))
     await open()
@@ -150,7 +150,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     expect(errors).toEqual([])
   })
 
-  it("says which entries a search can't read", { timeout: 900_000 }, async () => {
+  it("lists the entries that a search can't decode", { timeout: 900_000 }, async () => {
     const stricter = customersWith(Schema.String.check(Schema.makeFilter((city) => city !== "Accra")))
     const { find, open, photograph, see, service, tab } = await start([stricter])
     await service.runPromise(customers.setMany(all.slice(0, 10)))

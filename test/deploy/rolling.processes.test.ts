@@ -37,7 +37,7 @@ interface Worker {
   stoppedMillis: number
 }
 
-/** The runs of a task. Each inner list runs in its order. */
+/** The names of the handler runs that a task causes. The runs of each inner list are sequential. */
 const runsOf = ({ n }: Added) => [[`job ${n}`], [`item ${n}`], steps.map((step) => `${step} step ${n}`)]
 
 class Application {
@@ -119,7 +119,7 @@ const scenario = (address: string) =>
       for (const _ of [1, 2]) {
         yield* app.start(release)
         app.kinds = ["old", "new"]
-        // A worker of the new release runs here in both directions, and so does an old one.
+        // At this point a worker of each release is running, in an upgrade as in a rollback.
         yield* Effect.andThen(app.add("new"), app.caughtUp)
         yield* Effect.andThen(app.add(), app.stopOne)
       }

@@ -37,7 +37,10 @@ const section = (heading: string) => sectionOf("ceph.md", heading)
 
 type Administrator = Effect.Success<typeof administrator>
 
-/** Flushes and watches hide their errors, so this checks their effects. */
+/**
+ * Checks that the guide's capabilities allow all that a store does. Flushes and watches hide their errors, so this
+ * checks their effects.
+ */
 const capabilitiesSuffice = Effect.fnUntraced(function* ({ admin, url }: Administrator) {
   const rados = "rados --pool shop --namespace weft/default"
   const shards = Effect.map(admin.run(`${rados} ls | grep -c cells-`), ({ output }) => Number(output))
@@ -111,7 +114,7 @@ const accessIsRevoked = Effect.fnUntraced(function* ({ admin, cluster, follow, u
   )
   const { nonce } = sessions.find((session) => session.entity_name === "client.shop")!.socket_addr
   yield* follow(blocklist!.replaceAll("10.0.0.7", "127.0.0.1").replaceAll("2276130787", String(nonce)))
-  // The OSDs learn of the entry a moment later.
+  // The OSDs learn of the blocklist entry a moment later.
   yield* Effect.flip(Effect.forever(client.set("a", "until then")))
   yield* Effect.flip(client.set("a", "revoked"))
   const other = yield* open(cluster.address.replace(/weft$/, "shop"))
@@ -119,7 +122,7 @@ const accessIsRevoked = Effect.fnUntraced(function* ({ admin, cluster, follow, u
 }, Effect.scoped)
 
 describeUnless(withoutCeph(), "the manual of Ceph", () => {
-  it.live("its commands work, in the order of the page", () =>
+  it.live("the commands of ceph.md work in the order given", () =>
     Effect.gen(function* () {
       const site = yield* administrator
       yield* capabilitiesSuffice(site)

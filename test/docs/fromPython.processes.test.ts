@@ -55,7 +55,7 @@ const rows = readFileSync(join(root, "docs/guide/from-python.md"), "utf8")
   })
   .filter(({ names }) => names.length > 0)
 
-/** What stands for the reader's own values in the tables. */
+/** Placeholder identifiers in the tables, which a test need not use. */
 const placeholders = new Set([
   "a",
   "b",

@@ -16,7 +16,9 @@ const total = DCounter.make("total")
 
 type Files = Readonly<Record<string, string>>
 
-/** Starts three nodes, each with a busy client. `first` has the contents of the file for each setting. */
+/**
+ * Starts three nodes, each with a busy client. `first` maps each setting to the initial contents of its secret file.
+ */
 const cluster = Effect.fnUntraced(function* (first: Files) {
   const at = yield* directory
   const logs: Array<string> = []
@@ -54,7 +56,7 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     yield* until(() => count("loaded new secrets") >= before + some.length)
     yield* continues(nodes.filter((_, i) => some.includes(ids[i]!)))
   })
-  /** Checks that no client has ended with an error, and that each has counted once. */
+  /** Checks that no client has ended with an error, and that each increment was applied exactly once. */
   const stop = Effect.gen(function* () {
     yield* continues(nodes)
     for (const { client } of nodes) client.isStopped = true

@@ -1,6 +1,6 @@
 /**
- * Follows the operations guide's run-books for a restore and a move, while a leader, a job worker and a topic reader
- * run. All of them must recover.
+ * Follows the operations guide's run-books for restoring a backup and for moving a store, while a leader, a job worker
+ * and a topic reader run. All of them must recover.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Redacted, Schedule, Schema, Stream } from "effect"
@@ -89,7 +89,7 @@ const shop = Effect.fnUntraced(function* (url: string) {
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
 describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 }, () => {
-  it.live("restore", () =>
+  it.live("after a restore, all programs recover, and the topic reader learns of the gap", () =>
     Effect.gen(function* () {
       const { follow, local } = yield* site
       yield* follow("Example cluster")
@@ -111,7 +111,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
   )
 
   withRedis("with Redis", () =>
-    it.live("move to another store", () =>
+    it.live("after a move to another store, all programs recover, and no order is lost", () =>
       Effect.gen(function* () {
         const { follow, local } = yield* site
         yield* follow("Example server")

@@ -1,4 +1,4 @@
-/** The guide lists exactly the settings that addresses take, and these reach their stores. */
+/** `settings.md` lists exactly the settings that a store's address (its URL) accepts, and the settings take effect. */
 import { spawnSync } from "node:child_process"
 import { readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -86,7 +86,7 @@ it.each([
   "path=other.weft",
   "pollInterval=1.5ms",
   "pollInterval=soon"
-])("refuses %s", async (query) => {
+])("an address with %s fails with InvalidInput", async (query) => {
   const error = await Effect.runPromise(Effect.flip(open(Backends.layer(`file:${join(directory, "b.weft")}?${query}`))))
   expect(error.reason._tag).toBe("InvalidInput")
 })

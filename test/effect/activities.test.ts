@@ -91,7 +91,7 @@ describe.each([
         Layer.provideMerge(store)
       )
 
-  it.live("that fails writes nothing, and only the successful retry commits", () => {
+  it.live("commits only the writes of its successful retry", () => {
     let tries = 0
     const third = Effect.suspend(() => (++tries < 3 ? Effect.fail("closed") : Effect.succeed(tries)))
     return Effect.gen(function* () {
@@ -102,14 +102,14 @@ describe.each([
   it.live.each([
     ["an error", Effect.fail("closed")],
     ["a defect", Effect.die("closed")]
-  ] as const)("that ends with %s has that as its result, and writes nothing", ([, end]) =>
+  ] as const)("writes nothing if it ends with %s, which becomes its result", ([, end]) =>
     Effect.gen(function* () {
       assert.include(String(yield* Effect.exit(start)), "closed")
       assert.strictEqual(yield* balance.get, 100)
     }).pipe(Effect.provide(cluster(withdrawThen(end))))
   )
 
-  it.live("that fails and suspends its workflow writes nothing", () =>
+  it.live("writes nothing if it fails and suspends its workflow", () =>
     Effect.gen(function* () {
       const id = yield* Suspending.execute({ id: "one" }, { discard: true })
       yield* until(Effect.map(Suspending.poll(id), Option.isSome))
@@ -117,14 +117,14 @@ describe.each([
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Suspending)))
   )
 
-  it.live("that sleeps durably is woken, and its writes commit once", () => {
+  it.live("wakes from a durable sleep, and commits its writes once", () => {
     const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
     return Effect.gen(function* () {
       assert.deepStrictEqual([yield* start, yield* balance.get], [1, 70])
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(sleep, 1)))))
   })
 
-  it.live("that sends a message before it sleeps sends it once", () => {
+  it.live("sends a message only once if it then sleeps durably", () => {
     const deposit = Effect.flatMap(Bank.client, (client) => client("a").Deposit({ result: 0 }, { discard: true }))
     const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
     return Effect.gen(function* () {
@@ -135,14 +135,14 @@ describe.each([
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(Effect.andThen(Effect.orDie(deposit), sleep), 1)))))
   })
 
-  it.live("or a handler whose result can't be encoded writes nothing", () =>
+  it.live("(here an entity's handler) writes nothing if its result can't be encoded", () =>
     Effect.gen(function* () {
       const response = yield* Effect.exit((yield* Bank.client)("a").Deposit({ result: 0.5 }))
       assert.deepStrictEqual([response._tag, yield* balance.get], ["Failure", 100])
     }).pipe(Effect.provide(cluster(Effect.succeed(0))))
   )
 
-  it.live("or a handler that returns a promise writes nothing", () =>
+  it.live("(here an entity's handler) writes nothing if it returns a promise", () =>
     Effect.gen(function* () {
       assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "returned a promise")
       assert.strictEqual(yield* balance.get, 100)
@@ -151,9 +151,9 @@ describe.each([
 
   const withdraw = Effect.orDie(balance.update((cents) => cents - 30))
   const repeats: ReadonlyArray<readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]> = [
-    ["after a write is refused", (interrupt) => Effect.all([withdraw, interrupt]), "would count twice", 100],
+    ["after a write fails, and writes nothing", (interrupt) => Effect.all([withdraw, interrupt]), "would count twice", 100],
     [
-      "after a nested transaction is refused",
+      "after a nested transaction fails, and writes nothing",
       (interrupt) => Effect.all([Effect.orDie(Tx.transact(withdraw)), interrupt]),
       "would count twice",
       100
@@ -166,7 +166,7 @@ describe.each([
       70
     ]
   ]
-  it.live.each(repeats)("that is interrupted %s", ([, body, result, cents]) => {
+  it.live.each(repeats)("that is interrupted and retried %s", ([, body, result, cents]) => {
     let tries = 0
     const activity = Activity.make({
       name: "repeated",
@@ -210,7 +210,7 @@ describe.each([
     })
   })
 
-  it.live("that waits for a change lets its runner shut down, and continues in the next runner", () => {
+  it.live("lets its runner shut down while it waits for a change, and continues in the next runner", () => {
     const runner = () => cluster(withdrawThen(Effect.orDie(approvals.take)))
     return Effect.gen(function* () {
       const begin = Effect.andThen(Transfer.execute({ id: "one" }, { discard: true }), until(isWaiting))

@@ -77,7 +77,7 @@ describe("a cluster on a file", () => {
               name
             )
           }
-          // The same requests again, to other runners: the same responses, and nothing runs.
+          // Resending the requests, now to other runners, returns the same responses and runs no handler.
           assert.deepStrictEqual(yield* sendAll(numbers), replies)
           assert.deepStrictEqual(yield* runs.entries(), times)
           assert.deepStrictEqual(yield* violations.values(), [])

@@ -73,7 +73,7 @@ const holding = (me: string, shard: string) =>
     return Option.filter(yield* locks.get(shard), (holder) => Option.contains(own, holder))
   })
 
-/** Notes that this runner handles a request of the account. No other living runner may do so. */
+/** Records that this runner handles a request of the account. No other live runner may do so at the same time. */
 const enter = (account: string, me: string, shard: string) =>
   Tx.transact(
     Effect.gen(function* () {

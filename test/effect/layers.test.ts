@@ -144,7 +144,7 @@ describe("PersistedQueue", () => {
     }).pipe(Effect.provide(onStore(queues())))
   )
 
-  it.live("a take ends with its handler, even if its element was removed meanwhile", () =>
+  it.live("take returns its handler's result, even if the element was removed meanwhile", () =>
     Effect.gen(function* () {
       const queue = yield* mails
       yield* queue.offer("old news", { id: "a" })
@@ -153,7 +153,7 @@ describe("PersistedQueue", () => {
     }).pipe(Effect.provide(onStore(queues())))
   )
 
-  it.live("a take fails after its handler, if another process has taken its element after a pause", () =>
+  it.live("take fails if its session has expired and another process has taken the element", () =>
     Effect.gen(function* () {
       const [a, b] = yield* stores["memory"]!
       const open = Effect.flatMap(Layer.build(queues()), (context) => Effect.provideContext(mails, context))
@@ -163,7 +163,7 @@ describe("PersistedQueue", () => {
         const session = yield* Sessions.current(Store)
         for (let beat = 0; beat < 10; beat++) yield* Effect.provideContext(Sessions.remove(Store, session.id, beat), b)
         const attempts = yield* yours.take((_, { attempts }) => Effect.succeed(attempts))
-        // Now this process notices.
+        // Now this process notices that its session has ended.
         yield* Sessions.renew(Store, session)
         assert.strictEqual(attempts, 2)
       })
@@ -174,7 +174,7 @@ describe("PersistedQueue", () => {
 })
 
 describe("RateLimiter", () => {
-  it.effect("a transaction that fails gives no tokens back, because its requests were sent", () =>
+  it.effect("tokens consumed inside a transaction are not refunded if it fails", () =>
     Effect.gen(function* () {
       const limiter = yield* RateLimiter.RateLimiterStore
       const take = limiter.fixedWindow({ key: "api", tokens: 1, limit: 5, refillRate: Duration.seconds(1) })
@@ -229,7 +229,7 @@ const address = RunnerAddress.make("localhost", 34_431)
 const runner = Runner.make({ address, groups: ["default"], weight: 1 })
 const locks = DMap.make("cluster/shards", { key: Schema.String, value: Schema.String })
 
-/** Ends the sessions that hold shards, as others do when their process sends no heartbeats. */
+/** Ends the sessions that hold shards, as other processes do when the holder sends no heartbeats. */
 const endHolders = Effect.gen(function* () {
   for (const session of new Set(yield* locks.values())) {
     for (let heartbeat = 0; heartbeat < 10; heartbeat++) yield* Sessions.remove(Store, session, heartbeat)
@@ -291,7 +291,7 @@ const handlers = Layer.mergeAll(
       Add: ({ payload }) =>
         Effect.gen(function* () {
           const before = yield* total.get
-          // Another transaction comes first, once.
+          // Makes the first attempt conflict.
           if (runs.add++ === 0) yield* outsideTransactions(total.set(100))
           yield* total.set(before + payload)
           return before + payload
@@ -310,7 +310,7 @@ const handlers = Layer.mergeAll(
   )
 )
 
-/** A runner without others, on a store in memory. */
+/** A single runner, on a store in memory. */
 const oneRunner = handlers.pipe(
   Layer.provideMerge(ClusterWorkflowEngine.layer),
   Layer.provideMerge(Layer.provideMerge(Sharding.layer, Runners.layerNoop)),
@@ -321,7 +321,7 @@ const oneRunner = handlers.pipe(
 )
 
 layer(oneRunner, { excludeTestServices: true })("a cluster of one process", (it) => {
-  it.effect("the response of a transaction is that of the attempt that was committed", () =>
+  it.effect("after a conflict, a transactional handler responds with the committed attempt's result", () =>
     Effect.gen(function* () {
       const client = yield* Total.client
       assert.strictEqual(yield* client("a").Add(1), 101)

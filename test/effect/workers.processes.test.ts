@@ -40,8 +40,9 @@ it.live("every element of a queue is handled although a process is killed, and n
       assert.isAtMost(Number(yield* store.get("squares")), 30)
       const limiter = yield* RateLimiter.RateLimiter
       const { remaining } = yield* limiter.consume({ key: "all", limit, window: "1 hour" })
-      // Every tenth number was handled twice, and others if their process had no time for its heartbeat. But the four
-      // workers of the killed process may have begun with such numbers and taken no token yet.
+      // Each handler run takes a token. Every tenth number was handled twice, and others too if their process missed
+      // its heartbeat. But the four workers of the killed process may have begun such numbers without taking a token
+      // yet.
       assert.isAtLeast(limit - remaining - 1, count + count / 10 - 4)
     })
     yield* Effect.provide(program, layer(file))

@@ -18,7 +18,7 @@ import { unions } from "./unions.ts"
 const samples = Object.entries(unions).map(([name, sample]) => ({ name, ...sample }))
 
 describe("a union with a member without a tag", () => {
-  it("still needs the workaround: if this fails, require this Effect, and delete both files visibleTags.ts", () => {
+  it("still needs visibleTags.ts (if this fails, require this Effect version, and delete both files)", () => {
     const codec = SchemaBinary.toCodec(unions.nullable.schema)
     const bytes = Schema.encodeSync(codec)(unions.nullable.value)
     assert.throws(() => Schema.decodeSync(codec)(bytes))

@@ -33,7 +33,10 @@ const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode:
 /** The transformation of a key does not run when the key is read, but a check does. */
 const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
 
-/** Returns how many entries a call has converted, and the most of them between two iterations of the event loop. */
+/**
+ * Returns how many entries a call has encoded or decoded: in total (`all`), and at most in one iteration of the event
+ * loop (`most`).
+ */
 const countConversions = Effect.fnUntraced(function* (call: Call) {
   const all = new Set<number>()
   let most = 0
@@ -131,7 +134,7 @@ describe.each([
 describe("the yields to the event loop", () => {
   const copy = Effect.andThen(map.setMany(pairs), map.entries()).pipe(Effect.provide(Store.layerMemory))
 
-  it("need no clock", async () => {
+  it("also work under TestClock and in the simulator", async () => {
     expect(await Effect.runPromise(Effect.provide(copy, TestClock.layer()))).toEqual(pairs)
     expect(await Sim.make({ seed: 1 }).run(copy)).toEqual(pairs)
   })

@@ -1,4 +1,7 @@
-/** Real processes lose no update, whatever the Schema. `storeSuites` runs the same law on every store with a server. */
+/**
+ * Real processes lose no update, whatever the Schema. `storeSuites` runs the same check (`lostUpdateLaw`) on every
+ * store with a server.
+ */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import { join } from "node:path"
@@ -12,7 +15,7 @@ import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { directory } from "../effect/stores.ts"
 
-/** Returns a function that lets the new process make its updates for one kind of Schema. */
+/** Starts a worker process. Returns a function that makes it run its updates for one kind of Schema. */
 const startWorker = Effect.fnUntraced(function* (url: string) {
   const child = spawn(process.execPath, [join(import.meta.dirname, "updateWorker.ts"), url], {
     stdio: ["pipe", "pipe", "inherit"]

@@ -14,7 +14,7 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {}) {}
 
 const outcome = { success: Schema.Void, error: Refused }
 
-/** For the functions of the browser client in `page.ts`. Both return how often its user has visited. */
+/** Counts each user's visits. The two functions that the browser client in `page.ts` calls return this count. */
 const ofPage = {
   visit: Api.fn("visit", { payload: {}, success: Schema.Int }),
   visits: Api.fn("visits", { payload: {}, success: Schema.Int })
@@ -42,12 +42,12 @@ export const api = {
 
 const byKey = { key: Schema.String, partitionBy: (key: string) => key }
 
-/** The account that has claimed each address. */
+/** The account that has claimed each email address. */
 export const claims = DMap.make("claims", { ...byKey, value: Schema.String })
 /** The address of each account. */
 export const accounts = DMap.make("accounts", { ...byKey, value: Schema.String })
 export const balances = DMap.make("balances", { ...byKey, value: Schema.Int })
-/** All that has changed the balance of an account. */
+/** All changes of an account's balance. */
 export const statementOf = (account: string) =>
   DList.make(`statement/${account}`, { value: Schema.Int, partitionBy: () => account })
 export const lastAuditId = DCounter.make("last audit id", { partitionBy: () => "audits" })

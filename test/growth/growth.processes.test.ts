@@ -28,7 +28,7 @@ const maxMillis = 900_000
 /** The state that the acknowledged calls imply. */
 class Ledger {
   readonly balances = new Map<string, number>()
-  /** The account of each address. */
+  /** The account of each email address. */
   readonly claims = new Map<string, string>()
   signUps = 0
   calls = 0
@@ -51,7 +51,8 @@ const isAccepted = <R>(call: Effect.Effect<void, { readonly _tag: "Refused" } | 
 
 const signUp = Effect.fnUntraced(function* (ledger: Ledger) {
   const number = ledger.signUps++
-  // Three accounts in a row want the same address, often at the same time. Each fourth wants an old one.
+  // Three accounts in a row want the same address, often at the same time. Every fourth account wants an earlier email
+  // address.
   const wanted = number % 4 === 3 ? yield* Random.nextIntBetween(0, number) : number
   const [account, address] = [`account ${number}`, `${Math.floor(wanted / 4)}@bank.example`]
   if (!(yield* isAccepted(remote.signUp({ account, address })))) return
@@ -133,7 +134,10 @@ const books = Effect.all({
 
 type Books = Effect.Success<typeof books>
 
-/** Waits until all money has arrived. Checks the total and the addresses, and returns the books. Nobody may call meanwhile. */
+/**
+ * Waits until all transfers are credited. Checks the sum of the balances and that email addresses are unique, and
+ * returns the stored data. No client may call meanwhile.
+ */
 const audit = Effect.fnUntraced(function* <E, R>(ofStores: Effect.Effect<ReadonlyArray<Books>, E, R>) {
   const joined = Effect.map(ofStores, (all) => ({
     isIdle: all.every(({ jobs }) => jobs.waiting + jobs.active + jobs.delayed === 0),
@@ -220,7 +224,7 @@ const grow = Effect.fnUntraced(
 const started = <S extends { readonly remove: () => Promise<void> }>(start: () => Promise<S>) =>
   Effect.acquireRelease(Effect.promise(start), (server) => Effect.promise(() => server.remove()))
 
-const title = "a bank that grows keeps its total and its unique addresses, also after a restore"
+const title = "repartitioning and restoring a bank preserve its money and its unique email addresses"
 
 withRedis("on a Redis Cluster", () => {
   // A stalled machine must not make a node count as failed.

@@ -29,7 +29,7 @@ export const openPage = Effect.fnUntraced(function* (
   const edit = use(live.mutate(visit))
   const stored = Effect.provide(Api.remote(api).visits({}), Client.layer(api, `weft://127.0.0.1:${port}`))
 
-  /** One edit loses its reply before the copy, one begins during the stop, and one afterwards. */
+  /** One edit loses its reply before the copy, one begins while the server is stopped, and one afterwards. */
   const through = Effect.fnUntraced(function* <E, R>(copy: Effect.Effect<unknown, E, R>, next: Urls) {
     server ??= yield* serve(port, urls)
     const before = yield* edit

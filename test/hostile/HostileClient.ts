@@ -68,11 +68,11 @@ export const byWebSocket = (port: number, cookie: string): Transport => ({
 
 export interface Request {
   readonly tag: string
-  /** For a batch, the tag of its calls. Its success counts as theirs. */
+  /** For a batch, the tag of its calls. If the batch succeeds, these calls count as successful. */
   readonly tagOfCalls?: string
-  /** Bytes or JSON, by the format. */
+  /** Bytes or JSON, depending on the serialization format. */
   readonly payload: unknown
-  /** Whether it may never end, so that the client interrupts it. */
+  /** Whether the call may block forever. The client then interrupts it. */
   readonly mayWait: boolean
   /** Whether an encoded `Exit` tells that the call has worked. A commit must have taken effect. */
   readonly hasSucceeded: (exit: unknown) => boolean
@@ -116,7 +116,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   const samples = new Map<string, ReadonlyArray<unknown>>()
   // A payload on the wire has no transformations, so a generator can make all of its forms.
   const schemaOf = (tag: string) => Schema.toEncoded(rpcs.get(tag)!.payloadSchema)
-  // That of a typed call is any JSON, so its form comes from the table.
+  // The payload of a typed call is arbitrary JSON, so its Schema comes from the table of operations.
   const fields = new Map<string, Schema.Struct.Fields>(
     planOf(served).served.flatMap(([tag, { table }]) =>
       Object.entries(table).map(([name, { payload }]) => [`${tag}.${name}`, fieldsOf(payload)] as const)
@@ -210,7 +210,7 @@ const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string
 type Push = Omit<ResponseChunkEncoded, "_tag"> & { readonly _tag: "Push" }
 
 export class HostileClient {
-  /** What it has received around each canary. */
+  /** The received text around each leaked canary. */
   readonly leaks: Array<string> = []
   /** The tags of the calls that have succeeded or sent a part of a stream, and how often. */
   readonly successes = new Map<string, number>()
@@ -224,7 +224,7 @@ export class HostileClient {
   private readonly way: Transport
   private readonly forbidden: RegExp
 
-  /** `forbidden` finds what this client must never receive. */
+  /** `forbidden` matches what this client must never receive. */
   constructor(way: Transport, prng: Prng, forbidden = new RegExp(canary)) {
     this.way = way
     this.prng = prng
@@ -245,7 +245,7 @@ export class HostileClient {
       const at = text.search(this.forbidden)
       if (at >= 0) this.leaks.push(JSON.stringify(text.slice(Math.max(0, at - 200), at + 100)))
       tail = text.slice(-20)
-      // The parser is that of the server's messages.
+      // This parser reads the server's messages.
       for (const message of parser.decode(bytes) as ReadonlyArray<FromServerEncoded>) this.receive(message, send)
       this.changed.openUnsafe()
     })

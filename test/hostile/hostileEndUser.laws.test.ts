@@ -1,7 +1,8 @@
 /**
  * A fuzz test of the isolation between end users. Two hostile clients, `eve` with a valid login and `nobody` without
  * one, send generated calls over WebSockets: 1,000 each, or 100,000 in full size. Meanwhile the victim `bob` follows
- * the same live queries, and writes. No client may receive another user's data.
+ * the same live queries, and writes. No client may receive another user's data. A `canary` string marks the victim's
+ * data (`world.ts`).
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -37,7 +38,7 @@ const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteA
 const start = Effect.gen(function* () {
   const world = makeWorld()
   const all = { ...world.served, notes, ...queries, ...functions }
-  // The run calls the members by their Schemas, so it needs no type for the API.
+  // Calls are generated from the Schemas of the API's entries, so the API needs no exact type.
   const served: typeof world.served = all
   const backend = yield* Layer.build(MemoryBackend.layer())
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeedContext(backend))))
@@ -98,9 +99,10 @@ const hostileRun = Effect.gen(function* () {
     prng,
     new RegExp(`${ofVictim.source}|${ofEve.source}`)
   )
-  // The victim uses the names of streams, series and keys that the hostile user tries. It must get nothing of that user.
+  // The victim uses the names of streams, series and keys that the hostile user tries. The victim must receive none of
+  // that user's data.
   const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, ofEve)
-  // This client is the victim, too. It shows that the search would find what it looks for.
+  // A positive control: this client logs in as the victim, so the leak detector must report the victim's data.
   const control = new HostileClient(byWebSocket(port, "session=bob"), prng, ofVictim)
   const clients = [eve, nobody, bob]
   yield* Effect.addFinalizer(() => Effect.forEach([...clients, control], ({ close }) => close))
@@ -119,7 +121,7 @@ const hostileRun = Effect.gen(function* () {
       raw.learn(ranges[0]!, version)
     }
     const sent = [openSession, ...(yield* Effect.replicateEffect(any, perRound))]
-    // Any of them may be the first reader of a query.
+    // Any client may be the first reader of a shared query.
     const steps = prng.shuffle([
       eve.round(sent),
       nobody.round(sent),

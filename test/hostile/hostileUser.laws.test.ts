@@ -58,7 +58,7 @@ const mine = ["mine*"]
 const ofEve = { read: [], write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine }
 const ofBob = { read: [], write: ["*"], locks: [{ tree: "*", path: "/" }], coordination: ["*"], functions: ["*"] }
 
-/** Victims work on these all the time. */
+/** Collections that the victims use throughout the test. */
 const busy = {
   done: DCounter.make(`busy ${canary}`),
   jobs: DJobs.make(`busy ${canary} jobs`, { value: Schema.String })
@@ -120,7 +120,7 @@ const start = Effect.fnUntraced(function* (address: string) {
   ] as const
   const prepare = [permissions.setMany(entries), fill(world.known), fill(world.hidden)] as const
   yield* Effect.provideContext(Effect.all(prepare), admin)
-  // The server keeps the result of this call, under a series and a queue that the hostile user names, too.
+  // The server keeps the result of this call, under a series name and a pipeline name that the hostile user also sends.
   const connection = yield* Layer.build(RemoteStore.layerConnection(optionsOf("bob")))
   const typed = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(world.served)), connection)
   const call = (typed as unknown as Record<string, (typeof typed)["map.remove"]>)["known map.remove"]!
@@ -190,7 +190,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
   const succeeded = [...eve.successes.keys()]
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
-  // A call that only changes what the user holds needs no permission, and finds nothing.
+  // A call that only changes what the user itself holds needs no permission. It may succeed, but has nothing to change.
   const keepAlives = planOf(world.served).served.flatMap(([tag, { table }]) =>
     Object.entries(table).flatMap(([name, { isKeepAlive, permission }]) =>
       isKeepAlive === true || permission === "own" ? [`${tag}.${name}`] : []

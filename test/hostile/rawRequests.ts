@@ -43,7 +43,7 @@ export class RawRequests {
     this.prng = prng
   }
 
-  /** Tells the hostile user all keys of the store, each up to its canary. */
+  /** Gives the hostile user all keys of the store, each truncated before its canary. */
   learn(cells: ReadonlyArray<Entry>, version: number): void {
     this.own = cells.filter(isHers)
     this.foreign = [...roots, ...cells.filter((cell) => !isHers(cell)).map(({ key }) => key.split(canary)[0]!)]
@@ -150,7 +150,7 @@ export class RawRequests {
     ])()
   }
 
-  /** What an engine would write under a session, with another stamp or key here and there. */
+  /** The writes that an engine would make under a session, with some stamps or keys altered. */
   private underSession(): ReadonlyArray<Write> {
     const prng = this.prng
     const sid = this.sid()

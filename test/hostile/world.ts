@@ -1,4 +1,7 @@
-/** What a server offers in the hostile run: the same kinds of members for the hostile user and for its victims. */
+/**
+ * The API that the server offers in the fuzz tests of this folder. The hostile user and its victims have the same kinds
+ * of members (entries of the API, such as collections and functions).
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as D from "@weft/domain"
@@ -52,14 +55,17 @@ export type Members = ReturnType<typeof membersOf>
 const shared = { tree: Lock.make("default"), tools: Coordination.make() }
 
 export const makeWorld = () => {
-  /** The hostile user knows the names of `known`, and aims at their keys. Of `hidden` it knows only the tags of the RPCs. */
+  /**
+   * The hostile user knows the names of `known`, and aims at their keys. For `hidden`, it knows only the tags of the
+   * RPCs.
+   */
   const sets = { mine: membersOf("mine"), known: membersOf("minds"), hidden: membersOf(`minf ${canary}`) }
   const served = Object.fromEntries(
     Object.entries(sets).flatMap(([set, members]) =>
       Object.entries(members).map(([kind, member]) => [`${set} ${kind}`, member])
     )
   )
-  // The run calls the members by their Schemas, so it needs no type for the API.
+  // Calls are generated from the members' Schemas, so the API needs no exact type.
   return { ...sets, served: { ...served, ...shared } as unknown as { readonly map: Members["map"] } }
 }
 

@@ -46,7 +46,7 @@ it.live("a move preserves the store's identity, and reports no lost commits", ()
   })
 )
 
-it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the identity, and reports a loss", (kind) =>
+it.live.each(["memory", "file"] as const)("%s: a replacing restore keeps the identity, and reports lost commits", (kind) =>
   Effect.gen(function* () {
     const [production, staging] = yield* Effect.replicateEffect(
       Effect.flatMap(Sites[kind], ({ open }) => processOn(open)),
@@ -63,7 +63,7 @@ it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the ide
 const onServers = (kind: "postgres" | "redis") => {
   identityLaw(kind, Sites[kind])
 
-  it.live("a process refuses another store, leaves its epoch alone, and continues once the address is fixed", () =>
+  it.live("a process rejects another store without raising its epoch, and recovers when the original returns", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const wrong = yield* site.fresh
@@ -89,7 +89,7 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
-  it.live("raised epochs report no loss, and a store that a new process has recreated counts as emptied", () =>
+  it.live("raiseEpoch causes no warning, but a store that was emptied and then recreated does", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const [idle, busy] = [yield* processOn(site.open), yield* processOn(site.open)]
@@ -104,7 +104,7 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
-  it.live("an address that alternates between a store and its clone costs a few epochs", () =>
+  it.live("if an address flaps between a store and its clone, a process stops raising epochs, and rejects one", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const { run } = yield* processOn(site.open)
@@ -139,7 +139,7 @@ const onServers = (kind: "postgres" | "redis") => {
 withRedis("Redis", () => {
   onServers("redis")
 
-  it.live("the keys may return to a server any number of times, as a slot of a cluster does", () =>
+  it.live("keys that migrate back and forth between two servers, like a cluster slot, cause no warning", () =>
     Effect.gen(function* () {
       const servers = [yield* Redis.serverOf(), yield* Redis.serverOf()]
       let { port } = servers[0]!
@@ -147,7 +147,7 @@ withRedis("Redis", () => {
       const { run, warnings } = yield* processOn(Sites.redisAt(address.port))
       for (let moves = 1; moves <= 6; moves++) {
         const [to, from] = servers.reverse()
-        // Nothing listens there. So the process never finds a server without the keys.
+        // Nothing listens on port 1. So the process never finds a server without the keys.
         port = 1
         address.cut()
         yield* Redis.ask(from!, "MIGRATE", "127.0.0.1", to!.port, "", 0, 60_000, "KEYS", ...keysOf("default"))
@@ -205,7 +205,7 @@ withPostgres("PostgreSQL", () => {
       const clone = yield* Sites.cloneOfPostgres(original)
       yield* run(invoices.add(1))
       network.target = clone
-      // Calls at the same time make the pool grow.
+      // Concurrent calls make the pool open new connections.
       const { backend } = (yield* run(Store)).engine
       const burst = Effect.replicateEffect(backend.commit([]), 6, { concurrency: 6 })
       yield* Effect.repeat(Effect.andThen(burst, run(invoices.add(1))), { until: () => warnings.length > 0 })

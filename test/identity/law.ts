@@ -1,6 +1,6 @@
 /**
- * Checks the table in docs/operations/backups.md. Whatever replaces a store, each process and client gets a sign (an
- * error or a warning), unless the replacement has every commit that it has seen.
+ * Tests that a replaced store is detected, as the table in docs/operations/backups.md says. Each process and client
+ * gets a sign (an error or a warning), unless the replacement has every commit that this process or client has seen.
  */
 import { it } from "@effect/vitest"
 import { ConfigProvider, Context, Effect, Fiber, Layer, Logger, type Scope, Stream } from "effect"
@@ -38,7 +38,7 @@ const onServers: ReadonlyArray<Row> = [
   ["a whole backup", "nothing", "nothing", "nothing"]
 ]
 
-/** These stores can't change under a process. Nothing begins an epoch in their copies. */
+/** These stores can't be replaced while a process has them open. Their copies begin no new epoch. */
 const inProcesses = (running?: Sign): ReadonlyArray<Row> => [
   ["another store", running, "OtherStore", "OtherStore"],
   ["a clone", running, "OtherStore", "gone back"],
@@ -64,7 +64,7 @@ const table = {
 export const invoices = DCounter.make("invoices", { partitionBy: "local" })
 const remote = Collections.remote({ invoices }).invoices
 
-/** Builds a Layer as a process of its own, and collects what that logs about losses. */
+/** Builds a Layer as a process of its own, and collects its warnings about lost commits. */
 export const start = Effect.fnUntraced(function* <A>(layer: Layer.Layer<A, unknown>) {
   const warnings: Array<string> = []
   const logger = Logger.make(({ message }) => warnings.push(...lossesIn(String(message))))
@@ -148,7 +148,7 @@ const replacementFor = Effect.fnUntraced(function* (
     const backup = yield* (yield* processOn(site.open)).run(Stream.runCollect(Backup.stream()))
     yield* there!.run(Backup.restore(Stream.fromIterable(backup)))
   }
-  // Each warning is a commit in the copy, and these must not make up for the lost ones.
+  // Each warning is a commit in the copy, and these commits must not make up for the lost commits.
   if (event !== "a whole backup") yield* Effect.replicateEffect(write, 3)
   if (event === "an older copy") yield* site.stop ?? Effect.void
   return next
@@ -165,7 +165,7 @@ export const identityLaw = (kind: keyof typeof table, makeSite: Effect.Effect<Si
       const write = Effect.forEach([staying, leaving].flatMap(Object.values<Actor>), (actor) => actor.write)
       yield* write
       const next = yield* replacementFor(event, site, write)
-      // Nothing listens there. So the clients that leave learn nothing more from the first server.
+      // Nothing listens on that port. So the clients that fail over learn nothing more from the first server.
       port = 1
       address.cut()
       yield* next.takeOver

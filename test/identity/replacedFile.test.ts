@@ -30,7 +30,7 @@ const clientOf = (port: number) =>
   )
 
 it.live.each(["before", "after"])(
-  "a client refuses a copy that was opened %s its last commit, until a new epoch",
+  "a client rejects an old copy of the file, opened %s the client's last commit, until raiseEpoch",
   (when) =>
     Effect.gen(function* () {
       const here = yield* directory

@@ -1,4 +1,7 @@
-/** For each kind of store: how to make another one, a copy or an empty one, and how to put that behind an address. */
+/**
+ * A site is the address of a store, whose store a test can replace. For each kind of store, this file makes the
+ * replacements: an unrelated store, a copy, or an empty store.
+ */
 import { execFileSync } from "node:child_process"
 import { rmSync } from "node:fs"
 import { Effect, Layer, type Scope } from "effect"

@@ -83,9 +83,9 @@ describe("an idle wait or stream makes no call, and wakes promptly", () => {
     return stage.run(Effect.andThen(idleTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })
 
-  // The connection keeps the timers that notice its silence. They make an idle period costly to simulate, so all rows
-  // share one.
-  it("in a client of a server", () => {
+  // A client's connection always has timers that detect a silent server. They make an idle period costly to simulate,
+  // so all rows share one.
+  it("all rows together, in a client of a server", () => {
     const stage = new Stage()
     const served = Record.filter(idle, ({ isLocal }) => isLocal !== true)
     return stage.run(idleTwice(stage, served, true))
@@ -96,7 +96,7 @@ it("an application that has used each feature makes no call, and has no timer on
   const stage = new Stage()
   const application = Effect.gen(function* () {
     const context = yield* Layer.build(withoutSockets)
-    // "Collections" needs a socket. The rows of a client above stand for it.
+    // "Collections" needs a socket. The test of a server's client above covers it.
     for (const { before = Effect.void, call } of features.filter(({ name }) => name !== "Collections"))
       yield* Effect.provideContext(Effect.andThen(before, call), context)
     yield* untilIdle
@@ -109,7 +109,7 @@ it("an application that has used each feature makes no call, and has no timer on
   )
 })
 
-it("the workers of partitions have no timer", () => {
+it("idle workers of a partitioned job queue have no timer", () => {
   class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => MemoryBackend.layer() }) {}
   const mails = DJobs.make("mails", { value: Schema.Int })
   const stage = new Stage()
@@ -121,7 +121,7 @@ it("the workers of partitions have no timer", () => {
   return stage.run(Effect.provide(program, Shards.layer), "1000 days")
 })
 
-it("a client's declared schedules make no call, and it still answers a challenge", () => {
+it("a client is idle after declareSchedules, yet keeps its schedules when an old release declares others", () => {
   const mails = DJobs.make("mails", { value: Schema.Int })
   const stage = new Stage()
   const setOf = (id: string) => [[{ id, times: "1 day", value: 1 }], { name: "shop" }] as const

@@ -34,7 +34,7 @@ const start = Effect.fnUntraced(function* (task: Task) {
 })
 
 const deploys = Effect.fnUntraced(function* (address: string) {
-  // Each script is a process of its own for the store.
+  // Each script opens the store anew, like a separate process.
   const script = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.provide(work, Store.layer(Backends.layer(address)))
   const began = Date.now()
   const reports: Array<Report> = []

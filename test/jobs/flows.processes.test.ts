@@ -66,7 +66,7 @@ const scenario = (address: string) =>
     assert.deepStrictEqual(left.filter(Boolean), [], replay)
   }).pipe(Effect.scoped, Effect.provide(storeAt(address)))
 
-const title = `${flows * children} jobs in ${groups} groups and ${flows} flows, by 4 processes with ${kills} kills`
+const title = `${flows * children} jobs in ${groups} groups and ${flows} flows commit once despite ${kills} kills`
 const timeout = isFullScale ? 3_600_000 : 300_000
 
 it.live(

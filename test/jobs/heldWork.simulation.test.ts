@@ -11,7 +11,7 @@ import { Link, simulate, World } from "../../packages/domain/test/admin/move/Wor
 import { twoServers } from "../../packages/server/test/support/twoServers.ts"
 import { run } from "../../packages/server/test/support/served.ts"
 
-/** Gets the number of its attempt, from 1. */
+/** A handler receives its attempt number, which starts at 1. */
 type Handler = (attempt: number) => Effect.Effect<void, string>
 type Work = Effect.Effect<unknown, unknown, any>
 
@@ -53,7 +53,7 @@ const startWorker = Effect.fnUntraced(function* (hold: Subject["hold"]) {
   return { attempt: yield* Deferred.await(started), stop: Fiber.interrupt(fiber) }
 })
 
-/** More than the attempts that any of the three allows. */
+/** More stops than a job, an item or a tuple has attempts. */
 const stops = 7
 
 const stopsAreFree = Effect.fnUntraced(function* ({ add, hold }: Subject) {
@@ -77,10 +77,10 @@ const within = (run: Run, { add, hold }: Subject): Subject => ({ add: run(add), 
 describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
   const subject: Subject = subjectsOf(held)[kind]
 
-  it("loses no attempt when its worker stops, and one when it fails", () =>
+  it("uses up an attempt if its handler fails, but not if its worker stops", () =>
     simulate(Effect.flatMap(new World().start("worker"), (run) => stopsAreFree(within(run, subject)))))
 
-  it("over RPC, loses no attempt when its worker stops, and one when it fails", () =>
+  it("over RPC, uses up an attempt if its handler fails, but not if its worker stops", () =>
     run(
       Effect.gen(function* () {
         const { use } = yield* (yield* twoServers(held)).client()
@@ -113,5 +113,5 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
   })
 })
 
-it("a tuple of a local space loses no attempt when its worker stops, and one when it fails", () =>
+it("a tuple of a local space uses up an attempt if its handler fails, but not if its worker stops", () =>
   simulate(stopsAreFree(tuplesOf(LocalTupleSpace.make("space", { tuple })))))

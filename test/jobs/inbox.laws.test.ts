@@ -59,7 +59,8 @@ onPostgres("the inbox", ({ url }) => {
   )
 
   it.live("workers in typed and raw clients of a server receive jobs from SQL", () => {
-    // Each kind of client has a queue of its own. The scheduler of one would otherwise keep the other from parking.
+    // Each kind of client has a queue of its own. With a shared queue, one client's scheduler would keep the other's
+    // worker from parking.
     const [typed, raw] = [DJobs.make("typed", { value: Schema.String }), DJobs.make("raw", { value: Schema.String })]
     const [followed, relayed] = [new Set<string>(), new Set<string>()]
     const observed = (backend: Backend["Service"]): Backend["Service"] => ({
@@ -75,7 +76,7 @@ onPostgres("the inbox", ({ url }) => {
         return backend.changes(request)
       }
     })
-    /** Whether a worker has found neither a job nor a row, and waits for changes of its queue. */
+    /** Whether a worker has found neither a job nor an inbox row, and waits for changes of its queue. */
     const isIdle = (queue: string) =>
       followed.has(encodePart(queue)) && relayed.has(InboxCells.rangeOf(queue, "waiting").start)
     type Jobs<R> = Pick<DJobs.DJobs<string, unknown, R>, "counts" | "remove" | "worker">

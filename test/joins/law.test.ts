@@ -1,7 +1,8 @@
 /**
  * Inside a transaction, each public operation joins it, or is refused with an error that says what to do instead. None
- * hangs. That holds alone, under a time limit, in a race and in a fork. Each row (`rows.ts`) is one operation, whose
- * kind is `joins`, `waits` or `isRefused`. `complete.test.ts` compares the rows with the API.
+ * hangs. This holds for a direct call, and under `Effect.timeout`, in a race and in a forked fiber (`forms`). Each row
+ * (`rows.ts`) is one operation, whose kind is `joins`, `waits` or `isRefused`. `complete.test.ts` compares the rows
+ * with the API.
  */
 import { Effect, Fiber } from "effect"
 import { describe, expect, it } from "vitest"
@@ -57,8 +58,8 @@ describe.each([
     })
 
   /**
-   * Checks that the operation sees the earlier writes of its transaction, a rollback undoes it, and a commit does the
-   * same as it would alone.
+   * Checks that the operation sees the earlier writes of its transaction, a rollback undoes it, and a commit has the
+   * same effect as the operation outside a transaction.
    */
   const joins = async (row: Row) => {
     const expected = await withoutTransaction(row)

@@ -1,6 +1,6 @@
 /**
  * In a partition, each operation of a collection without keys is refused, unless the collection declares its partition
- * with `partitionBy`.
+ * with `partitionBy`. The operations are the rows of `collections.ts`.
  */
 import { assert, it } from "vitest"
 import { Cause, Effect, Exit, Layer, Schema } from "effect"
@@ -21,7 +21,7 @@ const fillNamesakes = Effect.all([
   DTopic.make("news", local).subscribe("reader")
 ])
 
-it("an operation is refused even if its handle is open in another store, or its name in this one", () =>
+it("an operation without partitionBy fails, even after use in another store or of a same-named handle", () =>
   Effect.gen(function* () {
     yield* fillNamesakes
     const passed: Array<string> = []

@@ -1,4 +1,6 @@
-/** A call to a server can't join a transaction of its client. Each way to make one is refused. */
+/**
+ * A call to a server can't join a transaction of its client. Every kind of remote call is refused inside a transaction.
+ */
 import { expect, it } from "@effect/vitest"
 import { Effect, Layer, Schema, Stream } from "effect"
 import { SocketServer } from "effect/socket"

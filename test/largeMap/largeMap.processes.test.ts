@@ -28,7 +28,7 @@ const timeoutMillis = isFullScale ? 3_600_000 : undefined
 /**
  * A worker's live heap is below 50 MB. But on a machine with much memory, V8 may leave up to 150 MB of garbage in
  * addition, if it happens to allocate some literal in its old generation. The peak is then 550 MB instead of 420. With
- * this limit it collects in time, as it does in a small container. A process that keeps too much alive ends with an
+ * this limit V8 collects in time, as it does in a small container. A process that keeps too much alive ends with an
  * error.
  */
 const heapLimit = "--max-old-space-size=128"
@@ -99,7 +99,7 @@ const deploy = Effect.fnUntraced(function* (address: string) {
     record(stopAt ? `${role} until the kill` : role, yield* nextMessage<Report>(child))
   }, Effect.scoped)
   yield* run("load")
-  // The load only prepares the test.
+  // The initial load is only setup, so its memory is not checked.
   peaks.clear()
   const writer = yield* start({ role: "write", address, count, seed })
   yield* nextMessage(writer)

@@ -45,7 +45,7 @@ export const recordOf = (id: number, revision: number): typeof Before.Type => {
   }
 }
 
-/** Loads the map. Indexes are much cheaper to build afterwards. */
+/** The handle for the initial load. Indexes are much cheaper to build afterwards. */
 export const unindexed = DMap.make("packages", { key, value: Before })
 
 const indexes = { sha256: { fields: ["sha256"], unique: true }, section: { fields: ["section", "size"] } } as const

@@ -1,4 +1,7 @@
-/** A store, a server and workers in simulated time. Each worker has its own host, which can pause or die. */
+/**
+ * The harness of the lease tests (`table.ts`): a store, a server and workers in simulated time. Each worker has its own
+ * host, which can pause or die.
+ */
 import { Cause, type Duration, Effect, Exit, Fiber, Layer, Logger, Redacted, Schema, type Scope } from "effect"
 import { DCounter, Sessions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -68,7 +71,7 @@ export interface Worker {
   readonly work: any
   readonly paid: typeof paid
   readonly put: (value: string) => Step
-  /** Handles one piece of work, in the way of the column. */
+  /** Handles one piece of work, with the method that the column chooses. */
   readonly handle: (handler: Handler) => Step
   /** Adds 1 to `paid`, and acknowledges the work in the same transaction or server function. */
   readonly payAndFinish: (delivery: Delivery) => Step
@@ -155,7 +158,10 @@ export class Site {
     return { host, outcome, stop: Fiber.interrupt(fiber) }
   }
 
-  /** Takes the next work with a local handle, and describes it. Returns `"waits"` if none comes. */
+  /**
+   * Takes the next piece of work with a local handle. Returns its value and delivery number, or `"waits"` if none
+   * comes.
+   */
   next(work = this.work) {
     return Effect.timeoutOrElse(this.run(this.kind.ways.process!(work, describe)), {
       duration: "15 seconds",

@@ -1,4 +1,4 @@
-/** Gives queues, tuple spaces and job queues one interface, so that a row of the table is written once. */
+/** Gives queues, tuple spaces and job queues one interface, so that each scenario in `table.ts` is written once. */
 import { type Duration, Effect, Option, Schedule, Schema } from "effect"
 import { Catalog, DJobs, DQueue, Migrations } from "@weft/domain"
 import { LocalTupleSpace, StoreTupleSpace } from "@weft/tuplespace"
@@ -27,7 +27,10 @@ export interface Definition {
   readonly migratesFrom?: Schema.Codec<string, unknown> | undefined
 }
 
-/** `h` is a handle from `make`, or its remote twin. Their types differ, and the rows must not depend on that. */
+/**
+ * `h` is a handle from `make`, or the corresponding remote handle. Their types differ, and the rows must not depend on
+ * that.
+ */
 export interface Kind {
   readonly make: (definition: Definition) => any
   readonly put: (h: any, value: string, timeToLive?: Duration.Input) => Step

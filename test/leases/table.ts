@@ -1,7 +1,7 @@
 /**
- * The table of leases. A row is a situation, and says once what happens in it. A column is a kind of work, a way to
- * take it, and a side (local or remote). A column may differ from the row's result only for a stated reason. "Weft
- * behaves like this today" is not a reason.
+ * Scenarios for leased items, tuples and jobs, which `law.simulation.test.ts` runs. A row is a situation with its
+ * expected result. A column is a kind of work, a way to take it, and a side (local or remote). A column may differ from
+ * the row's result only for a stated reason. "Weft behaves like this today" is not a reason.
  */
 import { Effect, Schema, type Scope, Stream } from "effect"
 import { Archive, Backup, Catalog, Migrations, Store } from "@weft/domain"
@@ -18,13 +18,15 @@ type Play = (site: Site) => Generator<Effect.Effect<unknown, unknown, Scope.Scop
 export interface Difference {
   readonly where: Partial<Column>
   readonly because: string
-  /** The fields that differ from those of the row. */
+  /** The fields that differ from the row's expected result. */
   readonly gives: Observed | "does not apply"
 }
 
 interface Row {
   readonly options?: Options
-  /** Whether the row also runs with `takeLeased`. The others concern only code that it shares with `process`. */
+  /**
+   * Whether the row also runs with `takeLeased`. The other rows test only code that `takeLeased` shares with `process`.
+   */
   readonly hasScopes?: boolean
   readonly play: Play
   readonly expected: Observed

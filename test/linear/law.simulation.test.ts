@@ -1,7 +1,7 @@
 /**
  * No operation on a collection or a tuple space has worse than linear cost. For each row of `table.ts`, the test counts
- * the operation's reads, its decodes and its calls of user functions, on n items and on 8n. `complete.test.ts` compares
- * the rows with the API.
+ * the operation's reads, its accesses to a value's bytes (`looks`), its decodes and its calls of user functions, on n
+ * items and on 8n. `complete.test.ts` compares the rows with the API.
  */
 import { expect, it } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -22,7 +22,7 @@ const allowed: Record<Row["growth"], (cost: number) => number> = {
 }
 
 for (const row of table) {
-  it(`${row.name}: ${row.growth}`, async () => {
+  it(`${row.name} has at most ${row.growth} cost`, async () => {
     for (const [where, connect] of Object.entries(stores)) {
       for (const [how, call] of Object.entries(callers)) {
         const [small, large] = [await measure(row, n, connect, call), await measure(row, 8 * n, connect, call)]

@@ -1,4 +1,4 @@
-/** Counts what an operation costs. */
+/** Measures the cost of an operation in `table.ts`: reads, accesses to bytes, decodes, and calls of user functions. */
 import { Array, Effect, Stream } from "effect"
 import type { Backend } from "@weft/domain/Backend"
 import type { Cell, Change, Entry, Range } from "@weft/domain/core/commits/Commit"
@@ -90,7 +90,7 @@ export const measure = (row: Row, n: number, connect: (server: Service) => Servi
   const all = Array.range(0, n - 1)
   const program = Effect.gen(function* () {
     const { run } = yield* FarStore.openProcess(connect(server), options)
-    // What a process does only at its first use of a collection is no cost of the operation.
+    // What a process does only at its first use of a collection does not count as a cost of the operation.
     yield* run(row.fill(Array.empty()))
     yield* Effect.scoped(Effect.flatMap(FarStore.openProcess(server, options), (other) => other.run(row.fill(all))))
     Object.assign(counts, noCounts())

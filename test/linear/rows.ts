@@ -39,7 +39,7 @@ export type Value = typeof value
 /** What one caller works on. The collection has the numbers below `n`. */
 export interface Share {
   readonly n: number
-  /** All numbers for a lone caller, and else an eighth of them. */
+  /** The caller's numbers: all of them for a single caller, and otherwise an eighth. */
   readonly own: ReadonlyArray<number>
   /** One of `own`. */
   readonly one: number

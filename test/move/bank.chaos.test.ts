@@ -12,7 +12,7 @@ import { checkBooks, awaitProgress, killedMove, move, movesTo, on, openBank, red
 withRedis("a bank moves", () =>
   onPostgres("from a file to PostgreSQL and to a Redis Cluster", ({ address }) =>
     it.live(
-      "although the mover is killed in each phase, and a process is paused across a move",
+      "and loses no write, although the mover is killed in each phase, and a process is paused",
       () =>
         Effect.gen(function* () {
           const [postgres, redis] = [address(), yield* redisCluster]
@@ -23,7 +23,7 @@ withRedis("a bank moves", () =>
           yield* move(file, postgres)
           yield* awaitProgress(members)
 
-          // Not on the file, where a paused process may hold SQLite's write lock.
+          // The pause comes only after the move from the file, where a paused process may hold SQLite's write lock.
           const [paused, ...others] = members
           paused!.child.kill("SIGSTOP")
           announce(redis)

@@ -65,7 +65,10 @@ type Member = Effect.Success<ReturnType<typeof startMember>>
 
 const kindsOfWork = ["transfers", "workflows", "holds", "reads", "messages", "live"] as const
 
-/** Waits until each process has done each kind of work twice more. The first may have ended before this call. */
+/**
+ * Waits until each process has done each kind of work twice more. Once is not enough, because that work may have ended
+ * before this call.
+ */
 export const awaitProgress = (members: ReadonlyArray<Member>) =>
   Effect.forEach(
     members,
@@ -93,7 +96,7 @@ export const checkBooks = Effect.fnUntraced(function* (members: ReadonlyArray<Me
   expect(yield* counters.jobs.get).toBe(transfers)
   expect(yield* counters.steps.get).toBe(2 * sum("workflows"))
   expect(yield* guarded.get(0)).toEqual(Option.some(yield* counters.holds.get))
-  // A holder may be interrupted after its commit, and before it has counted that.
+  // A lock holder may be interrupted after its commit, and before it has counted that commit.
   expect(yield* counters.holds.get).toBeGreaterThanOrEqual(sum("holds"))
   const balances = yield* accounts.values()
   expect([balances.length, Number.sumAll(balances)]).toEqual([accountCount, 100 * accountCount])

@@ -1,6 +1,7 @@
 /**
  * A process of a bank with default settings: `bankWorker.ts NAME FILE`. It ends at the first error or wrong result.
- * Each process appends a byte to `FILE` for each acknowledged transfer, so all know what a read must see.
+ * Each process appends a byte to `FILE` for each acknowledged transfer, so every process knows which transfers a read
+ * must see.
  */
 import { strict as assert } from "node:assert"
 import { appendFileSync, statSync } from "node:fs"
@@ -18,7 +19,10 @@ export const accountCount = 5_000
 export const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 export const receipts = DJobs.make("receipts", { value: Numbered })
 const news = DTopic.make("news", { value: Numbered })
-/** Holders of the lock read and write it in separate transactions. So it falls behind `holds` if two of them commit. */
+/**
+ * Holders of the lock read and write it in separate transactions. So it falls behind the counter `holds` if two holders
+ * overlap and both commit.
+ */
 export const guarded = DMap.make("guarded", { key: Schema.Int, value: Schema.Int })
 
 export const counters = {

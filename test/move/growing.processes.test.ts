@@ -12,10 +12,10 @@ import { redisCluster, timeout } from "./bank.ts"
 
 const page = readFileSync(join(root, "docs/operations/growing.md"), "utf8")
 
-withRedis("the path of growth", () =>
+withRedis("docs/operations/growing.md", () =>
   onPostgres("on PostgreSQL and a Redis Cluster", ({ url }) =>
     it.live(
-      "works as the guide says",
+      "has programs and commands that work as described",
       () =>
         Effect.gen(function* () {
           const [app, cluster] = [yield* machine("app"), yield* redisCluster]

@@ -12,7 +12,7 @@ const weft = (store: string, line: string, environment = {}) =>
 
 const refusal = (text: string) => ({ exitCode: 1, errors: expect.stringContaining(text) })
 
-it.live("no command that destroys data follows a move, also through a server", () =>
+it.live("destructive commands fail at a moved store's old address, directly or through a server", () =>
   Effect.gen(function* () {
     const here = yield* directory
     const [old, live] = [`file:${here}/old`, `file:${here}/live`]

@@ -82,7 +82,7 @@ it.live.each(["busy", "idle"])("the %s client of a server learns the limits of t
 )
 
 onPostgres("weft serve", ({ address }) =>
-  it.live("stops a move until it knows the new address, and then follows without its clients noticing", () =>
+  it.live("vetoes a move until it knows the new address, then switches without its clients noticing", () =>
     Effect.gen(function* () {
       const [here, secrets] = [yield* directory, `${yield* directory}/next`]
       const [from, to] = [`file:${here}/first`, address().replace("@", ":hunter2@")]

@@ -1,6 +1,6 @@
 /**
- * Tests `Move.run` from a Redis that has only RDB snapshots. By default, it saves a quiet store once an hour. A crash
- * before the next snapshot must not undo the move.
+ * Tests `Move.run` from a Redis that has only RDB snapshots. By default, Redis saves a store with few writes only once
+ * an hour. A crash before the next snapshot must not undo the move.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Schedule } from "effect"
@@ -10,7 +10,7 @@ import { ask, serverOf } from "../../packages/backends/test/redis/support.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
 
 withRedis("a move from a Redis that keeps only snapshots", () =>
-  it.live("needs force for a target without a disk, warns, and its fence survives a crash", () =>
+  it.live("needs force if the target has no persistence, logs a warning, and survives a crash of the source", () =>
     Effect.gen(function* () {
       const [old, next] = [yield* serverOf({ save: "3600 1" }), yield* serverOf()]
       const [from, to] = [RedisBackend.layer({ url: old.url }), RedisBackend.layer({ url: next.url })]
@@ -26,7 +26,7 @@ withRedis("a move from a Redis that keeps only snapshots", () =>
       const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
       yield* Effect.provide(Move.run({ from, to, name: "next", force: true }), logger)
       assert.include(lines.join(), "the fence of this move")
-      // A server that saves nothing gets no file, which it would load at its next start.
+      // The move must not make a server without persistence write a snapshot, which it would load at its next start.
       assert.include(yield* ask(next, "INFO", "persistence"), "rdb_saves:0")
 
       yield* Effect.repeat(ask(old, "INFO", "persistence"), {

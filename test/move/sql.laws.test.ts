@@ -35,7 +35,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     return { add, file, from, sql, untilFenced }
   })
 
-  it.live("moves with the jobs of transactions that are open at the fence, and refuses later jobs", () =>
+  it.live("a move waits for open SQL transactions, includes their jobs, and rejects later add_job calls", () =>
     Effect.gen(function* () {
       const { add, file, from, sql, untilFenced } = yield* setUp
       yield* sql(add(1))
@@ -58,7 +58,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("is closed for add_job by copyFrom, which waits for open transactions, and opens again", () =>
+  it.live("copyFrom waits for open SQL transactions, and blocks add_job until Move.cancel", () =>
     Effect.gen(function* () {
       const { add, file, from, sql, untilFenced } = yield* setUp
       const Shop = Partitions.Service<{ count: 1 }>()("Shop", { count: 1, backend: () => Backends.layer(file) })
@@ -71,14 +71,15 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       yield* sql(add(2))
       yield* copy("mails", "bills")
       expect(yield* Effect.flip(sql(add(-1)))).toContain("closed by copyFrom")
-      // A list that lacked the jobs in the inbox would lose them for a program that adds them again.
+      // `list` must fail. Otherwise it would omit the jobs in the inbox, and a program that re-adds the listed jobs
+      // would lose those.
       expect(yield* Effect.flip(on(from)(mails.list("waiting")))).toMatchObject({ reason: { code: "Moved" } })
       yield* Move.cancel({ from: Backends.layer(from) })
       yield* sql(add(3))
     }).pipe(Effect.scoped)
   )
 
-  it.live("is refused by copyFrom through a server, which could not close it for add_job", () =>
+  it.live("copyFrom rejects a server's address as its source, because it could not block add_job", () =>
     Effect.gen(function* () {
       const { add, file, from, sql } = yield* setUp
       const { url: served } = yield* serveStoreHere(from, {})
@@ -90,7 +91,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
   )
 
   for (const kind of ["worker", "process"])
-    it.live(`wakes a ${kind} that has waited since before its store moved here`, () =>
+    it.live(`add_job wakes a ${kind} call that has waited since before the move to PostgreSQL`, () =>
       Effect.gen(function* () {
         const { schema } = fresh()
         const [from, to] = [`file:${yield* directory}/old.weft`, Backends.layer(`${url()}?weftSchema=${schema}`)]
@@ -116,7 +117,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       }).pipe(Effect.scoped)
     )
 
-  it.live("accepts jobs again after a cancelled move, and serializable callers still don't conflict", () =>
+  it.live("add_job works again after a cancelled move, and serializable callers don't conflict", () =>
     Effect.gen(function* () {
       const { add, file, from, sql, untilFenced } = yield* setUp
       const other = yield* session(url())
@@ -131,7 +132,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("resolves the unanswered COMMIT of a SQL-only transaction during which the store has moved", () =>
+  it.live("PostgresTx resolves a SQL-only COMMIT without a response, although the store has moved", () =>
     Effect.gen(function* () {
       const { file, from } = yield* setUp
       const proxy = yield* startProxy(url())
@@ -157,7 +158,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
   )
 
   for (const where of ["its database", "a file", "an unknown place"] as const) {
-    it.live(`commits both sides of PostgresTx or neither, if it moves to ${where} during the body`, () =>
+    it.live(`PostgresTx stays atomic if the store moves to ${where} during the body`, () =>
       Effect.gen(function* () {
         const { file, from } = yield* setUp
         const to = where === "a file" ? file : `${from}&namespace=next`

@@ -8,7 +8,7 @@ import { promisify } from "node:util"
 
 const guide = readFileSync(new URL("../../docs/guide/nextjs.md", import.meta.url), "utf8")
 
-/** The first part of the guide is for a file. The second adds Drizzle. */
+/** The first part of the guide uses a file store. The second adds Drizzle. */
 export const [onFile = "", withDrizzle = ""] = guide.split("### With Drizzle on PostgreSQL")
 
 /** Longest wait for a server or a job. A busy machine compiles a page in about a minute. */
@@ -39,7 +39,7 @@ export class Process {
     return match
   }
 
-  /** Asks it to end, and returns its exit code. */
+  /** Asks the process to end, and returns its exit code. */
   async stop(): Promise<unknown> {
     this.child.kill("SIGTERM")
     return (await this.ended)[0]

@@ -41,7 +41,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       return error
     })
 
-  it.live("a key that is malformed, misplaced or missing is named", () =>
+  it.live("the error says if the key is malformed, misplaced or missing", () =>
     Effect.gen(function* () {
       const { key } = cluster()
       for (const bad of [key.slice(0, 20), key.slice(0, -2), `${key.slice(0, 20)}!${key.slice(20)}`])
@@ -52,7 +52,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a key may be percent-encoded, and a monitor written as Ceph prints it", () =>
+  it.live("a URL with a percent-encoded key, or a monitor address in Ceph's notation, causes no error", () =>
     Effect.gen(function* () {
       const { key, monitors } = cluster()
       const url = address()
@@ -66,7 +66,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("an unknown host is named", () =>
+  it.live("the error names a monitor's unknown host", () =>
     fails(
       open(address().replace(cluster().monitors, "nowhere.invalid")),
       { _tag: "Unavailable" },
@@ -74,7 +74,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     )
   )
 
-  it.live("a missing capability is named, and a store opens once its user has it", () =>
+  it.live("the error names a missing capability, and the store opens once it is granted", () =>
     Effect.gen(function* () {
       const denied = { _tag: "Denied" }
       // The monitors ignore such a user.
@@ -95,7 +95,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a store that could only read can write once its user may, and it is opened again", () =>
+  it.live("a read-only user's write fails with Denied, and succeeds after a grant and a reopen", () =>
     Effect.gen(function* () {
       const caps = (osd: string) => ["mon", "allow r", "osd", osd]
       const url = yield* addUser("reader", ...caps("allow r"))
@@ -108,7 +108,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
   )
 
   for (const hasReconnected of [false, true])
-    it.live(`a pool that was created again is another store${hasReconnected ? ", after a reconnection" : ""}`, () =>
+    it.live(`calls to a deleted and recreated pool fail with OtherStore${hasReconnected ? ", after a reconnection" : ""}`, () =>
       Effect.gen(function* () {
         const pool = `again-${hasReconnected}`
         yield* createPool(pool)
@@ -136,7 +136,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       })
     )
 
-  it.live("a pool that was created again is another store after all stores were closed, as idle tenants are", () =>
+  it.live("reopening a recreated pool fails with OtherStore, even after all stores were closed", () =>
     Effect.gen(function* () {
       const pool = "idle"
       yield* createPool(pool)
@@ -148,7 +148,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a pool that was deleted before this process first opened it is missing, until it is created", () =>
+  it.live("the first open of a deleted pool fails with Unavailable, until the pool is created", () =>
     Effect.gen(function* () {
       const pool = "missing"
       yield* createPool(pool)
@@ -160,7 +160,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a pool that was created again before this process first opened it is accepted", () =>
+  it.live("the first open of a deleted and recreated pool succeeds", () =>
     Effect.gen(function* () {
       const pool = "earlier"
       yield* createPool(pool)
@@ -194,7 +194,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
-  it.live("a full pool is named by commits, by opening and in the log, and reads don't end that outage", () => {
+  it.live("commits, opens and the log report a full pool, and successful reads don't end the logged outage", () => {
     const logs: Array<string> = []
     const setFull = Effect.fnUntraced(function* (isFull: boolean) {
       for (const name of ["nearfull", "backfillfull", "full"])

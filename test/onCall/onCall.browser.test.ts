@@ -52,7 +52,10 @@ const runRefunds = (count: number, handler: Effect.Effect<void, string>) =>
     Effect.replicateEffect(Effect.ignore(refunds.process(() => handler)), count)
   )
 
-/** Refunds worked in the evening, and have failed since `failsMillis`. */
+/**
+ * Starts PostgreSQL, the dashboard and the shop's processes. Refunds succeeded at first, and have failed since
+ * `failsMillis`.
+ */
 const start = async (failsMillis: number) => {
   const postgres = await startPostgres()
   onTestFinished(() => postgres.remove())

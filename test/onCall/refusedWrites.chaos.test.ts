@@ -55,7 +55,7 @@ const expectReported = Effect.fnUntraced(function* (
 })
 
 withRedis("a Redis near its maxmemory", () => {
-  /** Sets the limit, so that the server uses a share of it. */
+  /** Sets `maxmemory` so that the memory in use is this share of it. */
   const fillTo = Effect.fnUntraced(function* (server: RedisServer, share: number) {
     const used = Number(/^used_memory:(\d+)/m.exec(yield* Redis.ask(server, "INFO", "memory"))![1])
     yield* Redis.ask(server, "CONFIG", "SET", "maxmemory", Math.round(used / share))
@@ -122,7 +122,7 @@ withRedis("a Redis that refuses writes", () => {
   it.live("is reported if it can't write to its disk", () =>
     Effect.gen(function* () {
       const server = yield* Redis.serverOf()
-      // A folder is in the way of the snapshot. Redis minds that failure only while `save` is set.
+      // A folder at the snapshot's path makes the save fail. Redis then refuses writes, but only while `save` is set.
       mkdirSync(`${server.directory}/dump.rdb`)
       yield* Redis.ask(server, "BGSAVE")
       yield* until(Effect.map(Redis.ask(server, "INFO"), (info) => info.includes("rdb_last_bgsave_status:err")))
@@ -147,7 +147,7 @@ withPostgres("a PostgreSQL that refuses writes", () => {
     )
   )
 
-  it.live("gets each commit only once after the first has failed, so that no read waits behind retries", () =>
+  it.live("gets no retries of commits after the first failure, so that no read waits behind them", () =>
     Effect.gen(function* () {
       const server = yield* Postgres.startServer()
       const store = yield* Layer.build(Store.layer(Backends.layer(server.url), { reportInterval: 0 }))

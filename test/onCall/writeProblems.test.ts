@@ -34,7 +34,7 @@ it("a server shares one probe, reports commits that hang, and notices the recove
     })
   ))
 
-it("a process that may only read finds no problem", async () => {
+it("a read-only process does not report its denied probe as a problem", async () => {
   const store = { ...new World().locations["a"]!, commit: () => Effect.fail(denied("This role may only read")) }
   expect(await Effect.runPromise(Effect.flatten(writeProblemsOf(store)))).toEqual([])
 })

@@ -41,14 +41,17 @@ const faults: Record<string, { readonly fault: Fault; readonly arrives: boolean 
   "loses its response": { fault: { response: unknown, outcome: away }, arrives: true }
 }
 
-/** A lease lasts 10 seconds, and a call of a client 30. */
+/** The lengths of the outages. A lease lasts 10 seconds, and a client's call times out after 30. */
 const seconds = { "less than a lease": 3, "more than a lease": 20, "more than a call's timeout": 45 }
 
 describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
   const handles = way === "locally" ? shop : remote
   const openOn = (stage: Stage): Stage["local"] => (way === "locally" ? stage.local : Effect.orDie(stage.client(shop)))
 
-  /** Starts the worker of the guide for each kind. A rival takes over whatever these lose. */
+  /**
+   * Starts a worker for each kind of work, as the guide writes it. Rival workers in a healthy process take over the
+   * work whose lease expires. `told` records each result and error that a worker sees.
+   */
   const setUp = Effect.fnUntraced(function* (stage: Stage) {
     const [process, other] = [yield* openOn(stage), yield* stage.healthy]
     const gate = Latch.makeUnsafe()
@@ -71,7 +74,7 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
     for (const [length, count] of Object.entries(seconds))
       if (isFullScale || way === "locally" || arrives || (name === "is refused" && count === 20))
         it(
-          `${name} for ${length} counts at most once, and its worker continues`,
+          `${name} for ${length} succeeds at most once, and its worker continues`,
           onStage(function* (stage) {
             const { gate, other, rivals, told } = yield* setUp(stage)
             yield* stage.outage(fault, Effect.andThen(gate.open, Effect.sleep(count * 1_000)))
@@ -92,7 +95,7 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
         )
 
   it(
-    "is interrupted in an outage completes in the background",
+    "is interrupted in an outage still takes effect afterwards",
     onStage(function* (stage) {
       const { gate, other, told, workers } = yield* setUp(stage)
       const interrupt = Effect.forkScoped(Effect.delay(Fiber.interruptAll(workers), 500))

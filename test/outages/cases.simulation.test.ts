@@ -1,7 +1,7 @@
 /**
  * Behavior in outages that `law.simulation.test.ts` does not cover: limits, timeouts, interruptions, the outage log,
- * and operations with many steps. `stage.ts` has the simulated store and its faults: `away` is `Unavailable`, `busy` is
- * `Overloaded`, and `unknown` is `CommitUnknown`.
+ * and operations with many steps. `stage.ts` has the harness (`Stage`): a simulated store and its faults. The outage
+ * log is one line when calls begin to fail, and one when they succeed again.
  */
 import { Array, Effect, Exit, Fiber, Latch, Layer, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -38,7 +38,7 @@ const flicker = (stage: Stage, fault: Fault) =>
   Effect.forkScoped(Effect.forever(Effect.delay(stage.outage(fault, Effect.sleep(7)), 13)))
 
 it(
-  "a burst beyond maxCalls succeeds if it retries what is retryable",
+  "a burst of calls beyond maxCalls succeeds if the caller retries retryable errors",
   onStage(function* (stage) {
     const client = yield* stage.client(shop, { maxCalls: 50 })
     const call = Effect.retry(remote.visits.increment, {
@@ -51,7 +51,7 @@ it(
 )
 
 it(
-  "a busy client refuses new waits, but fails no job of its worker",
+  "a client at maxCalls rejects new waits with Overloaded, but its running job succeeds",
   onStage(function* (stage) {
     const client = yield* stage.client(shop, { maxCalls: 10 })
     const isBusy = Latch.makeUnsafe()
@@ -95,7 +95,7 @@ for (const isRemote of [false, true])
   )
 
 it(
-  "a call that has not waited, or has a timeout, fails in an outage",
+  "a call that does not block, or has a timeout, fails with Unavailable in an outage",
   onStage(function* (stage) {
     const process = yield* stage.local
     const calls: ReadonlyArray<Effect.Effect<unknown, StoreError | Lock.LockError, any>> = [
@@ -141,7 +141,7 @@ for (const [name, take, put] of [
 ] as const)
   for (const outcome of [away, unknown])
     it(
-      `an interrupted ${name} loses nothing and fails no other, while its outcome is ${outcome.reason._tag}`,
+      `an interrupted ${name} loses nothing and fails no other take, if outcome checks get ${outcome.reason._tag}`,
       onStage(function* (stage) {
         const process = yield* open(Store.layer(stage.faulty))
         yield* process.run(Effect.all([put([0, 1, 2, 3]), take]))
@@ -168,7 +168,7 @@ for (const [name, take] of Object.entries<Effect.Effect<unknown, StoreError, Sto
   "take from a space and a queue": Tx.transact(Effect.all([takePair, queue.take]))
 }))
   it(
-    `a tuple is restored once, also for a new index, after the timeout of a committed ${name}`,
+    `if a ${name} commits but times out, its tuple is restored once, also in a new index`,
     onStage(function* (stage) {
       const [process, other] = [yield* stage.local, yield* stage.healthy]
       // The take also removes an expired tuple.
@@ -222,7 +222,7 @@ it(
 )
 
 it(
-  "workers find the jobs of takes that got no response",
+  "workers run each job once, although the commits that took the jobs got no response",
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
     const handled: Array<number> = []
@@ -251,7 +251,7 @@ for (const [way, label, connect, items] of [
   ["a typed client", "the server", (stage: Stage) => stage.client(shop), remote.queue]
 ] as const)
   it(
-    `a read does not end an outage of writes in the log of ${way}`,
+    `${way} logs no recovery after a successful read while writes still fail`,
     onStage(function* (stage) {
       const process = yield* connect(stage)
       const lines = Effect.sync(() => [stage.countLogs(`${label} fail`), stage.countLogs(`${label} succeed`)])
@@ -272,7 +272,7 @@ for (const [what, label, connect, noWrite] of [
   ["a typed poll of an empty queue", "the server", (stage: Stage) => stage.client(shop), remote.queue.poll]
 ] as const)
   it(
-    `${what} does not end an outage of writes in the log`,
+    `${what} writes nothing, so it logs no recovery from an outage of writes`,
     onStage(
       function* (stage) {
         const process = yield* connect(stage)
@@ -292,7 +292,7 @@ for (const [what, label, connect, noWrite] of [
   )
 
 it(
-  "the unanswered write of a closed store does not prolong an outage in the log that it shared",
+  "a closed store's pending write does not keep a shared outage log from reporting the recovery",
   onStage(function* (stage) {
     const backend = yield* Effect.provide(Backend, stage.faulty)
     backendLogs.set(backend, yield* makeBackendLog(backend.read({ keys: [], ranges: [] })))
@@ -306,7 +306,7 @@ it(
 )
 
 it(
-  "an outage does not end in the log while reads are back, and a write still has no response",
+  "no recovery is logged while a write still has no response, even if reads succeed again",
   onStage(function* (stage) {
     const process = yield* stage.local
     yield* Effect.all([process.run(visits.increment), process.fork(Stream.runDrain(queue.changes())), second])
@@ -396,7 +396,7 @@ for (const [name, fault] of Object.entries({
   )
 
   it(
-    `workers, streams and relays of partitions outlive ${name}`,
+    `workers, streams and relays of partitions survive ${name}`,
     onStage(function* (stage) {
       const stores = [Layer.succeed(Backend, MemoryBackend.make()), stage.faulty]
       class Shards extends Partitions.Service<Shards>()("shards", { count: 2, backend: (index) => stores[index]! }) {}
@@ -452,7 +452,7 @@ it(
 )
 
 it(
-  "a busy store does not shrink the batches of a consumer",
+  "Overloaded errors do not shrink the batches of takeBetween",
   onStage(function* (stage) {
     const process = yield* stage.local
     yield* process.run(queue.offerAll(Array.range(1, 200)))

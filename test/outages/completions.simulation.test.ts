@@ -65,7 +65,7 @@ const reasonOf = (step: Step) => Effect.map(Effect.flip(step), (error: any) => e
 const lost = { _tag: "Unavailable", code: "LeaseLost" }
 
 it(
-  "a call under a lost lease leaves its idempotency key to the next delivery",
+  "a call that fails with LeaseLost does not use up its idempotency key, so the redelivery can commit",
   onStage(function* (stage) {
     const [worker, other] = [yield* stage.client(shop), yield* stage.healthy]
     yield* other.run(put.item)
@@ -158,7 +158,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
     )
 
     it(
-      "is refused the second time, and counts even if the lease is lost afterwards",
+      "stays in effect if the lease is lost afterwards, and a second call fails with InvalidInput",
       onStage(function* (stage) {
         const { other, outcome, worker } = yield* setUp(stage, kind)
         const twice = withDone((done) => Effect.all([done, other.run(endSessions), reasonOf(done)]))
@@ -168,7 +168,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
     )
 
     it(
-      "is refused after its scope, and leaves the next delivery alone",
+      "fails with InvalidInput after its scope has closed, and does not acknowledge the next delivery",
       onStage(function* (stage) {
         const { outcome, worker } = yield* setUp(stage, kind)
         const stale = yield* worker.run(Effect.flip(withDone(Effect.fail)))
@@ -203,7 +203,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
 
     if (isLocal)
       it(
-        "is undone with its transaction, and refused twice in one",
+        "fails with InvalidInput if a transaction calls it twice, and is rolled back",
         onStage(function* (stage) {
           const { outcome, worker } = yield* setUp(stage, kind)
           const twice = withDone((done) => inOneCommit(Effect.andThen(done, done)))

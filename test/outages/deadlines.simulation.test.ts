@@ -1,7 +1,7 @@
 /**
- * Timeouts, interruptions and closing must end within the grace period even if the store does not respond (is
- * `silent`), with the default settings. These are the special cases: `law.simulation.test.ts` checks the rule for each
- * operation.
+ * Timeouts, interruptions and closing must end within the grace period (`commitGracePeriod`) even if the store does not
+ * respond (is `silent`), with the default settings. These are the special cases: `law.simulation.test.ts` checks the
+ * rule for each operation. `stage.ts` has the simulated store and its faults.
  */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
@@ -52,7 +52,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
     return yield* Effect.never
   })
 
-  test("20 workers, a leader and a lock share one grace period with closing", function* (stage) {
+  test("stopping 20 workers, a leader and a lock, and then closing, takes one grace period", function* (stage) {
     const process = yield* openOn(stage)
     const fiber = yield* Effect.tap(process.fork(service), second)
     const end = Effect.andThen(Fiber.interrupt(fiber), process.close)
@@ -65,7 +65,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
     "a permit": tools.semaphore("one", { permits: 1 }).take(1, { timeout: 200 }).withLock(Effect.void)
   }
   for (const [name, request] of Object.entries(requests))
-    test(`the timeout of a request for ${name} holds on a silent store, and leaves no request`, function* (stage) {
+    test(`a request for ${name} times out on a silent store, and leaves nothing queued`, function* (stage) {
       const [process, other] = [yield* openOn(stage), yield* stage.healthy]
       // The first request has no session yet.
       for (const fault of [silent, silent, noResponse]) {
@@ -101,7 +101,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
       })
 })
 
-test("nothing waits for a release in a known outage, and the release follows afterwards", function* (stage) {
+test("in a known outage, an interrupted lock holder ends immediately, and is released later", function* (stage) {
   const process = yield* stage.local
   const holder = yield* Effect.tap(process.fork(Effect.andThen(shop.locks.write("/a").scoped, Effect.never)), second)
   const release = Effect.all([process.fork(shop.queue.take), Effect.sleep(2_000), millisOf(Fiber.interrupt(holder))])
@@ -110,7 +110,7 @@ test("nothing waits for a release in a known outage, and the release follows aft
   expect(yield* Effect.andThen(second, process.run(shop.locks.status))).toEqual([])
 })
 
-test("the releases of an interrupted caller share one grace period on a slow store", function* (stage) {
+test("an interrupted caller releases five locks within one grace period on a slow store", function* (stage) {
   const process = yield* stage.local
   const holdAll = Effect.forEach(["/a", "/b", "/c", "/d", "/e"], (path) => shop.locks.write(path).scoped)
   const holder = yield* Effect.tap(process.fork(Effect.andThen(holdAll, Effect.never)), second)
@@ -126,7 +126,7 @@ test("once the store has responded, an interrupted caller waits for its commit a
   yield* stage.outage({ response: 2_000 }, visit)
 })
 
-test("the timeout of a lock counts from the call, and a free lock needs no time", function* (stage) {
+test("a lock's timeout starts at the call, and a free lock is granted even with timeout 0", function* (stage) {
   const [process, other] = [yield* stage.local, yield* stage.healthy]
   const request = (timeout: number) =>
     process.run(shop.locks.request({ write: ["/a"] }, { timeout }).withLock(Effect.void))
@@ -150,7 +150,7 @@ describe("the body of a server function", () => {
   })
 
   for (const [name, fault] of Object.entries({ data: {}, "a silent store": silent }))
-    test(`may wait longer for ${name}`, function* (stage) {
+    test(`may exceed its time limit while it waits for ${name}`, function* (stage) {
       const process = yield* stage.local
       const call = yield* stage.outage(fault, Effect.tap(process.fork(shop.awaitVisit({})), Effect.sleep("1 minute")))
       yield* Effect.andThen(process.run(visits.increment), Fiber.join(call))

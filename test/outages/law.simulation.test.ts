@@ -34,7 +34,7 @@ const served = Record.mapKeys(
 )
 const remote: Record<string, unknown> = Collections.remote<{}>(served)
 
-/** Long enough for the longest backoff, and for the log of an outage's end. */
+/** Long enough for the longest backoff, and for the log line that reports the recovery. */
 const settle = Effect.sleep("4 seconds")
 
 /** Returns the tag of an error or of its reason. Effect's interfaces wrap the error of their store. */
@@ -92,7 +92,10 @@ const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
         forRows(({ produce }, name) => produce && by.fork(produce(handles[name], n))),
         Effect.sleep("2 seconds")
       ]),
-    /** Returns the calls that outlast a limit of 200 ms by more than the grace period. Interrupts the running ones, too. */
+    /**
+     * Runs each call with a timeout of 200 ms, and interrupts the running consumers. Returns the calls that take longer
+     * than the timeout plus the grace period.
+     */
     late: Effect.suspend(() => {
       const calls = Object.entries(rows).flatMap(([name, { consume, prepare, produce, usesGrace }]) => {
         const handle = isRemote ? remote[tagOf(name)] : handles[name]
@@ -133,15 +136,15 @@ const faults: Record<string, Fault> = {
 }
 
 /**
- * A run over RPC costs three times as much, and one on a remote store six times. Their short forms still have each reason,
- * and over RPC each kind of call.
+ * A run over RPC costs three times as much, and one on a remote store six times. So without `WEFT_SCALE=full` they use
+ * a subset of the faults, which still has each error reason, and over RPC each kind of call.
  */
 const faultsOf = (way: Way) =>
   Object.entries(faults).filter(
     (_, i) => isFullScale || way === "locally" || (way === "over RPC" ? [0, 2, 4, 7] : [0, 4, 7]).includes(i)
   )
 
-/** How the rows end whose job, position or subscription is removed. */
+/** The final states of the rows whose job, position or subscription is removed. */
 const removed = (isRemote: boolean) => ({
   "DJobs.awaitResult": "1 NoJobResult",
   "DTopic.messages": "1 InvalidInput",
@@ -168,7 +171,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
 
   for (const [name, fault] of faultsOf(way))
     law(
-      `outlives ${name}: at its start, at an acknowledgement, and at a wake-up`,
+      `survives ${name} at its start, at an acknowledgement, and at a wake-up`,
       function* (stage, { handlers, produce, start, unlike }) {
         // A server sends a commit again for 5 seconds, before it says `CommitUnknown`.
         const longer = Effect.sleep(fault.outcome === undefined ? 0 : "4 seconds")
@@ -196,16 +199,16 @@ describe.each(ways)("each wait and stream, %s", (way) => {
       }
     )
 
-  /** On a remote store, the short form has only the first of two faults. */
+  /** On a remote store, only the first of two faults runs, except with `WEFT_SCALE=full`. */
   const some = (two: Record<string, Fault>) =>
     Object.entries(two).slice(0, isFullScale || way !== "on a remote store" ? 2 : 1)
 
   for (const [name, fault] of some({
-    "answers no commit": { response: unknown, outcome: away },
-    "is away": everywhere(away)
+    "responds to no commit": { response: unknown, outcome: away },
+    "is unavailable": everywhere(away)
   }))
     law(
-      `outlives a store that ${name} for longer than a lease and a call's timeout`,
+      `survives a store that ${name} for longer than a lease and a call's timeout`,
       function* (stage, { produce, start, unlike }) {
         yield* Effect.all([start(), settle, produce(1)])
         yield* stage.outage(fault, Effect.andThen(produce(2), Effect.sleep("32 seconds")))
@@ -230,7 +233,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     for (const moment of ["first call", "wait", "wake-up", "acknowledgement"])
       if (isFullScale || (name === "silent" ? way !== "on a remote store" : way === "locally" && moment === "wake-up"))
         law(
-          `keeps a time limit if the store is ${name} at the ${moment}, and so does closing`,
+          `times out, and its store closes, within the grace period if the store is ${name} at the ${moment}`,
           function* (stage, { handlers, late, process, produce, start }) {
             if (moment === "acknowledgement") yield* handlers.close
             if (moment !== "first call") yield* Effect.all([start(), Effect.sleep(500), produce(1)])
@@ -262,7 +265,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...removed(isRemote), ...(!isRemote && layers) })
   })
 
-  for (const [when, fault] of some({ "at rest": {}, "in an outage": everywhere(away) }))
+  for (const [when, fault] of some({ "while idle": {}, "in an outage": everywhere(away) }))
     law(
       `fails with Closed if its store or client closes ${when}`,
       function* (stage, { process, produce, start, unlike }) {
@@ -273,7 +276,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     )
 })
 
-/** Returns the operations of the RPC tables that wait or stream, and that no member of their kind was sent. */
+/** Returns the RPC operations that wait or stream, and that no test has called on any collection of their kind. */
 const untestedWaits = (sent: ReadonlySet<string>): ReadonlyArray<string> => {
   const all = planOf(served).served.flatMap(([tag, member]) =>
     Object.entries(member.table)

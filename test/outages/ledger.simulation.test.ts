@@ -1,4 +1,8 @@
-/** Random outages and interruptions hit several consumers of each kind. No item is lost, and no take gets one twice. */
+/**
+ * Tests delivery guarantees. Random outages and interruptions hit several consumers of queues, tuple spaces, job queues
+ * and topics. No item may be lost or delivered twice, except that leased work may be redelivered (`mayRepeat`).
+ * `stage.ts` has the harness (`Stage`): a simulated store and its faults.
+ */
 import { Array, Effect, Fiber, Record, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DQueue, DTopic, Store, Tx } from "@weft/domain"
@@ -13,11 +17,13 @@ import type { Step } from "./table.ts"
 interface Kind<H = any> {
   readonly handle: H
   readonly put: (handle: H, n: number) => Step
+  /** Consumes items, and calls `onReceive` with each. */
   readonly next: (handle: H, see: (n: number) => void) => Step
+  /** A client of a server does not have this operation. */
   readonly isLocal?: true
-  /** It has one consumer, which is never interrupted. */
+  /** A stream has only one consumer, which is never interrupted. */
   readonly isStream?: true
-  /** An item comes again if the lease of its handler ends, or its acknowledgement is interrupted. */
+  /** An item is redelivered if the lease of its handler ends, or its acknowledgement is interrupted. */
   readonly mayRepeat?: true
 }
 
@@ -95,7 +101,10 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   const isRough = prng.chance(0.7)
   const hasRival = prng.chance(0.5)
   let interrupts = isRough
-  /** The round without interruptions, in which consumers can become idle. Those that are restarted never do. */
+  /**
+   * The round without interruptions, in which consumers can become idle. Consumers that keep being restarted never
+   * become idle.
+   */
   const restRound = prng.below(4)
   // The probes of a server make a long pause costly to simulate.
   const idleTimes = [prng.between(10_000, 25_000), ...(isRemote && !isFullScale ? [] : [prng.between(60_000, 95_000)])]
@@ -128,8 +137,8 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   })
   for (let round = 0; round < 4; round++) {
     interrupts = isRough && round !== restRound
-    // Sessions close after 10 to 15 seconds without use, and busy workers park after 10. The outage may coincide with
-    // either.
+    // Sessions close after 10 to 15 seconds without use, and workers that were busy park after 10 idle seconds. The
+    // outage may coincide with either event.
     yield* Effect.sleep(round === restRound ? prng.pick(idleTimes) : 3000)
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))
@@ -142,7 +151,7 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   for (const [name, all] of Object.entries(seen)) {
     if (lostOf(all).length > 0) problems.push(`${name} has lost ${lostOf(all).join()}`)
     if (new Set(all).size < all.length && !(isRough && rows[name]!.mayRepeat))
-      problems.push(`${name} has doubled an item`)
+      problems.push(`${name} has received an item twice`)
   }
   expect(problems).toEqual([])
 }
@@ -152,6 +161,6 @@ const firstSeed = chooseSeed()
 for (const seed of Array.makeBy(isFullScale ? 30 : 1, (i) => firstSeed + i))
   for (const isRemote of [false, true])
     it(
-      `each item arrives ${isRemote ? "over RPC" : "locally"} (WEFT_SEED=${seed})`,
+      `random outages lose and duplicate no item, ${isRemote ? "over RPC" : "locally"} (WEFT_SEED=${seed})`,
       onStage((stage) => play(stage, new Prng(seed), isRemote))
     )

@@ -1,4 +1,7 @@
-/** A store whose calls can fail, and a process that uses it directly or through a real server, in simulated time. */
+/**
+ * The harness of the outage tests. A `Stage` is a store with injectable faults, in simulated time. It opens processes
+ * that use the store directly or through a real server. `onStage` runs a test on a new `Stage`.
+ */
 import { type Context, Deferred, Duration, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
 import type { Protocol } from "effect/rpc/RpcClient"
 import { Store, type StoreError } from "@weft/domain"
@@ -26,6 +29,7 @@ export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome", S
   readonly changes?: StoreError
 }
 
+/** No read, commit or request for an outcome gets a response. */
 export const silent: Fault = { read: "silence", commit: "silence", outcome: "silence" }
 
 export const away = unavailable("The store is away.")
@@ -38,7 +42,9 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  /** How many reads and commits have reached the faulty store, but for the empty ones by which a server probes it. */
+  /**
+   * How many reads and commits have reached the faulty store, except for the empty ones by which a server probes it.
+   */
   calls = 0
   readonly sim = Sim.make({ idleIterations: 1 })
   private readonly store = MemoryBackend.make()
@@ -118,6 +124,7 @@ export class Stage {
   /** Opens a process that no fault reaches. */
   readonly healthy = open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.store))))
 
+  // Opens a process on the faulty store.
   get local() {
     return open(Store.layer(this.faulty, this.options))
   }
@@ -127,7 +134,7 @@ export class Stage {
     return this.connect(api, Collections.layerRemote<{}>(api, options), hosts)
   }
 
-  /** The same for a process whose store is the server. */
+  /** Starts a server, and opens a process that uses it as its raw store. */
   get onRemoteStore() {
     return this.connect({}, Store.layer(RemoteBackend.layer(), this.options), ["server"])
   }
@@ -190,7 +197,7 @@ export const millisOf = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<n
 
 export type Play = Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, any>
 
-/** Makes the body of a test. */
+/** Makes the body of a test, which runs `play` on a new `Stage`. */
 export const onStage = (play: (stage: Stage) => Play, options?: StoreOptions) => (): Promise<void> => {
   const stage = new Stage(options)
   return stage.run(Effect.gen(() => play(stage)))

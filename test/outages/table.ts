@@ -36,7 +36,10 @@ import { any } from "@weft/tuplespace/TupleSpace"
 
 export type Step = Effect.Effect<unknown, unknown, any>
 
-/** Records a number. It may then wait for an outage, so that the acknowledgement and the next call fall into that. */
+/**
+ * Records a number. It may then wait for an outage, so that the acknowledgement and the next call happen during the
+ * outage.
+ */
 type See = (n: number) => Effect.Effect<void>
 
 interface Subject<H> {
@@ -48,9 +51,12 @@ interface Subject<H> {
   readonly produce?: (handle: H, n: number) => Step
   /** A client of a server does not have the operation. */
   readonly isLocal?: true
-  /** It may fail in an outage until it has begun to wait. */
+  /** The operation may fail in an outage until it has begun to wait. */
   readonly mustWaitFirst?: true
-  /** It is a worker whose handler calls the store. After an interruption, that handler first has the worker's `grace`. */
+  /**
+   * The operation is a worker whose handler calls the store. After an interruption, that handler first has the worker's
+   * `grace`.
+   */
   readonly usesGrace?: true
 }
 

@@ -1,6 +1,7 @@
 /**
- * A consumer skips work that it can't decode, such as that of a newer release, and leaves it to other consumers. Tested
- * for items, tuples and jobs, locally and over RPC.
+ * A consumer skips work that it can't decode, such as work from a newer release, and leaves it to other consumers.
+ * Tested for items, tuples and jobs, locally and over RPC. Each value is a string, its target, and a release can decode
+ * only the targets that it lists.
  */
 import { Effect, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"

@@ -1,4 +1,6 @@
-/** Random calls of each operation of the collections. */
+/**
+ * Generators of random calls of each collection operation, for the read-your-writes test (`law.simulation.test.ts`).
+ */
 import { Effect, Option, Schema, Stream } from "effect"
 import { DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic, Tx } from "@weft/domain"
 import type { Stamp } from "@weft/domain/Key"
@@ -333,7 +335,7 @@ const totals = subject<ReturnType<typeof makeTotals>>({
   }
 })
 
-/** `position` is that of a message before the transaction. */
+/** `position` is the position of a message that was published before the transaction. */
 type Topic = DTopic.DTopic<number> & { position?: Stamp }
 
 const target = (h: Topic, r: Prng) => (r.chance(0.3) && h.position) || { last: r.below(6) }

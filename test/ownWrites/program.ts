@@ -23,7 +23,7 @@ export interface Instruction extends Operation {
   readonly isNested?: boolean
 }
 
-/** `body` runs in one transaction, or one step after the other. The steps `after` it show what it has left. */
+/** `body` runs in one transaction, or one step after the other. The steps in `after` then read the resulting state. */
 export interface Program {
   readonly subject: Subject
   readonly seed: number
@@ -65,8 +65,9 @@ export const draw = (subject: Subject, operation: Operation, random: Prng): Prog
 }
 
 /**
- * Leaves out what depends on the number of attempts or commits: generated ids, fractions of milliseconds, and, after the
- * body, versions. Until then both runs have the same versions, because an operation may return only committed ones.
+ * Formats a result for comparison. Leaves out what depends on the number of attempts or commits: generated ids,
+ * fractions of milliseconds, and, after the body, versions. Until then both runs have the same versions, because an
+ * operation may return only committed ones.
  */
 export const shown = (result: unknown, hasVersions: boolean): string =>
   JSON.stringify(result ?? null, (key, value: unknown) => {
@@ -80,7 +81,10 @@ const waits = "waits"
 const unlessItWaits = <A, E, R>(effect: Effect.Effect<A, E, R>) =>
   Effect.timeoutOrElse(effect, { duration: "10 micros", orElse: () => Effect.succeed(waits) })
 
-/** Runs a program step by step. If `expected` has the results of that, runs its body in one transaction. */
+/**
+ * Runs a program step by step. If `expected` is given (the results of such a run), runs the body in one transaction
+ * instead.
+ */
 export const run = (program: Program, expected?: Results): Promise<Results> => {
   const handle: unknown = program.subject.make(new Prng(program.seed))
   const call = (step: Instruction) => Effect.suspend(() => step.call(handle, new Prng(step.seed)))

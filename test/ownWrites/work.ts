@@ -1,4 +1,7 @@
-/** Random calls of each operation of job queues and tuple spaces. */
+/**
+ * Generators of random calls of each operation of job queues and tuple spaces, for the read-your-writes test
+ * (`law.simulation.test.ts`).
+ */
 import { Deferred, Effect, Fiber, Schedule, Schema } from "effect"
 import { DJobs, type Store } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"

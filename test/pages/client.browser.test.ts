@@ -100,7 +100,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     await waiter.shows("locked /a/b")
   })
 
-  it("takes a tuple by a lease, which goes to another page unless it is done", async () => {
+  it("leases a tuple, which is redelivered to another page unless it is acknowledged", async () => {
     const { url } = await serveGame(MemoryBackend.make())
     const [first, second] = [await ready([url]), await ready([url])]
     await first.run("playMove()")

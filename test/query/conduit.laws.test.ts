@@ -196,15 +196,15 @@ const askAll = Effect.fnUntraced(function* (address: string, readerAddress = add
   }
 })
 
-it.live("on a file", ({ onTestFinished }) => {
+it.live("weft query returns the expected results on a file", ({ onTestFinished }) => {
   const directory = temporaryDirectory("query", true)
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   return askAll(`file:${join(directory, "conduit.weft")}`)
 })
 
-onPostgres("on PostgreSQL", ({ address }) => void it.live("the results are right", () => askAll(address())))
+onPostgres("on PostgreSQL", ({ address }) => void it.live("weft query returns the expected results", () => askAll(address())))
 
-it.live("through a server, with only read permission", () =>
+it.live("weft query needs only read permission on a server, and sees only permitted tables", () =>
   Effect.gen(function* () {
     const users = { eve: Redacted.make("eve"), bob: Redacted.make("bob") }
     const port = yield* serve({ token: Redacted.make("admin"), users })

@@ -75,13 +75,13 @@ const besideWriter = async (address: string, name: string) => {
   expect(longestMillis).toBeLessThan(1000)
 }
 
-const subject = `groups ${count} entries of one version during writes`
+const subject = `a GROUP BY of ${count} entries sees one consistent version during writes`
 
 it(`${subject}, on a file`, { timeout }, () => besideWriter(`file:${join(directory, "large.weft")}`, "file"))
 
 onPostgres("on PostgreSQL", ({ address }) => it(subject, { timeout }, () => besideWriter(address(), "postgres")))
 
-it("reads values of 1 MB, beyond its usual memory", { timeout: 600_000 }, async () => {
+it("a query reads 200 values of 1 MB, more than fit its usual memory", { timeout: 600_000 }, async () => {
   const [path, size] = [join(directory, "wide.weft"), 200]
   const value = Schema.Struct({ text: Schema.String, nested: Schema.Array(Schema.String) })
   const half = (i: number) => String(i).padEnd(500_000, "x")
@@ -113,7 +113,7 @@ describe("a query that is stopped", { timeout }, () => {
     expect(readdirSync(folder)).toEqual([])
   })
 
-  it("leaves no part of a copy at Ctrl-C", async () => {
+  it("leaves no partial --to file at Ctrl-C", async () => {
     const folder = newFolder("copying")
     const { child, ended } = start(address, folder, `${endless} WHERE sin(i) > 2`, "--to", join(folder, "copy"))
     await until("the copy has begun", async () => readdirSync(folder)[0])
@@ -123,7 +123,7 @@ describe("a query that is stopped", { timeout }, () => {
     expect(readdirSync(folder).filter((name) => name !== "copy")).toEqual([])
   })
 
-  it("streams an endless result, and ends when its reader has enough", async () => {
+  it("exits with 0 if stdout is closed while it streams an endless result", async () => {
     const { child, ended } = start(address, newFolder("streaming"), endless)
     await once(child.stdout, "data")
     child.stdout.destroy()

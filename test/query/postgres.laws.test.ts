@@ -150,7 +150,7 @@ const questions = [
   "SELECT n FROM orders WHERE paid EXCEPT SELECT n FROM orders WHERE sent IS NULL ORDER BY 1"
 ]
 
-/** Returns a question that mixes decimals of four scales with integers, sums and literals. */
+/** Returns a query that mixes decimals of four scales with integers, sums and literals. */
 const mixedQuestion = (random: Prng): string => {
   const anyOf = <A>(...all: ReadonlyArray<A>) => all[random.below(all.length)]!
   const literal = () => anyOf("0", "7", "0.00", "0.5", "7.49", "-0.125", "0.000000001")
@@ -189,7 +189,10 @@ const comparable = (value: unknown): unknown => {
   return typeof text === "string" && /^-?\d{1,15}(\.\d+)?$/.test(text) ? Number(text).toPrecision(12) : text
 }
 
-/** Gives both systems the same records. Returns a function that compares their results, and returns the refusals. */
+/**
+ * Loads the same records into Weft and PostgreSQL. Returns a function that compares their results for some queries, and
+ * returns the queries that Weft has refused.
+ */
 const bothWithOrders = async (url: string) => {
   const directory = temporaryDirectory("query", true)
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
@@ -245,7 +248,7 @@ onPostgres("compared with PostgreSQL", ({ url }) => {
       // `queryGuards.test.ts` has the other refusals.
       refused[0]!,
       usesOfQuotient("total / quantity")[0]!,
-      // These depend on the digits that the copy has counted.
+      // These refusals depend on the number of digits that `weft query` has counted while copying the data.
       "SELECT key FROM orders WHERE big > (SELECT avg(big) FROM orders)",
       "SELECT key FROM orders WHERE round(big / 3.0, 2) > n"
     ]

@@ -1,7 +1,7 @@
 /**
  * Long read-only transactions must see one consistent version, also through failovers of real servers. The failovers of
- * Redis and PostgreSQL lose commits that the readers have already seen. `throughFault` and `throughLoss` return the
- * kinds of readers that have failed.
+ * Redis and PostgreSQL lose commits that the readers have already seen. `throughFault` and `throughLoss` run readers
+ * across a fault or a loss of commits, and return the kinds of readers that have failed.
  */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"

@@ -1,6 +1,6 @@
 /**
  * Runs `overlapLaw` on each real store: a transaction consults its retry Schedule only after a real conflict.
- * `CollectionSuite` runs it on one connection. Here each process has its own, and so its own read cache.
+ * `CollectionSuite` runs it on one connection. Here each process has its own connection, and so its own read cache.
  */
 import { rmSync } from "node:fs"
 import { join } from "node:path"

@@ -1,6 +1,6 @@
 /**
  * Runs `readModelLaw`, which compares reads with a model, on each real store. `CollectionSuite` runs it on one
- * connection. Here each process has its own, and so its own read cache.
+ * connection. Here each process has its own connection, and so its own read cache.
  */
 import { rmSync } from "node:fs"
 import { join } from "node:path"

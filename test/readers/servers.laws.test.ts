@@ -1,6 +1,8 @@
 /**
  * Long read-only transactions must see one consistent version, and block no writer (see `ReaderSuite`). This checks
- * that behind a server: in server queries, and for a user whose permissions are narrow, or change midway.
+ * that behind a server: in server queries, and for a user whose permissions are narrow, or change midway. `subjects`
+ * are the suite's collections. `playRounds` checks readers during writes, and `throughFault` checks readers that are
+ * open across a fault.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
@@ -30,7 +32,7 @@ const inMemory = () => Layer.succeed(Backend, MemoryBackend.make())
 
 describe.each([
   ["in memory", inMemory],
-  ["on a distant store", () => withoutSyncMethods(inMemory())]
+  ["on an asynchronous store", () => withoutSyncMethods(inMemory())]
 ])("server queries %s", (_, layerOf) => {
   it.live("give results of one version, and no writer waits", () =>
     Effect.gen(function* () {

@@ -9,10 +9,12 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import * as StoreServer from "@weft/server/StoreServer"
 import { fill } from "./contents.ts"
 
-/** Bytes of the client, and the version that the store had by then. */
+/** Bytes that the client has sent, and the store's version at that time. */
 type Step = readonly [version: number, hex: string]
 
-/** Serves a store that gives the same versions to the same commits each time. Clients can't tell two of them apart. */
+/**
+ * Serves a store that gives the same versions to the same commits each time. Clients can't tell two such stores apart.
+ */
 const server = Effect.gen(function* () {
   const memory = Context.get(yield* Layer.build(MemoryBackend.layer({ version: 1 })), Backend)
   const { capabilities, changes, commit, outcome, read } = memory
@@ -24,7 +26,7 @@ const server = Effect.gen(function* () {
     outcome,
     read
   })
-  // A replay is no live client, so the server must not give up on it.
+  // A replay does not respond like a live client, so the server must not time it out.
   const longTimeouts = StoreServer.layer({
     port: 0,
     failoverTimeout: 120_000,

@@ -1,6 +1,7 @@
 /**
- * What a recording contains: every kind of collection. Later versions check earlier recordings with this file. So keep
- * the names, the Schemas and the values, and put what you add behind the version that began to record it.
+ * The data in a recording (a fixture for the tests of backward compatibility): every kind of collection. Later versions
+ * check earlier recordings with this file. So keep the names, the Schemas and the values, and check what you add only
+ * in recordings of the version that began to record it, or later.
  */
 import { strict as assert } from "node:assert"
 import { Effect, Option, References, Schema } from "effect"

@@ -1,6 +1,7 @@
 /**
- * `npm run record`: records each format and the client, in the folder of this version, and checks each recording. Names
- * as arguments record only these. Never run it for a version that is published.
+ * `npm run record`: creates the fixtures for the tests of backward compatibility. It records each storage format and a
+ * client's traffic, in the folder of this version, and checks each recording. Names as arguments record only these.
+ * Never run it for a version that is published.
  */
 import { mkdirSync, writeFileSync } from "node:fs"
 import { dirname } from "node:path"

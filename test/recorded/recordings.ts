@@ -1,4 +1,7 @@
-/** How to record each format, and how to make a store from its recording. */
+/**
+ * A recording is a store's data as one release has written it, for the tests of backward compatibility. This file says
+ * how to record each format, and how to make a store from its recording.
+ */
 import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
 import { join } from "node:path"

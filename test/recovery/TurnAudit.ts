@@ -1,6 +1,6 @@
 /**
- * Watches the calls that reach a store with turns, and notes each one that breaks a rule of turns. A short history may recover
- * in spite of such a fault, which then starves a process or stalls a key only now and then.
+ * Watches the calls that reach a store with turns, and records each call that violates the protocol of turns. A short
+ * simulation may recover in spite of such a violation, which then starves a process or stalls a key only now and then.
  */
 import { Effect } from "effect"
 import type { Backend } from "@weft/domain/Backend"

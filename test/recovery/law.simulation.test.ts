@@ -2,7 +2,8 @@
  * Hot keys must not cause a metastable failure. After a burst, a pause of the store, or the death of a process that
  * holds a turn or a priority, the backlog must drain and latency must return to normal. Meanwhile requests keep
  * arriving at half of the rate that Weft must sustain. The load is open-loop, because a closed loop would slow down
- * during congestion.
+ * during congestion. A history is one seeded simulation (`plan.ts`) of a contention pattern (a row of `table.ts`).
+ * `situations` asserts that the histories together reach each listed case.
  */
 import { Array } from "effect"
 import { afterAll, expect, it } from "vitest"
@@ -50,7 +51,7 @@ const expectRecovery = async (plan: Plan) => {
   expect(failures.filter((failure) => !failure.includes(refusal))).toEqual([])
   const numbers = outcomes.flatMap(({ number }) => number ?? [])
   expect(new Set(numbers).size, "distinct numbers").toBe(numbers.length)
-  // What a dead consumer has taken returns only after the lease of its session.
+  // The items of a dead consumer are redelivered only after its session has expired.
   const taken = dead !== undefined && "consume" in table[plan.row] ? concurrency : 0
   const late = alive.filter(
     ({ at, bodyMillis, endedAt }) => endedAt > Math.max(at, recoveredAt) + normal + lostMillisOf(plan, bodyMillis)
@@ -62,7 +63,7 @@ const expectRecovery = async (plan: Plan) => {
 }
 
 for (const plan of Array.makeBy(histories, (i) => planOf(firstSeed + i)))
-  it(`${plan.row}, after a ${plan.disturbance} (replay: WEFT_SEED=${plan.seed} WEFT_HISTORIES=1)`, async () => {
+  it(`${plan.row}: recovers from a ${plan.disturbance} (replay: WEFT_SEED=${plan.seed} WEFT_HISTORIES=1)`, async () => {
     await expectRecovery(plan)
     played++
   })
@@ -88,4 +89,4 @@ it.for<Plan>([
   { ...usual, row: "two of five keys, without a name", body: "slow", hasRefusals: true, disturbance: "burst" },
   { ...usual, row: "a key that some requests delete", body: "slow", disturbance: "burst" },
   { ...usual, row: "one key, beside a price that is overwritten", disturbance: "burst" }
-])("$row in eight processes, after a $disturbance", expectRecovery)
+])("$row, in eight processes: latency recovers after a $disturbance", expectRecovery)

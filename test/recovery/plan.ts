@@ -1,6 +1,6 @@
 /**
- * Plans one history of the recovery test: its load, its disturbance, and by when latency must be normal again. Pure.
- * All times are in milliseconds.
+ * Plans one history (a seeded simulation) of the recovery test in `law.simulation.test.ts`: its load, its disturbance,
+ * and by when latency must be normal again. Pure. All times are in milliseconds.
  */
 import { Array } from "effect"
 import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
@@ -10,7 +10,7 @@ import { type Row, table } from "./table.ts"
 
 export const roundTripMillis = 2
 
-/** The time of most bodies, and that of each 50th. */
+/** The duration of most transaction bodies, and the duration of every 50th. */
 const bodies = {
   fast: { usual: 0, rare: 0 },
   short: { usual: 2, rare: 2 },
@@ -73,18 +73,19 @@ export const timesOf = (plan: Plan) => {
   const round = plan.processes * (3 * roundTripMillis + leadMillis)
   const gap = 2 * serviceMillisOf(plan)
   const disturbedAt = 300
-  // Each disturbance leaves the requests of this time as a backlog. At half of the rate, these need as long again.
+  // Each disturbance leaves a backlog of the requests that arrive in this time. The load is half of the capacity, so
+  // draining the backlog takes equally long.
   const backlog = 1.5 * turnLeaseMillis
   const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500 + 2 * round
-  // A request may come just after each other process, and after a few slow bodies.
+  // At worst, a request waits for a turn of each other process, and for a few slow bodies.
   const normal = 200 + round + 8 * usual + 3 * rare
   return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
 }
 
 /**
- * The time that a slow body among fast ones may spend on attempts that conflict, even without a backlog. Only conflicts
- * earn it protection, and the two kinds count separately: `fewLosses` within its process for local priority, and two to
- * other processes for a turn.
+ * The time that a slow body among fast ones may spend on attempts that conflict, even without a backlog. It is
+ * protected only after conflicts, and two kinds count separately: it gets local priority after `fewConflicts` conflicts
+ * within its process, and a turn after two conflicts with other processes.
  */
 export const lostMillisOf = ({ body }: Plan, bodyMillis: number = bodies[body].rare): number =>
   bodyMillis > bodies[body].usual ? (fewConflicts + 2) * bodyMillis : 0
@@ -94,7 +95,7 @@ export const arrivalsOf = (plan: Plan, random: Prng) => {
   const { backlog, disturbedAt, endAt, gap } = timesOf(plan)
   const { rare, usual } = bodies[plan.body]
   const steady = Array.makeBy(endAt / gap, () => endAt * random.unit())
-  // A process holds something only if requests contend, so a few arrive together before its death.
+  // A process holds a turn or a priority only if requests contend, so a few requests arrive together before it dies.
   const extra = { burst: backlog / gap, pause: 1, "dead holder": 12 }[plan.disturbance]
   return [...steady, ...Array.makeBy(extra, () => disturbedAt + 20 * random.unit())]
     .toSorted((a, b) => a - b)

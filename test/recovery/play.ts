@@ -1,4 +1,7 @@
-/** Plays one history in simulated time. It sees only what callers and the store see. */
+/**
+ * Runs one history (a seeded simulation that `plan.ts` has planned) of the recovery test. It observes only what callers
+ * and the store see, not the engine's state.
+ */
 import { Array, Effect, Fiber, Latch, Layer, Redacted, References, Schedule } from "effect"
 import { Store as WeftStore } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -37,7 +40,7 @@ export interface Outcome {
 
 /**
  * After a history, one process makes this many requests alone for each hot key, because a key stops being hot only
- * after uncontended turns on it. The process must need no turn for their second half.
+ * after uncontended turns on it. The process must need no turn for the second half of these requests.
  */
 const loneRequestsPerKey = 40
 
@@ -64,7 +67,8 @@ class Links {
   }
 
   connect(store: Store, process: number, { hasRefusals, hasTurns }: Plan): Store {
-    // A batch may also delete a priority cell. If that one were refused, all others would rightly wait for the cell's lease.
+    // A batch may also delete a priority cell. If such a batch were refused, all other processes would rightly wait for
+    // the cell's lease.
     const isRefused = (requests: ReadonlyArray<CommitRequest>) => {
       const isLast = requests.at(-1)!.turn === "ends" && requests.every(({ turn }) => turn !== undefined)
       return hasRefusals && isLast && ++this.lastBatches % 5 === 0

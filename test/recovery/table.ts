@@ -1,4 +1,7 @@
-/** A row for each way in which requests contend for hot data. No two requests may get the same number. */
+/**
+ * The workloads of the recovery test (`law.simulation.test.ts`): a row for each way in which requests contend for hot
+ * data. A request may draw a number from that data, and no two requests may get the same number.
+ */
 import { Array, Effect, Option, Schema } from "effect"
 import { DJobs, DMap, DQueue, Tx } from "@weft/domain"
 import { Collections, ServerFunction } from "@weft/server"
@@ -10,7 +13,7 @@ const Request = Schema.Struct({ id: Int, bodyMillis: Int })
 type Request = typeof Request.Type
 
 export interface Row {
-  /** Runs first, with the number of all requests. */
+  /** Runs first, and receives the total count of requests. */
   readonly prepare?: (count: number) => Step
   /** Returns the request's number, if it gets one. */
   readonly call: (request: Request) => Step
@@ -81,7 +84,10 @@ export const slowElsewhere = Tx.fn("elsewhere")(function* () {
   yield* count(-1, 100)
 })
 
-/** Most requests wait after they have read the hot data, and don't change it. One after the other, they would never keep up. */
+/**
+ * Most requests wait after they have read the hot data, and don't change it. If they ran serially, they would never
+ * keep up with the load.
+ */
 const mostlyReading = (read: Step): Row => {
   const order = Tx.fn("order")(function* (id: number) {
     yield* read

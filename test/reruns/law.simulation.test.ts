@@ -1,6 +1,6 @@
 /**
- * An operation that the engine runs again must behave like one that runs once. It runs again after a fetch, after a
- * codec that waits, and after a conflict. Each operation of `test/ownWrites` races against a rival, which is an
+ * An operation that the engine runs again must behave like one that runs once. It runs again after a fetch, after an
+ * asynchronous codec, and after a conflict. Each operation of `test/ownWrites` races against a rival, which is an
  * operation in another process. The results and the data must be those of a serial order with a plain Schema.
  */
 import { isDeepStrictEqual } from "node:util"
@@ -23,7 +23,7 @@ class Box extends Schema.Class<Box>("Box")({ content: Schema.Int }) {}
 
 const later = SchemaGetter.transformEffect((n: number) => Effect.delay(Effect.succeed(n), "1 micros"))
 
-/** The rows compute with numbers, so each Schema decodes to one. */
+/** The operations compute with numbers, so each Schema decodes to a number. */
 const schemas: Record<string, ValueSchema> = {
   "a plain Schema": Schema.Int,
   "a class": Box.pipe(
@@ -55,7 +55,10 @@ const drawRace = (subject: Subject, row: Row, random: Prng): Race => {
   return { subject, seed, before: [fill, ...before.slice(-4)], operation, calls: 1, rival, atRead }
 }
 
-/** Checks a race in some forms, with each Schema. Returns whether a commit of the operation had a conflict. */
+/**
+ * Checks a race with each Schema, in each of `forms`: alone, in a transaction or in a branch. Returns whether a commit
+ * of the operation had a conflict.
+ */
 const check = async (race: Race, forms: ReadonlyArray<Form>, seed: number): Promise<boolean> => {
   const serial: Array<Outcome> = []
   const isSerial = async ({ trace }: Outcome) => {
@@ -98,7 +101,7 @@ for (const subject of [...collections, ...work]) {
   })
 }
 
-it("the law fails for an operation that reads a new key in each run", async () => {
+it("the harness detects an operation that fetches forever, because each run reads a new key", async () => {
   const subject = collections[0]!
   let runs = 0
   const call = () => Operation.make(Store, "endless", (tx) => tx.get(`key ${runs++}`))

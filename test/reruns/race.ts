@@ -1,6 +1,6 @@
 /**
- * Runs an operation against a rival in another process, or both one after the other. Only microseconds of simulated
- * time pass, so all runs store the same times.
+ * Races an operation against a rival, which is an operation in another process, or runs both serially. Only
+ * microseconds of simulated time pass, so all runs store the same times.
  */
 import { Effect, References } from "effect"
 import { Tx } from "@weft/domain"
@@ -43,7 +43,7 @@ export interface Outcome {
   readonly hasLost: boolean
 }
 
-/** More reads of one process count as endless fetching. */
+/** If a process reads more often than this, it counts as fetching forever. */
 const maxReads = 500
 
 const route = { there: Effect.yieldNow, back: Effect.yieldNow }

@@ -67,10 +67,10 @@ const salvage = (...lost: ReadonlyArray<RegExp>) => {
 
 const salvaged = (...lost: ReadonlyArray<RegExp>) => salvage(...lost).cells
 
-it("a salvage does not say that a dropped name has lost its Schema", () =>
+it("a salvage reports no lost Schema for a dropped collection", () =>
   expect(salvage().notes.filter((note) => note.includes('"dropped"'))).toEqual([]))
 
-/** A counter of 0 is the same as none. */
+/** Returns the cells whose names match, as text. A counter of 0 counts as absent. */
 const matching = (cells: ReadonlyMap<Key, Value>, pattern: RegExp) =>
   [...cells]
     .filter(([key, value]) => pattern.test(nameOf(key)) && toCounter(value) !== 0)
@@ -98,11 +98,11 @@ describe.each([
     expect(matching(salvaged(schemas), pattern)).toEqual(expected)
   })
 
-  it("counts no lost item in flight", () =>
+  it("does not count an in-flight item whose cell is lost", () =>
     expect(matching(salvaged(schemas, /^queue false inFlight/), /^queue null taken/)).toEqual(["queue null taken: 1"]))
 
-  it("counts no job if all are lost", () =>
+  it("resets the job counts if all jobs are lost", () =>
     expect(matching(salvaged(schemas, /^jobs false/), /^jobs null (waiting|delayed|blocked|dead)$/)).toEqual([]))
 
-  it("indexes no lost tuple", () => expect(matching(salvaged(schemas, /^space true/), /^space false/)).toEqual([]))
+  it("removes the index cells of lost tuples", () => expect(matching(salvaged(schemas, /^space true/), /^space false/)).toEqual([]))
 })

@@ -50,7 +50,10 @@ const fill = Effect.gen(function* () {
   }
 })
 
-/** Each law first writes, which records a lost Schema again. It returns numbers that must all be equal. */
+/**
+ * A consistency check for each collection. Each check first writes, which records a lost Schema again. It then counts
+ * the entries in several ways, and all counts must be equal.
+ */
 const laws: Record<string, Effect.Effect<ReadonlyArray<number>, unknown, Store>> = {
   users: Effect.gen(function* () {
     yield* withoutIndexes.set(-1, { email: "new", plan: "paid" })

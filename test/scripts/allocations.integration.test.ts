@@ -1,8 +1,9 @@
 /**
- * Bounds the attempts and the allocated bytes of single operations, so that features don't slow them unnoticed.
+ * Bounds the transaction attempts and the allocated bytes of single operations, so that features don't slow them
+ * unnoticed.
  *
- * V8's optimizing compilers are off. They remove allocations whenever their threads get to it, which depends on the
- * machine's load. So these figures are higher than those of `npm run bench -- embedded`.
+ * V8's optimizing compilers are off. They remove allocations at unpredictable times, which depend on the machine's
+ * load. So these figures are higher than those of `npm run bench -- embedded`.
  *
  * If a bound fails, use V8's sampling heap profiler with `includeObjectsCollectedByMinorGC` to find the cause. Update
  * a figure only if the operation needs the new work, or if Node or Effect has changed.
@@ -49,10 +50,10 @@ const cases: ReadonlyArray<Case> = [
   }
 ]
 
-/** A round may also count the first use of its code, a growing table or a timer. So one good round is enough. */
+/** A round may include warm-up, the growth of a table, or a timer. So one good round is enough. */
 const maxRounds = 10
 
-it.each(cases)("$system: operations stay within their attempts and bytes", ({ loads, margin, system }) =>
+it.each(cases)("$system: operations stay within their attempt and allocation budgets", ({ loads, margin, system }) =>
   withSubject({ system, nodeOptions: ["--max-opt=1"] }, async (run) => {
     for (const load of loads) {
       const max = { attempts: load.attempts + 0.1, bytes: load.bytes * margin }

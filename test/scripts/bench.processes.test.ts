@@ -1,6 +1,7 @@
 /**
- * Runs benchmarks for a moment, with their checks of the stored data. At full size, it runs both subjects of every
- * workload that has a goal. `cold-start` is not here, because it needs the built packages.
+ * Runs benchmarks for a moment, with their checks of the stored data. At full size, it runs every workload that has a
+ * goal (a target speed ratio), on Weft and on its peer (the system that Weft is compared with). `cold-start` is not
+ * here, because it needs the built packages.
  */
 import { join } from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -21,7 +22,9 @@ const samples: ReadonlyArray<readonly [benchmark: string, workload: string]> = [
   ...(isFullScale ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : [])
 ]
 
-/** On a busy machine, no operation may end in so short a time. Then this measures for longer. */
+/**
+ * On a busy machine, it can happen that no operation ends in so short a time. This function then measures for longer.
+ */
 const valuesOf = async (subject: Subject | Part, seconds = 0.05): Promise<ReadonlyArray<number>> => {
   try {
     if (!("part" in subject)) return [(await subject.run(seconds, 0.02)).value]
@@ -50,7 +53,7 @@ describeUnless(withoutRedis() ?? withoutPostgres(), "a benchmark runs and passes
       for (const value of await valuesOf(workload.ours)) assert.isAbove(value, 0)
     })
   }
-  it("requests: each makes few calls of the store", () =>
+  it("requests: each request stays within its budget of reads and commit batches", () =>
     onSystem({ system: "Redis", appendfsync: "everysec" }, ({ address }) => {
       const program = join(import.meta.dirname, "../../bench/applications/requestsChild.ts")
       return withChildren<Api, void>({ program, settings: address, count: 1 }, async ([child]) => {

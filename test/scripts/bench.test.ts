@@ -1,4 +1,7 @@
-/** The calculations of the benchmarks: medians, ratios and floors. Every benchmark must load. */
+/**
+ * Tests the calculations and reports of the benchmarks, and that every benchmark loads. A workload measures Weft
+ * (`ours`) and a `peer` system. Their speed ratio must reach the `floor`, while a `goal` is only reported.
+ */
 import { readFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"
 import { latencies, median, percentile, type Subject, type Workload } from "../../bench/lib.ts"
@@ -14,7 +17,7 @@ const workload = (more: Partial<Workload>): Workload => ({ name: "w", unit: "per
 const rep = (ours: number, peer: number): Repetition => ({ ours: { value: ours }, peer: { value: peer } })
 
 describe("bench", () => {
-  it("median of odd and even counts, percentiles in numeric order", () => {
+  it("median handles odd and even counts, and percentile sorts numerically", () => {
     assert.strictEqual(median([10, 9, 100]), 10)
     assert.strictEqual(median([1, 2, 3, 100]), 2.5)
     assert.strictEqual(percentile([10, 9, 100], 0.5), 10)
@@ -33,7 +36,7 @@ describe("bench", () => {
     assert.strictEqual(result.ratioPeer?.median, 5)
   })
 
-  it("a floor that is missed, by speed, by attempts or by a detail, fails the benchmark", () => {
+  it("a benchmark fails if it misses its floor, or a bound on attempts or another figure", () => {
     const measured: Repetition = { ours: { value: 10, attempts: 1.5, details: { fairness: 0.4 } }, peer: { value: 10 } }
     const with_ = (more: Partial<Workload>) =>
       passes(collect("r", workload({ peer: subject, ...more }), [measured], run))
@@ -65,7 +68,7 @@ describe("bench", () => {
     assert.strictEqual(changeLine(result(15), undefined), "")
   })
 
-  it("a document says faster or slower, with the range of runs that differ much", () => {
+  it("withSummary writes faster or slower into a document, as a range if runs differ much", () => {
     const rows = [{ text: ["work", "store", "peer"], benchmark: "r", workloads: [workload({}).name] }] as const
     const shown = (...ours: Array<number>) => {
       const reps = ours.map((each) => rep(each, 10))
@@ -98,7 +101,7 @@ describe("bench", () => {
     assert.match(text, /roundTrips +2\.00 .*\[peer: 6\.00]/)
   })
 
-  it("orders fail their check if tables disagree, or an acknowledged payment is missing", () => {
+  it("checkConsistency throws if tables disagree, or an acknowledged payment is missing", () => {
     const totals = { money: [5, 5], orders: [2, 2], lines: [9, 9] }
     const first = { money: 3, orders: 1 }
     checkConsistency(totals, [first, { money: 2, orders: 1 }])

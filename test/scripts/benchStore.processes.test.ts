@@ -31,7 +31,7 @@ it("measures a store, and leaves nothing in it", async () => {
   expect(bench("--clients", "0").status).toBe(1)
 })
 
-it("does not join a Raft cluster", () => {
+it("rejects a URL that would make it a node of a Raft cluster", () => {
   const joining = "raft://?id=d&listen=127.0.0.1:0&join=127.0.0.1:1&openTimeout=0&leaderWaitTimeout=0"
   const { stderr } = spawnSync(process.execPath, [script, "--store", joining], { encoding: "utf8" })
   expect(stderr).toContain("A command can't be a node of a Raft cluster")

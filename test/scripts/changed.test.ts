@@ -22,23 +22,23 @@ it("test/README.md has a row for each folder", () => {
   expect(Array.from(rows, ([, name]) => name)).toEqual(folders.map(({ name }) => name).toSorted())
 })
 
-describe("the tests that the mutants name", () => {
+describe("killersOf a changed file", () => {
   const folder = "packages/domain/src/stm/commits"
   const batchesInFlight = [
     "packages/domain/test/stm/engine/batchesInFlight.test.ts",
     "packages/domain/test/stm/verify/batchesInFlight.simulation.test.ts"
   ]
 
-  it("are those of a file's own mutants", () =>
+  it("returns the tests that the file's mutants name", () =>
     expect(killersOf([`${folder}/BatchFootprint.ts`]).toSorted()).toEqual(batchesInFlight))
 
-  it("are those of its folder, if a file has no mutant", () =>
+  it("uses the mutants of the file's folder if the file has none", () =>
     expect(killersOf([`${folder}/New.ts`])).toEqual(expect.arrayContaining(batchesInFlight)))
 
-  it("are none for a document", () => expect(killersOf(["README.md"])).toEqual([]))
+  it("returns no test for a document", () => expect(killersOf(["README.md"])).toEqual([]))
 })
 
-describe("the slow files of a change", () => {
+describe("testsOfChange selects the right slow tests for a change of", () => {
   const fastPath = "packages/backends/test/postgres/fastPath.laws.test.ts"
   const redis = "packages/backends/test/redis/suite.integration.test.ts"
   const engine = "test/engine/postgres.laws.test.ts"

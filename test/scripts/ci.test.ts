@@ -39,7 +39,7 @@ const withFailure = {
 
 const good = { exit: 0, report: report() }
 
-describe("the count of a CI run", () => {
+describe("a CI run counts passes and failures correctly if", () => {
   const rows: ReadonlyArray<readonly [string, number, TestRun, string]> = [
     ["all is well", 0, good, "11 passed, 0 failed"],
     ["a check failed", 1, good, "10 passed, 1 failed"],
@@ -67,14 +67,14 @@ describe("the count of a CI run", () => {
   }
 })
 
-it("the end of a CI run names what has failed, and why", () => {
+it("the summary of a CI run names what has failed, and why", () => {
   const run = { exit: 1, report: report({ testResults: [unloadable, withFailure, notReached] }) }
   const named = ["FAILED a.test.ts\n    no such module", "FAILED b.test.ts > adds\n    expected 3"]
   assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", good)], [named, []])
   assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED test, outside its tests")
 })
 
-it("the end of a CI run names the 20 slowest files of all steps", () => {
+it("the summary of a CI run names the 20 slowest files of all steps", () => {
   const runs = Array.from({ length: 30 }, (_, i) => ({
     exit: 0,
     report: report({ testResults: [{ ...withFailure, name: `${i}.test.ts`, startTime: 500, endTime: 1000 * i }] })
@@ -94,13 +94,13 @@ it("the early steps of CI run each cheap file once, whatever its project", () =>
   assert.sameMembers([...shorter.include, ...cheap.include], cheapFiles)
 })
 
-it("CI runs each other file of its slow projects once, unless that is left to --all", () => {
+it("each file of CI's slow projects is in exactly one step, or runs only with --all", () => {
   const patterns = projects.filter(({ name }) => name !== "quick" && projectsOfCi.includes(name))
   const files = slowFiles().filter((file) => patterns.some(({ include }) => include.some((p) => matchesGlob(file, p))))
   assert.sameMembers([...shorter.include, ...longer.include, ...leftToAll], files)
 })
 
-describe("the end of a test run", () => {
+describe("the summary of a test run", () => {
   const all = projects.map(({ name }) => name)
 
   it("says nothing if everything ran", () => assert.deepStrictEqual(notRun(all, []), []))

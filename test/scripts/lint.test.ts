@@ -236,13 +236,13 @@ describe("docstrings", () => {
     )
   })
 
-  it("wants the docstring of overloads at the first signature, where an editor looks for it", () => {
+  it("requires the docstring of overloads at the first signature, where an editor looks for it", () => {
     const signatures = `(a: 1): ${result}\n(): ${result}`
     assert.lengthOf(lacks(`${docstring(parts)}export const a: {\n${signatures}\n} = b`), 1)
     assert.isEmpty(lacks(`export const a: {\n${docstring(parts)}${signatures}\n} = b`))
   })
 
-  it("lets an interface state conflicts, but not results, errors and costs", () => {
+  it("members inherit Conflicts from their interface's docstring, but not the result, Errors or Cost", () => {
     const members = [`a: ${result}`, `b: () => ${result}`, `c: { (): ${result} }`, `d(): ${result}`, "name: string"]
     const found = lacks(`${docstring(parts)}export interface DNew {\n${members.join("\n")}\n}`)
     assert.deepEqual(found, Array(4).fill("its result - Errors: - Cost:"))
@@ -268,7 +268,7 @@ describe("terms", () => {
     for (const form of forms) assert.lengthOf(repeatedTerms(files("/__ A _wait list_. _/", form), []), 1, form)
   })
 
-  it("takes a plural for its singular", () => {
+  it("treats a plural and its singular as the same term", () => {
     for (const [one, many] of Object.entries({ batch: "batches", index: "indexes", cache: "caches", copy: "copies" }))
       assert.lengthOf(repeatedTerms(files(`// A _${one}_`, `// Two _${many}_`), []), 1, many)
   })
@@ -287,13 +287,13 @@ describe("terms", () => {
       )
   })
 
-  it("accepts the terms of its list while two files define them", () => {
+  it("accepts a term on the list of exceptions only while two files define it", () => {
     assert.isEmpty(repeatedTerms(files("// A _b_", "// A _b_"), ["b"]))
     assert.lengthOf(repeatedTerms(files("// A _b_"), ["b"]), 1)
   })
 })
 
-it("the internals and the comments name only what the repository has", () => {
+it("unknownNames reports files and identifiers in internal docs and comments that don't exist", () => {
   const code = { path: "packages/a/src/b/Here.ts", text: "// `b/Here.ts`, `Gone.ts`\nexport const isHere = 1" }
   const page = { path: "docs/internals/A.md", text: "`Here.isHere()`, `src/b/`\n`isGone`, `c/Here.ts`, `gone/`" }
   const names = unknownNames([code, page]).map((line) => line.split("`")[1])

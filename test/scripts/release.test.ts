@@ -1,4 +1,4 @@
-/** The script that sets the version, and what the workflow that publishes assumes. */
+/** Tests `withVersion`, which sets Weft's version in a file, and the assumptions of the release workflow. */
 import { expect, it } from "vitest"
 import { weftVersion } from "@weft/domain/internal/copies"
 import { type Source, sources } from "../../scripts/files.ts"
@@ -8,12 +8,12 @@ const all = sources()
 const fileAt = (path: string): Source => all.find((source) => source.path === path)!
 const pathsOf = (files: ReadonlyArray<Source>) => files.map(({ path }) => path)
 
-it("every file has the version that the code knows, and the changelog describes it", () => {
+it("every file has the current weftVersion, and the changelog has a section for it", () => {
   expect(pathsOf(all.filter((source) => withVersion(source, weftVersion).text !== source.text))).toEqual([])
   expect(fileAt("CHANGELOG.md").text.split("\n")).toContain(`## ${weftVersion}`)
 })
 
-it("a new version leaves the old one only in the history", () => {
+it("after a version bump, the old version remains only in historical files such as the changelog", () => {
   const old = new RegExp(`(?<![\\d.])${weftVersion.replaceAll(".", "\\.")}(?!\\.?\\d)`)
   const files = all.filter(({ path }) => !/^(CHANGELOG|findings\/|test\/recorded\/)|package-lock/.test(path))
   expect(pathsOf(files.filter((source) => old.test(withVersion(source, "98.76.54").text)))).toEqual([])

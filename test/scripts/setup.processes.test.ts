@@ -19,7 +19,7 @@ import { root } from "../../scripts/files.ts"
 const folders: Array<string> = []
 afterAll(() => folders.forEach((folder) => rmSync(folder, { recursive: true, force: true })))
 
-/** A clone with a lock of one minute ago; `npm` is the body of the program that stands for npm. */
+/** Creates a clone whose lock file is one minute old. `npm` is the source code of a fake npm. */
 const clone = (npm: string): string => {
   const folder = realpathSync(mkdtempSync(join(tmpdir(), "weft-setup-")))
   folders.push(folder)
@@ -65,7 +65,7 @@ fs.writeFileSync("asked.txt", process.argv.slice(2).join(" "))
 `
 
 describe("setup", () => {
-  it("says nothing and installs nothing when what is installed is newer than the lock", () => {
+  it("prints and installs nothing if node_modules is newer than the lock file", () => {
     const folder = clone("process.exit(9)")
     installedAt(folder, 30)
     assert.deepStrictEqual(run(folder), { status: 0, output: "" })
@@ -81,7 +81,7 @@ describe("setup", () => {
     assert.isFalse(existsSync(join(folder, "asked.txt")))
   })
 
-  it("runs it again when the lock has changed since, not when it was only touched", () => {
+  it("runs npm ci again if the lock file has changed, but not if it was only touched", () => {
     const folder = clone(installs)
     run(folder)
     rmSync(join(folder, "asked.txt"))
@@ -115,7 +115,7 @@ describe("setup with a Node that is too old", () => {
     assert.isFalse(existsSync(join(folder, "node_modules")))
   })
 
-  it.each(["later/node", ".nvm/versions/node/v22.19.0/bin/node"])("uses the newer one in %s", (newer) => {
+  it.each(["later/node", ".nvm/versions/node/v22.19.0/bin/node"])("uses a newer Node in %s", (newer) => {
     const folder = clone(installs)
     program(join(folder, newer), "echo v22.19.0")
     const path = [program(join(folder, "old/node"), "echo v20.20.2"), join(folder, "later")]

@@ -31,7 +31,10 @@ const kill = async (_: Cluster, victim: Member) => {
 export const faults = {
   kill,
   pause: (_, victim) => victim.suspend(),
-  /** The process ends, and no peer is notified that its connections close. Its disk keeps what was not synced. */
+  /**
+   * The process ends, and no peer is notified that its connections close. Unlike in a real power cut, its disk keeps
+   * unsynced writes.
+   */
   powerCut: async (cluster, victim) => {
     partition(cluster, victim)
     silence(cluster, victim)

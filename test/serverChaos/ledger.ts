@@ -19,10 +19,13 @@ export const steps = ["transfer", "job", "message", "tuple"] as const
 
 export const stepKey = (step: (typeof steps)[number], id: string): string => `${step} of order ${id}`
 
-/** Each order counts under one of a few locks. With a single one, its queue would hide the time of a failover. */
+/**
+ * Each order increments a counter under one of a few locks. With a single lock, the wait queue would hide the time of a
+ * failover.
+ */
 export const lockOf = ({ amount }: Order): string => `lock ${amount % 4}`
 
-/** Returns everything that was lost, doubled or made up. */
+/** Describes each result that was lost, duplicated or invented. */
 export const differences = (
   orders: ReadonlyArray<Order>,
   counts: ReadonlyArray<readonly [key: string, count: number]>
@@ -50,7 +53,7 @@ export interface Journal {
   readonly heard: ReadonlyArray<number>
 }
 
-/** Returns the first entry of a journal that was lost, doubled, overtaken, or stored although it was refused. */
+/** Returns the first entry of a journal that was lost, duplicated, reordered, or stored although it was refused. */
 export const disorder = ({ heard, written }: Journal): ReadonlyArray<string> => {
   const wrong = [...written, undefined].findIndex((number, i) => number !== heard[i])
   return wrong < 0 ? [] : [`a journal has ${heard[wrong] ?? "nothing"} instead of ${written[wrong] ?? "its end"}`]

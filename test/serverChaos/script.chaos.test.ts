@@ -23,7 +23,7 @@ const chaos = async (...args: ReadonlyArray<string>) => {
   return JSON.parse(stdout)
 }
 
-it("servers: old and new clients keep working during each kind of fault", { timeout: 600_000 }, async () => {
+it("servers: clients opened before or during a fault keep working, for each kind of fault", { timeout: 600_000 }, async () => {
   // While other tests load the machine, a failover may outlast the default lease.
   const { operations, stalls, wrong } = await chaos("servers", "--faults=1", "--lease=120000")
   expect(wrong).toEqual([])
@@ -36,7 +36,7 @@ it("servers: old and new clients keep working during each kind of fault", { time
   expect(operations).toBeGreaterThanOrEqual(5 * 2 * 4)
 })
 
-it("lost, doubled or invented results count as wrong", () => {
+it("`differences` reports lost, duplicated and invented results", () => {
   const order = { id: "1", from: "a", to: "b", amount: 5 }
   const right = {
     terms: 1,
@@ -51,7 +51,7 @@ it("lost, doubled or invented results count as wrong", () => {
     expect(wrongWith(counts)).toHaveLength(1)
 })
 
-it("a journal that lacks an entry, has one twice, or has another order is wrong", () => {
+it("`disorder` reports a missing, duplicated or reordered entry", () => {
   expect(disorder({ written: [0, 1, 2], heard: [0, 1, 2] })).toEqual([])
   for (const heard of [
     [0, 1],

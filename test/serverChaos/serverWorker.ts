@@ -1,4 +1,7 @@
-/** Makes a node of a fault run a server, with default settings. The node's process loads this module. */
+/**
+ * Starts a Weft server with default settings on a Raft node of the chaos test (`stackChaos.ts`). The node's process
+ * loads this module.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -80,7 +80,10 @@ export interface Application {
   readonly connect: (url: string) => Layer.Layer<any, StoreError>
   /** Places an order, and waits until all its steps are done. */
   readonly place: (order: Order) => Work
-  /** Handles what orders have added, and stands for election. Ends only by a failure, such as a lost lock. */
+  /**
+   * Handles the jobs, messages and tuples of orders, and is a candidate in the leader election. Ends only by a failure,
+   * such as a lost lock.
+   */
   readonly work: Work
   /** Holds a lock. Operations inside fail if it is lost. */
   readonly holding: (name: string, work: Work) => Work

@@ -56,7 +56,7 @@ const setUp = Effect.fnUntraced(function* (...options: Parameters<typeof slowSto
   const clients = Array.makeBy(16, (i) => new Client(joined, `${i}`))
   const start = (i: number, write: Write = add("n", 1)) =>
     Effect.forkChild(clients[i]!.write(write), { startImmediately: true })
-  /** Fills the calls in flight, so that the next batches wait. */
+  /** Starts the maximum number of calls in flight, so that the next batches wait. */
   const occupy = Effect.replicateEffect(start(0, add("busy", 1)), 4)
   return { calls, clients, joined, occupy, start }
 })
@@ -68,7 +68,7 @@ test("random batches get the same replies as from a reference store that commits
     const { calls, joined } = yield* setUp()
     const [drawn, reference] = [new Model({}, 0), new Model({}, 0)]
     const maker = new BatchMaker(drawn, random.fork(), "h")
-    // The time of a request tells its batch.
+    // A request's `atMillis` identifies its batch.
     const batches = Array.makeBy(30, (atMillis) => {
       const batch = maker.nextBatch().map((request) => ({ ...request, atMillis }))
       drawn.commit(batch)
@@ -104,7 +104,7 @@ for (const [durability, perSync] of [
   ["quorum", 4],
   ["memory", 4]
 ] as const)
-  test(`16 quiet clients have at least ${perSync} commits in a call (${durability})`, function* () {
+  test(`16 sequential clients average at least ${perSync} commits per call (${durability})`, function* () {
     const { calls, clients } = yield* setUp(undefined, durability)
     const work = (client: Client, i: number) =>
       Effect.replicateEffect(Effect.delay(client.write(add("n", 1)), 1 + i / 10), 40)
@@ -112,7 +112,7 @@ for (const [durability, perSync] of [
     expect((16 * 40) / calls.length).toBeGreaterThanOrEqual(perSync)
   })
 
-test("the batches of a lone client are sent immediately, and so is a large one", function* () {
+test("a lone client's batches and a large batch are sent immediately, unjoined", function* () {
   const { calls, occupy, start } = yield* setUp()
   yield* occupy
   yield* start(1)
@@ -129,7 +129,7 @@ for (const [name, fault] of Object.entries({
   loss: lost,
   defect: Effect.die("bad")
 }))
-  test(`a batch that causes a ${name} fails alone`, function* () {
+  test(`a batch that causes a ${name} fails no other batch of its joined call`, function* () {
     const { calls, occupy, start } = yield* setUp((call, requests) => (writes(requests, "bad") ? fault : call))
     yield* occupy
     const exits = yield* Fiber.awaitAll([yield* start(1), yield* start(2, add("bad", 1)), yield* start(3)])
@@ -148,7 +148,7 @@ test("TooOld after a joined call without a response becomes CommitUnknown, with 
   expect(errors).toMatchObject(some.map(({ name }) => ({ reason: { _tag: "CommitUnknown", client: name } })))
 })
 
-test("a client that leaves withdraws its waiting batch, and does not end a joined call", function* () {
+test("an interrupt withdraws a waiting batch, but does not cancel a joined call in flight", function* () {
   const { joined, occupy, start } = yield* setUp()
   yield* occupy
   const [early, late, staying] = [yield* start(1, add("early", 1)), yield* start(2), yield* start(3)]
@@ -158,7 +158,7 @@ test("a client that leaves withdraws its waiting batch, and does not end a joine
   expect(yield* contents(joined, "early", "n")).toEqual([undefined, 2])
 })
 
-test("on a disk, batches wait for a joined call, however small", function* () {
+test("on a disk store, new batches wait while even a small joined call is in flight", function* () {
   const { calls, occupy, start } = yield* setUp()
   const first = yield* occupy
   yield* Effect.all([start(1), start(2), Fiber.awaitAll(first)])
@@ -172,7 +172,7 @@ test("a batch does not wait for calls that hang", function* () {
   yield* Effect.timeout(Fiber.join(yield* start(1)), 300)
 })
 
-it("users of a server share calls, and keep their own permissions", () =>
+it("a server joins the batches of different users, and checks each user's own permissions", () =>
   run(
     Effect.gen(function* () {
       const names = Array.makeBy(8, (i) => `user${i}`)

@@ -38,7 +38,7 @@ export interface Report {
   calls: number
   /** `file` has the shrunk plan, and `history` describes its run. */
   readonly failures: Array<Failure & { readonly seed: number; readonly file: string; readonly history: string }>
-  /** In how many seeds each situation came. */
+  /** The number of seeds that have reached each situation. */
   readonly situations: Record<string, number>
 }
 

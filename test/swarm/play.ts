@@ -1,4 +1,4 @@
-/** Runs a plan, and checks its history. */
+/** Runs a swarm plan, in simulation or on a real store, and checks its history. */
 import { check } from "./check/check.ts"
 import type { Failure, History } from "./check/History.ts"
 import { setConstants } from "./constants.ts"

@@ -47,7 +47,10 @@ const application = Layer.mergeAll(
   Layer.provide(StoreServer.layerRoute({ place, list }, { path: "/weft", login }), HttpRouter.layer)
 ).pipe(Layer.provide(Migrations.layerCheck([orders, mails])))
 
-/** Tenants whose stores are 1 ms away, and outlast their closing. `calls` counts for all of them. */
+/**
+ * Tenants whose stores have a latency of 1 ms, and keep their data when they close. `calls` counts the calls to all
+ * these stores.
+ */
 const makeTenants = () => {
   const calls = { reads: 0, commits: 0, streams: 0, inboxes: [] as Array<string> }
   const count = (kind: "reads" | "commits" | "streams") => Effect.sync(() => calls[kind]++)

@@ -1,6 +1,6 @@
 /**
  * Tests the backup and the restore of all tenants. `stores.before(call, tenant, effect)` injects a failure or a
- * concurrent call at one of their steps.
+ * concurrent call before a call to a tenant's store. `save` makes a backup, and `load` restores it.
  */
 import { copyFileSync, readdirSync, statSync } from "node:fs"
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
@@ -59,7 +59,7 @@ const test = (name: string, body: (tools: Tools) => Generator<Effect.Effect<any,
     )
   )
 
-test("each tenant has a file of its own in a private folder", function* ({ folder, load, notes, save, write }) {
+test("a backup writes one file per tenant, whatever its name, into a folder with mode 0700", function* ({ folder, load, notes, save, write }) {
   const names = ["../a", "___a", "x".repeat(255)]
   for (const name of names) yield* write(name, name)
   yield* Effect.all([save, load()])
@@ -96,7 +96,7 @@ test("verify rejects a directory.backup from another backup", function* ({ folde
   expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from a different backup")
 })
 
-test("a restore checks all stores before it begins", function* ({ load, save, stores, write }) {
+test("a restore fails before it begins if a store is not empty, is down, or is a partition", function* ({ load, save, stores, write }) {
   yield* Effect.all([write("a", "monday"), write("b", "monday"), save])
   const refusal = (replace: boolean) =>
     Effect.map(Effect.flip(load(Effect.die("The restore has begun"), replace)), ({ message }) => message)
@@ -121,7 +121,7 @@ test("a restore revives no tenant that is removed before or during it", function
   expect(wakeUps.map(Option.isSome)).toEqual([false, false, true])
 })
 
-test("an unfinished removal keeps its job through a restore", function* (tools) {
+test("a restore preserves the job that completes an unfinished removal of a tenant", function* (tools) {
   const { load, save, script, stores, tenants, write } = tools
   yield* Effect.all([write("a", "monday"), save])
   stores.before("commit", "a", down)

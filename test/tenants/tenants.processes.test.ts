@@ -22,7 +22,7 @@ import { root } from "../../scripts/files.ts"
 const names = Array.from({ length: isFullScale ? 1_000 : 8 }, (_, index) => `t${index}`)
 const secret = "known only to this test"
 
-/** The guide's times, and those of the test. At full size, only the workflow's sleep differs. */
+/** Maps the guide's durations to the shorter ones of this test. At full size, only the workflow's sleep differs. */
 const shortened = { '"1 day"': '"5 seconds"', ...(!isFullScale && { '"2 minutes"': '"2 seconds"' }) }
 
 /** Replaces the guide's last block: creates the given tenants, and sends its port to the parent. */
@@ -103,7 +103,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
   const withoutWorkers = Layer.suspend(() => Layer.provideMerge(Orgs.layer, Shared.layer(backendOf("shared"))))
 
   it.live(
-    "keeps tenants apart, and finishes the work of closed tenants after a kill",
+    "isolates tenants, and finishes the work of closed tenants after a kill",
     () =>
       Effect.gen(function* () {
         const program = yield* writeProgram

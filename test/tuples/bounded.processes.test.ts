@@ -56,7 +56,7 @@ const audit = Effect.gen(function* () {
     Stream.takeUntil((change) => change._tag !== "Gap" && change.version >= version),
     Stream.runDrain
   )
-  // The total is the first counter. The others have the capacity that is free.
+  // The total is the first counter. The other counters hold the free capacity.
   const [total, ...free] = [...counters.keys()].sort().map((key) => counters.get(key)!)
   return { commits, most, kept, counted: free.reduce((a, b) => a - b, total!) }
 })

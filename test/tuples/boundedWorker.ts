@@ -1,6 +1,6 @@
 /**
- * A process that fills and empties a bounded space: `boundedWorker.ts FILE SEED STEPS`. Prints how many tuples it put out,
- * took and was refused, as JSON.
+ * A process that fills and empties a bounded space: `boundedWorker.ts FILE SEED STEPS`. Prints as JSON how many tuples
+ * it has added and taken, and how many the space has refused.
  */
 import { Effect, Exit, Option, Schema } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"

@@ -65,7 +65,7 @@ const phase = Effect.fnUntraced(function* (workers: ReadonlyArray<Worker>) {
   yield* until(counts, isOver)
 })
 
-/** `failOver` loses no commit. */
+/** Runs the workers through a pause, a kill and `failOver`, which must lose no commit. Then checks their history. */
 const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<unknown, unknown, Scope.Scope>) {
   const folder = yield* directory
   const workers = yield* Effect.forEach([0, 1, 2, 3, 4], (i) => startWorker(url, folder, i), { concurrency: 5 })
@@ -91,7 +91,7 @@ withPostgres("PostgreSQL", () =>
     Effect.gen(function* () {
       const primary = yield* startServer()
       const network = yield* networkTo(primary)
-      // The standby is a copy of the primary, so it must begin after the store has.
+      // The standby is a copy of the primary, so it must be made after the store has been created.
       const failOver = Effect.flatMap(
         scoped(() => primary.standby()),
         (standby) =>

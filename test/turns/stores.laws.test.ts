@@ -39,7 +39,7 @@ const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unk
 })
 
 const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = true): void => {
-  it.live("a writer gets the values that another one changes, and fetches none", () =>
+  it.live("a writer's cache receives another process's changes with commit responses, without a fetch", () =>
     Effect.gen(function* () {
       const open = yield* location
       const [ada, bob] = [yield* openProcess(open()), yield* openProcess(open())]
@@ -59,7 +59,7 @@ const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns 
   )
 
   it.live(
-    `five processes that change one key ${hasTurns ? "take turns" : "take turns by cells"}, and lose no change`,
+    `five processes that change one key ${hasTurns ? "take turns" : "take turns without the store's support for turns"}, and lose no change`,
     () =>
       Effect.gen(function* () {
         const open = yield* location
@@ -96,7 +96,7 @@ describe("a server", () => {
   const at = (port: number, token?: Redacted.Redacted) => RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token })
   register(Effect.map(serve({}), (port) => () => at(port)))
 
-  BackendSuite.suite("its contract", {
+  BackendSuite.suite("passes the backend suite for turns", {
     methods: ["effect"],
     themes: ["turns"],
     layer: () => Layer.unwrap(Effect.map(serve({}), at))
@@ -110,7 +110,7 @@ describe("a server", () => {
     return { admin, user: yield* openProcess(at(port, ada)) }
   })
 
-  it.live("gives a user turns only on keys that it may write, and none on Weft's own", () =>
+  it.live("gives a user turns only on keys that it may write, and none on system keys", () =>
     Effect.gen(function* () {
       const { backend } = (yield* withUser).user
       const hasTurn = (...keys: ReadonlyArray<string>) =>

@@ -13,7 +13,10 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import { attemptOf } from "../../packages/domain/src/stm/run/runTransaction.ts"
 import { read, write } from "../../packages/domain/testing/workloads/recordedCells.ts"
 
-/** A signal is what the process sends to itself in the middle of its next turn. */
+/**
+ * A command from the parent. For a signal's name, the process sends that signal to itself in the middle of its next
+ * turn.
+ */
 export type Order = "count" | "end" | "SIGSTOP" | "SIGKILL"
 
 export interface Counts {

@@ -80,8 +80,8 @@ const onCall = async (url: string, mend: () => void) => {
   expect(errors).toEqual([])
 }
 
-describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the view of workflows", () => {
-  it("shows causes and time lines, and resumes and interrupts", { timeout: 600_000 }, () =>
+describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the dashboard's workflow view", () => {
+  it("shows why executions have stopped, and resumes or interrupts them", { timeout: 600_000 }, () =>
     Effect.runPromise(
       Effect.scoped(
         Effect.gen(function* () {

@@ -54,7 +54,7 @@ class Workers {
   readonly ready = untilTrue("all workers are ready", () => this.all.every(({ said }) => said.includes("ready")))
 }
 
-/** The goods and the approval of an order may come before or after it waits for them. */
+/** The goods and the approval of an order may arrive before or after its workflow waits for them. */
 const serve = (order: number, random: Prng) => {
   const decide = Effect.flatMap(
     DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }),
@@ -97,7 +97,7 @@ const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effec
     yield* Tx.transact(Effect.flatMap(commits.has(first), Tx.check)).pipe(Effect.retry(Schedule.spaced(500)))
     yield* Effect.andThen(Effect.sleep(random.below(200)), fault)
   }
-  // A second approval that came after the expiry of its order would wait for a new one.
+  // A second approval that came after the expiry of its order would wait for a new execution.
   yield* Fiber.joinAll(customers)
 })
 
@@ -134,7 +134,7 @@ const takeoverMillis = Effect.fnUntraced(function* (running: Workers) {
   return Math.round(performance.now() - killed)
 })
 
-/** Without the reports, whose number depends on the time. */
+/** All keys of the store, without the reports, whose number depends on the time. */
 const allKeys = Effect.flatMap(Store, ({ engine }) =>
   Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1_000 }] }), ({ ranges }) =>
     ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " ")).filter((key) => !/^ +report /.test(key))
@@ -170,7 +170,7 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
     Effect.provideService(Sessions.Lease, leaseMillis)
   )
 
-const title = `${orders} orders with ${kills} kills, ${pauses} pauses and ${outages} outages (WEFT_SEED=${seed})`
+const title = `${orders} orders survive ${kills} kills, ${pauses} pauses and ${outages} outages (WEFT_SEED=${seed})`
 const timeout = isFullScale ? 1_200_000 : 300_000
 
 /** Ends a server as a power cut would, and starts it again when all leases have ended. */

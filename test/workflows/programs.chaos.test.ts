@@ -36,7 +36,10 @@ const work = (...args: ReadonlyArray<string>) =>
     return Effect.sync(() => child.kill("SIGKILL"))
   })
 
-/** All programs share the workers. So only the incidents of the operator apply, and a time stands for their commits. */
+/**
+ * All programs share the workers. So only a scenario's operator actions (interrupt and resume) apply, and a delay
+ * replaces their trigger, which is a count of commits.
+ */
 const play = Effect.fnUntraced(function* (ledger: Writer, scenario: Scenario) {
   const operator = new Operator(ledger, scenario, `${scenario.seed}`)
   yield* operator.start()

@@ -1,4 +1,7 @@
-/** A store on a network, and processes that each have a new machine, in simulated time. They have the default settings. */
+/**
+ * The harness of the tests in this folder: a remote store, and processes that each run on a new machine, in simulated
+ * time. They have the default settings.
+ */
 import { Clock, Deferred, Effect, Exit, Scope } from "effect"
 import type { Store } from "@weft/domain"
 import { format } from "@weft/domain/core/keys/KeyDecode"
@@ -16,7 +19,7 @@ export type Process = Effect.Success<ReturnType<World["start"]>>
 
 export class World {
   readonly sim: Sim.Sim
-  /** It keeps few commits and clients. These buffers would otherwise fill all year, and hide a leak. */
+  /** The store retains few commits and client records. These buffers would otherwise fill all year, and hide a leak. */
   readonly server = MemoryBackend.make({ limits: { recentCommits: 128, clients: 256 } })
   /** The calls of all processes to the store. */
   calls = 0

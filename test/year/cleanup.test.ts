@@ -50,7 +50,7 @@ describe("a dead holder", () => {
     semaphore: Coordination.semaphore("one", { permits: 1 }).take()
   })) {
     for (const jumpMillis of [0, -365 * dayMillis]) {
-      scenario(`of a ${kind} costs the next run one lease, after a jump of ${jumpMillis} ms`, function* (world) {
+      scenario(`of a ${kind} delays the next process by one lease, after a clock jump of ${jumpMillis} ms`, function* (world) {
         yield* world.once(({ die }) => wanted.withLock(die))
         yield* world.skip(dayMillis)
         world.jumpMillis = jumpMillis
@@ -60,7 +60,7 @@ describe("a dead holder", () => {
     }
   }
 
-  scenario("is not confused with a living one, although the clock jumps", function* (world) {
+  scenario("is not suspected while the holder is alive, although the clock jumps", function* (world) {
     const holder = yield* Effect.forkChild(world.once(() => lock.withLock(Effect.never)))
     yield* Effect.sleep("1 second")
     expect(yield* tryLock(world)).toEqual([false, 0])
@@ -72,7 +72,7 @@ describe("a dead holder", () => {
     expect(holder.pollUnsafe()).toBeUndefined()
   })
 
-  scenario("is watched for a whole lease, however many processes watch it concurrently", function* (world) {
+  scenario("keeps its lock until others have watched it for a whole lease, however many watch concurrently", function* (world) {
     yield* world.once(({ die }) => lock.withLock(die))
     yield* world.skip(11_000)
     for (let second = 0; second < 10; second++) {
@@ -83,7 +83,7 @@ describe("a dead holder", () => {
     expect(cellsWith(world, '"lock"')).toEqual([])
   })
 
-  scenario("of an item has it requeued, even by processes that only poll", function* (world) {
+  scenario("loses its queue item to the cleanup, even if other processes only poll", function* (world) {
     const queue = DQueue.make("mails", { value })
     yield* world.once(({ die }) =>
       Effect.andThen(
@@ -145,7 +145,7 @@ describe("expired data", () => {
     expect(yield* count).toBe(1)
   })
 
-  scenario("has a reminder, although an earlier write was rolled back", function* (world) {
+  scenario("gets its cleanup reminder, although an earlier write that set it was rolled back", function* (world) {
     const rolledBack = Effect.ignore(Tx.transact(Effect.andThen(codes.set(0, 0), Effect.fail("no"))))
     yield* world.once(() => Effect.all([rolledBack, Tx.transact(rolledBack), codes.set(1, 1)]))
     expect(cellsWith(world, '"due"')).toHaveLength(1)
@@ -158,7 +158,7 @@ describe("expired data", () => {
     expect(yield* world.once(() => queue.poll)).toEqual(Option.some(1))
   })
 
-  scenario("includes no job that the newest release keeps", function* (world) {
+  scenario("is removed by the newest release's keepCompleted, not by an older, shorter one", function* (world) {
     for (const keepCompleted of ["1 day", "100 days"] as const) {
       const jobs = DJobs.make("jobs", { value, keepCompleted })
       yield* world.once(() =>
@@ -179,7 +179,7 @@ describe("expired data", () => {
 
   const jobs = DJobs.make("jobs", { value, keepCompleted: "1 day" })
 
-  scenario("includes a job for which `process` has waited for days", function* (world) {
+  scenario("is removed if it is a completed job whose `process` call had waited for days", function* (world) {
     const waiting = yield* Effect.forkChild(world.once(() => jobs.process(() => Effect.void)))
     yield* Effect.delay(world.skip(3 * dayMillis), "1 second")
     yield* world.once(() => Effect.delay(jobs.add(1), "5 seconds"))
@@ -193,7 +193,7 @@ describe("expired data", () => {
     "in bulk": Effect.asVoid(jobs.cancelAll({ state: "waiting" })),
     "with its flow": Effect.asVoid(jobs.cancelAll({ flow: "a" }))
   })) {
-    scenario(`includes a job that is cancelled ${how}, days after the last worker`, function* (world) {
+    scenario(`is removed if it is a job that was cancelled ${how}, days after the last worker ran`, function* (world) {
       const later = Effect.andThen(world.skip(3 * dayMillis), runOtherApp(world))
       yield* world.once(() => Effect.all([jobs.add(1), jobs.process(() => Effect.void)]))
       yield* later
@@ -204,7 +204,7 @@ describe("expired data", () => {
     })
   }
 
-  scenario("includes no term of a living leader, and the next term has a higher number", function* (world) {
+  scenario("of an election is removed only after its leader ends, and term numbers keep rising", function* (world) {
     const election = Coordination.election("leader")
     const later = Effect.andThen(world.skip(60 * dayMillis), runOtherApp(world))
     const first = yield* world.once(() =>
@@ -221,7 +221,7 @@ describe("a store that closes", () => {
   const queue = DQueue.make("mails", { value })
   for (const [what, work, calls] of [
     ["a write", DMap.make("names", { key, value }).set(1, 1), 0],
-    ["an offer, which it reports", Effect.asVoid(queue.offer(1)), 1],
+    ["an offer, whose metrics it reports", Effect.asVoid(queue.offer(1)), 1],
     ["a poll", Effect.asVoid(queue.poll), 1],
     ["a write that expires", Effect.asVoid(codes.set(1, 1)), 2]
   ] as const) {
@@ -259,7 +259,7 @@ describe("a long-lived process", () => {
     yield* close
   })
 
-  scenario("makes no call until something is due, and then removes it on time", function* (world) {
+  scenario("makes no call until something is due, and then removes the expired data on time", function* (world) {
     const { close, run } = yield* world.start()
     yield* run(DRef.make("token", { value, initial: 0, timeToLive: "1 day" }).set(1))
     yield* Effect.sleep("1 second")

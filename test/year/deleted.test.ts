@@ -33,7 +33,7 @@ const otherAppAfter = (world: World, millis: number) =>
     world.once(() => Lock.write("/other").withLock(Effect.sleep("1 second")))
   )
 
-scenario("no kind keeps a deleted key or value, although its process is killed immediately", function* (world) {
+scenario("no collection keeps a deleted key or value, even if the deleting process is killed", function* (world) {
   // Only a process that runs workflows removes old executions. `year.simulation.test.ts` has that case.
   const all = deletions.filter(({ kind }) => kind !== "workflow")
   for (const [i, { run }] of all.entries()) yield* world.once(({ die }) => Effect.andThen(run(`secret${i}.`), die))
@@ -76,7 +76,7 @@ scenario("any use of the map removes the empty counters that an ended process ha
 })
 
 scenario(
-  "migrate removes all empty counters before it returns, also those of a total that it lacks",
+  "migrate removes all empty counters before it returns, even of a total that its handle does not declare",
   function* (world) {
     yield* world.once(() => Effect.andThen(orders.setMany(customers(600)), orders.removeRange({ from: 1 })))
     yield* world.skip(180_000)
@@ -91,7 +91,7 @@ scenario("a store in memory removes empty counters, too", function* (world) {
   expect(world.tracesOf("ada")).toEqual([])
 })
 
-scenario("a counter is preserved if its key gets an entry at any step of the cleanup", function* (world) {
+scenario("a total's counter is preserved if its key gets an entry at any step of the cleanup", function* (world) {
   const [cleaner, writer] = [yield* world.start(), yield* world.start()]
   for (let millis = -6; millis < 24; millis += 2) {
     yield* cleaner.run(Effect.andThen(orders.set(1, "ada"), orders.remove(1)))
@@ -135,7 +135,7 @@ scenario("an interrupted take requeues its entry, although it has set a reminder
   yield* close
 })
 
-scenario("a duplicate is still flagged after another is removed, or its take is interrupted", function* (world) {
+scenario("a duplicate still causes NotUnique after another is removed, or its take is interrupted", function* (world) {
   const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
   const { close, run } = yield* world.start()
   const duplicates = old.setMany([2, 3].map((id) => [id, "ada"] as const))
@@ -148,7 +148,7 @@ scenario("a duplicate is still flagged after another is removed, or its take is 
   yield* close
 })
 
-scenario("one search removes the index cells that an old release has orphaned, and no others", function* (world) {
+scenario("the cleanup removes the index cells that an old release has orphaned, and no others", function* (world) {
   yield* world.once(() => indexed.setMany(customers(300)))
   yield* world.once(({ die }) => Effect.andThen(old.removeRange({ from: 2 }), die))
   yield* Effect.replicateEffect(otherAppAfter(world, 2 * dayMillis), 3)
@@ -161,7 +161,7 @@ scenario("one search removes the index cells that an old release has orphaned, a
   expect(yield* world.once(() => indexed.by.customer.keys())).toEqual([0])
 })
 
-scenario("a duplicate is still flagged after it is written again", function* (world) {
+scenario("a duplicate still causes NotUnique after it is written again", function* (world) {
   const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
   const steps = [
     unique.set(1, "ada"),

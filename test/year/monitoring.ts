@@ -1,13 +1,21 @@
-/** Bounds what one poll of the monitoring costs, however many names a store has had. */
+/**
+ * Bounds what one poll of the monitoring costs, however many collections (here called names) a store has had.
+ * `year.simulation.test.ts` uses this.
+ */
 import { Effect } from "effect"
 import { expect } from "vitest"
 import { scrape } from "../../packages/server/test/support/scrape.ts"
 import type { World } from "./World.ts"
 
-/** For the store as a whole, and for the queue, the job queue and the workflow that all periods share. */
+/**
+ * The allowed calls for the store as a whole, and for the queue, the job queue and the workflow that all periods share.
+ */
 const maxSharedCalls = 50
 
-/** For each name that may still have data, on average. Most of them are empty long before they must be. */
+/**
+ * The allowed calls for each name that may still have data, on average. Most of them are empty long before they must
+ * be.
+ */
 const maxCallsPerName = 1
 
 /** Returns the calls. `living` is the number of names that may still have data. All others are empty or `dropped`. */

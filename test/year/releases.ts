@@ -1,4 +1,7 @@
-/** The releases of an application, whose Schemas change all year, and what a start of the latest one may cost. */
+/**
+ * The releases of the application in `year.simulation.test.ts`, whose Schemas change all year. Also bounds the cost of
+ * starting the latest release.
+ */
 import { Array, Effect, Schema } from "effect"
 import { expect } from "vitest"
 import { DJobs, DMap, Migrations } from "@weft/domain"

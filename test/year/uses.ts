@@ -1,4 +1,7 @@
-/** What an application does with a new name of each kind, and how many cells that may leave in the end. */
+/**
+ * For each kind of collection: how the tests of this folder use a new collection, and how many of its cells may remain
+ * after all has expired.
+ */
 import { Array, Effect, Schema } from "effect"
 import {
   Coordination,

@@ -26,7 +26,10 @@ const namesPerPeriod = 6
 const deletionsPerPeriod = 2
 const kinds = Object.keys(uses)
 
-/** After this many periods, all work is done, and nothing of a name is alive. Elections last longest. */
+/**
+ * After this many periods, all work must be done. After `periodsToExpire`, all data of a collection has expired.
+ * Elections last longest.
+ */
 const periodsToFinish = 6
 const periodsToExpire = 4 + Math.ceil((60 * dayMillis) / periodMillis)
 
@@ -67,7 +70,7 @@ class Year {
     this.prng = new Prng(seed)
   }
 
-  /** Runs work in some process, which may be killed. The first lasting process lives all year. */
+  /** Runs work in some process, which may be killed. The first long-lived process lives all year. */
   somewhere<A>(work: (maybeDie: Effect.Effect<void>) => Effect.Effect<A, unknown, Store>) {
     return Effect.gen({ self: this }, function* () {
       const { lasting, prng, world } = this

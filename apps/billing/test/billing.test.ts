@@ -34,7 +34,7 @@ const subjects = Effect.map(mails.list("waiting"), (jobs) => jobs.map(({ value }
 const until = <A, E>(read: Effect.Effect<A, E, Store>, isDone: (value: A) => boolean) =>
   Tx.transact(Effect.flatMap(read, (value) => Tx.check(isDone(value))))
 
-it.effect("an email belongs to one customer, and only that one gets a mail", () =>
+it.effect("signUp fails with EmailTaken for an email in use, and sends only one welcome mail", () =>
   Effect.gen(function* () {
     const api = yield* client
     yield* api.signUp({ payload: ada })
@@ -160,7 +160,7 @@ it.effect("a customer sees and pays only its own invoices", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("the leader reminds once a week, and the next leader continues where it stopped", () =>
+it.effect("the leader sends a reminder once a week, and its successor does not repeat it", () =>
   Effect.gen(function* () {
     const reminders = Effect.map(subjects, (all) => all.filter((subject) => subject.endsWith("overdue")))
     yield* signUp(ada)

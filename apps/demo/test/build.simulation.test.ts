@@ -103,7 +103,7 @@ describe("the concordance", () => {
     })
   )
 
-  it.live("changes its digest with one letter", () =>
+  it.live("has another digest if one letter of a file differs", () =>
     Effect.gen(function* () {
       const of = (text: string) => onNewStore(Effect.andThen(add("a", text), digest))
       assert.notStrictEqual(yield* of("some text"), yield* of("some test"))
@@ -181,7 +181,7 @@ describe("the concordance", () => {
     )
   )
 
-  it.live(`equals that of the final layout when directories move during indexing (seed ${seed})`, () =>
+  it.live(`matches the final directory tree if directories move during indexing (seed ${seed})`, () =>
     withCorpus((root) =>
       onNewStore(
         Effect.gen(function* () {
@@ -233,7 +233,7 @@ describe("the concordance", () => {
     )
   )
 
-  it.live("text read before the index changed does not overwrite it", () =>
+  it.live("an update with stale text does not overwrite a file that was indexed again meanwhile", () =>
     onNewStore(
       Effect.gen(function* () {
         const seen = yield* Concordance.versionOf("a.txt")
@@ -245,7 +245,7 @@ describe("the concordance", () => {
     )
   )
 
-  it.live("of several longest files the first by name is reported, and the next one after it changes", () =>
+  it.live("the summary names the longest file, breaks ties by name, and updates when that file shrinks", () =>
     onNewStore(
       Effect.gen(function* () {
         for (const path of ["b.txt", "a.txt", "c.txt"]) yield* add(path, "two words")
@@ -311,7 +311,7 @@ describe("the concordance", () => {
     )
   )
 
-  it.live("the index of another directory is refused and not changed", () =>
+  it.live("a build fails with OtherIndex, and changes nothing, if the store indexes another directory", () =>
     withCorpus((other) =>
       onNewStore(
         Effect.gen(function* () {

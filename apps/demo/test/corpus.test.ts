@@ -1,4 +1,7 @@
-/** Tests how the demo finds and reads the files that it indexes. */
+/**
+ * Tests how the demo finds and reads the files that it indexes. A file's `stamp` is a fingerprint of its metadata,
+ * which shows whether it has changed.
+ */
 import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"

@@ -89,7 +89,7 @@ describe("processes on one file", () => {
   it(
     `give the digest of an undisturbed run with ${KILLS} kills and ${KILLS} moved directories (seed ${seed})`,
     async () => {
-      // Every kill of a run can miss the work. Then the run is repeated.
+      // All kills of a run may hit processes that have no batch. Then the run is repeated.
       for (let run = 1; ; run++) {
         const { digest, expected, kills, renames, takenOver, words } = await json(...args, ...kill, ...rename)
         assert.deepStrictEqual([kills, renames], [KILLS, KILLS])

@@ -38,7 +38,7 @@ describe("progress", () => {
 })
 
 describe("processes", () => {
-  it("have one line each, with their deaths and current file", () => {
+  it("have one line each, with their number of kills and their current file", () => {
     const tally = { commits: 9, conflicts: 1, batches: 1, at: "src/a.ts" }
     const [head, first, second, ...rest] = view({
       ...none,
@@ -78,7 +78,7 @@ describe("lines", () => {
 })
 
 describe("answer", () => {
-  it("lists places with their lines, and the number of lines not shown", () => {
+  it("lists the matching lines of a search, and the number of lines not shown", () => {
     const places = [{ path: "a.ts", line: 3, text: "  const   schedule = 1 " }]
     assert.strictEqual(
       render({ word: "schedule", files: 2, lines: 4, places }),

@@ -6,14 +6,14 @@ const table = (text: string): Readonly<Record<string, ReadonlyArray<number>>> =>
 
 describe("words", () => {
   const rows: ReadonlyArray<readonly [string, string, Readonly<Record<string, ReadonlyArray<number>>>]> = [
-    ["none", "", {}],
+    ["an empty text has no words", "", {}],
     ["each word is listed with its line", "one two\nthree", { one: [1], two: [1], three: [2] }],
     ["a line is listed once, however often it contains the word", "a a a\nb\na", { a: [1, 3], b: [2] }],
     ["upper and lower case are the same word", "Schedule schedule SCHEDULE", { schedule: [1] }],
     ["digits belong to words that have a letter", "v2 42 x_1 _", { v2: [1], x_1: [1] }],
     ["words of any script are found", "Straße 日本 naïve", { straße: [1], 日本: [1], naïve: [1] }],
     ["composed and decomposed characters are equal", "\u00e9t\u00e9\ne\u0301te\u0301", { "\u00e9t\u00e9": [1, 2] }],
-    ["all kinds of line endings", "a\r\nb\rc\nd", { a: [1], b: [2], c: [3], d: [4] }],
+    ["CRLF, CR and LF each end a line", "a\r\nb\rc\nd", { a: [1], b: [2], c: [3], d: [4] }],
     ["names of object properties are words", "constructor __proto__", { constructor: [1], ["__proto__"]: [1] }],
     ["a word longer than MAX_WORD_LENGTH is skipped", "x".repeat(MAX_WORD_LENGTH + 1), {}]
   ]
@@ -28,7 +28,7 @@ describe("words", () => {
     }
   })
 
-  it("folding does not depend on the Unicode form", () => assert.strictEqual(fold("E\u0301"), "\u00e9"))
+  it("case folding does not depend on the normalization form", () => assert.strictEqual(fold("E\u0301"), "\u00e9"))
 
   it("lines are split as an editor does", () => assert.deepStrictEqual(linesOf("a\r\nb"), ["a", "b"]))
 })

@@ -111,7 +111,7 @@ const rejectOtherStores = async (store: CephStore, options: Resolved): Promise<v
   }
 }
 
-/** Opens the store until the scope closes. An interrupted caller does not wait for a silent cluster. */
+/** Opens the store until the scope closes. An interrupted caller does not wait for an unresponsive cluster. */
 const open = Effect.fnUntraced(function* (options: Resolved, mayCreate: boolean) {
   const scopeEnd = yield* Effect.abortSignal
   let store: CephStore | undefined
@@ -129,7 +129,7 @@ const asStoreError = (error: unknown): StoreError =>
   StoreError.is(error) ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
 
 /**
- * Reads the new commits, loads the cells that are not in memory, and is served from memory. Starts again if a cell was
+ * Serves a read from memory, after reading the new commits and loading the missing cells. Starts again if a cell was
  * evicted meanwhile, or if a crash of Ceph has undone a commit that the result depends on.
  */
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>

@@ -1,4 +1,4 @@
-/** A program pays only for the store that it opens. */
+/** `@weft/backends` loads lazily: a program loads only the modules of the store that it opens. */
 import { execFileSync } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 

@@ -1,4 +1,4 @@
-/** A change stream with ranges sleeps while nobody writes there. But now and then it reports its progress. */
+/** A change stream on key ranges is not woken by commits outside them, except for an occasional `Progress` event. */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Stream } from "effect"

@@ -17,12 +17,12 @@ import { onRedis } from "./services/onRedis.ts"
 import { makeCluster } from "./support/raftCluster.ts"
 
 const law = (address: () => string) =>
-  void it.live("a process with a wrong clock uses the store's", () => followsStoreClock(Backends.layer(address())))
+  void it.live("a process with a wrong clock uses the store's time", () => followsStoreClock(Backends.layer(address())))
 
 onRedis("on Redis", ({ address }) => law(address))
 onBothWays("on PostgreSQL", law)
 
-it.live("a Raft node adopts the clock of each new leader, even if it never reads from it", () =>
+it.live("a Raft node adopts the clock of each new leader, even without reading any data", () =>
   Effect.gen(function* () {
     const hoursOf: Record<string, number> = { a: 0, b: 2, c: 3 }
     const network = new LocalNetwork()

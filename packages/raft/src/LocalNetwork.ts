@@ -41,7 +41,7 @@ export class LocalNetwork implements Transport {
       ask: (address, request) =>
         Effect.suspend(
           () =>
-            this.findReachable(id, address)?.respond(request, identity()) ??
+            this.findReachable(id, address)?.answer(request, identity()) ??
             Effect.fail(new Unreachable({ address, detail: "no such node is running in this network" }))
         )
     }

@@ -181,7 +181,10 @@ const seeAgain = (before: Seen, holders: Table["holders"]): Seen =>
 
 /** The requests of one process that may release a lock when they take effect. */
 class OpenReleases {
-  /** Each with the lock that it releases. `undefined`: a renewal, which releases all locks that it does not name. */
+  /**
+   * The fiber of each pending request, with the lock that it releases. `undefined` stands for a renewal, which releases
+   * all locks that it does not name.
+   */
   private readonly open = new Map<Fiber.Fiber<unknown, unknown>, string | undefined>()
 
   /**

@@ -74,7 +74,10 @@ const arrayOf = <A>(item: Codec<A>): SnapshotCodec<ReadonlyArray<A>> =>
 /** Whether an array is still being restored from a snapshot. A complete state is always frozen. */
 const isIncomplete = <A>(array: ReadonlyArray<A>): array is Array<A> => !Object.isFrozen(array)
 
-/** Like `define`, but users see the state as a `ReadonlyMap`. Their declarations could not name our own class. */
+/**
+ * Like `define`, but users see the state as a `ReadonlyMap`. `PersistentMap` is not exported, so their type
+ * declarations could not name it.
+ */
 const defineMap: <K, V, const C extends Commands>(
   options: Options<PersistentMap<K, V>, C>
 ) => Definition<ReadonlyMap<K, V>, C> = define

@@ -318,7 +318,7 @@ const checkHasCluster = ({ id, join, members }: Options, { restored }: LogStorag
     : Effect.void
 }
 
-/** The parts of a node, as far as it has started. `driver` is set when it may take part in the protocol. */
+/** The parts of a node that have been started so far. `driver` is set once the node may take part in the protocol. */
 interface Running {
   driver?: Driver
   finder?: PeerFinder
@@ -342,8 +342,9 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
     id,
     cluster,
     identity: () => running.finder?.profile.lineage?.identity,
-    // The only founder of a cluster may have lost its disk. It then learns of that cluster only when the others ask who
-    // it is. Nodes that are connected don't ask, so it refuses their connections while it starts.
+    // The only founder of a cluster may have lost its disk. It then learns of that cluster only from the `Identify`
+    // requests of the other nodes. They send none to a connected node, so the founder refuses their connections while
+    // it starts.
     isStarting: () => isOnlyFounder && running.driver === undefined,
     maxMessageBytes: maxMessageBytes(limits),
     receive: (message) => {
@@ -351,7 +352,7 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
       running.driver?.receive(message)
     },
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
-    respond: (request, identity) => handleRequest(running, request, identity)
+    answer: (request, identity) => handleRequest(running, request, identity)
   })
   const limitWatch = yield* watchLimits(id, connections)
   running.limitWatch = limitWatch
@@ -521,7 +522,8 @@ const open = Effect.fnUntraced(function* (
  * Starts a node, which stops at the end of the scope. Fails with `LogStorageError` if its log cannot be opened, and
  * with `RaftError` if the options are invalid or the log belongs to a different cluster than the nodes that the options
  * name. It waits up to 2 s for named nodes that don't respond. On TCP, a node with an empty log that is the only one in
- * `members` also waits `founderWaitTimeout`, in case it has lost its disk and the other nodes of its cluster call.
+ * `members` also waits `founderWaitTimeout`, in case it has lost its disk and the other nodes of its cluster contact
+ * it.
  */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> => {
   checkOptionNames("RaftNode.make", options, { ...nodeOptionNames, machine: true })

@@ -79,7 +79,7 @@ const checkOthers = Effect.fnUntraced(function* (options: Options, raft: Raft, l
     maxMessageBytes: 0,
     receive: () => {},
     unreachable: () => {},
-    respond: () => Effect.succeed({ _tag: "Denied", because: "NotReady" })
+    answer: () => Effect.succeed({ _tag: "Denied", because: "NotReady" })
   })
   const address = members[id] ?? connections.address
   const profile: Profile = { id, address, lineage, voters, addresses, hasLeader: false, abstains: false, joins: false }

@@ -84,7 +84,7 @@ const operations: Readonly<globalThis.Record<Request["_tag"], RaftError["operati
   Transfer: "transfer"
 }
 
-/** The program's side of a thread. */
+/** The handle by which the main program sends requests to the node's worker thread. */
 class Thread {
   /** The name of the node, once it has started. */
   id = "in a thread"

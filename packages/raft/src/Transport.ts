@@ -31,7 +31,7 @@ export interface Endpoint {
   /** The connection to a node was lost. Messages that were sent to it may be lost, too. */
   readonly unreachable: (peer: NodeId) => void
   /** Responds to a membership request. `identity` is that of the caller's cluster. */
-  readonly respond: (request: AdminRequest, identity: number | undefined) => Effect.Effect<AdminReply>
+  readonly answer: (request: AdminRequest, identity: number | undefined) => Effect.Effect<AdminReply>
 }
 
 /** Where each member may be found. If there are several addresses, they are tried one after the other. */

@@ -1,7 +1,7 @@
 /**
  * Declares what a server offers by names and Schemas alone, for a module that a browser and its server share. Real
  * collections would bring the whole engine into the browser's bundle, and the bodies of your queries and functions. A
- * declaration brings only the client of its kind.
+ * declaration imports only the client code for its collection type.
  *
  * ```ts
  * // shared
@@ -81,7 +81,8 @@ type Served<A extends Declarations> = { readonly [N in keyof A]: NonNullable<A[N
 
 /**
  * Returns `collections` unchanged. It compiles only if the server's collections have everything that `api` declares,
- * with the same types. From then on, a client of either object also serves the remote handles of the other.
+ * with the same types. Afterwards, a client layer built from `api` works with remote handles built from `collections`,
+ * and vice versa.
  */
 export const implement = <A extends Declarations, C>(
   api: A,
@@ -137,7 +138,7 @@ export interface OfMap extends OfValues {
   readonly indexes?:
     | Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | "perPartition" | undefined }>>
     | undefined
-  /** The aggregates that the client reads, under their names on the server. */
+  /** The totals (maintained aggregates) that the client reads, under their names on the server. */
   readonly totals?: Readonly<Record<string, KeysOfIndex>> | undefined
 }
 
@@ -180,13 +181,16 @@ type Totals<O> = O extends { readonly totals: infer T }
   : unknown
 
 /**
- * Rejects unknown options. A declaration accepts all options of its implementation (`names`), which reads them from the
- * declaration's `options`.
+ * Rejects options that are not in `names`. These are all options of the real collection, because the server can create
+ * that collection from the declaration's `options`.
  */
 const check = (kind: string, options: object, names: object): void =>
   checkOptions<object, {}>(`Api.${kind}`, options, { ...names, storeName: true })
 
-/** Makes a declaration. `~member` has the table of operations from which a client makes its handle. */
+/**
+ * Makes a declaration. A `Member` describes one entry of an API, with the table of operations from which a client makes
+ * its handle.
+ */
 const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
   name: member.name,
   options,
@@ -205,9 +209,7 @@ const collection = <H, O extends InStore>(
   schemas: CollectionSchemas
 ): Declaration<H, O> => declaration(kind.declare(name, storeOf(options), schemas), options)
 
-/**
- * Declares a `DMap`. For an index or an aggregate (`totals`), it needs only the `fields` or the `key`, and `unique`.
- */
+/** Declares a `DMap`. For an index or a total, it needs only the `fields` or the `key`, and `unique`. */
 export const map = <const O extends OfMap>(
   name: string,
   options: O
@@ -339,6 +341,7 @@ export const locks = <P = Lock.Path>(
   return declaration(treeMember({ kind: "tree", name, path: options.path, store: storeOf(options) }), options)
 }
 
+/** Declares a coordination primitive, such as a mutex or a latch. `undefined` declares all primitives at once. */
 const tool = <H, O extends InStore>(tool: Tool | undefined, options: O): Declaration<H, O> =>
   declaration(coordinationMember({ kind: "coordination", tool, store: storeOf(options) }), options)
 

@@ -25,8 +25,8 @@ import { invalidUrl, parseUrl, revealUrl, type ServerUrls } from "./protocol/con
 /** Authentication, retries and limits of a browser client. */
 export interface Options extends RemoteOptions, LoginOptions {
   /**
-   * A token of the server's `users`. It is never sent. Browsers can prove it only on pages served over HTTPS or from
-   * localhost.
+   * One of the tokens in the server's `users`. The client proves that it knows the token, without sending it. Browsers
+   * can do so only on pages served over HTTPS or from localhost.
    */
   readonly token?: Redacted.Redacted | undefined
 }

@@ -170,7 +170,7 @@ export const complete: {
   ): Effect.Effect<void, LeaseLost | StoreError, R>
 } = (collection: { readonly name: string }, lease: typeof LeaseName.Type, ...[result]: ReadonlyArray<unknown>) =>
   underLease(collection, lease, () => {
-    // The cast is right, because queues have the same member as job queues.
+    // The cast is right, because queues have the same property `forClients` as job queues.
     const leases = forClients(collection)?.leases ?? (collection as LocalJobs<unknown, unknown>).forClients
     return Effect.map(leases.complete(lease.id, result), (isOurs) => (isOurs ? Option.void : Option.none()))
   })

@@ -67,7 +67,10 @@ export const nightly = Coordination.mutex("nightly")
 export const calls = Coordination.semaphore("calls", { permits: 1 }).take()
 export const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 
-/** Others wait this long after the process has died. A shorter lease would be lost when the disk stalls. */
+/**
+ * Other processes wait this long after the recording process has died. A shorter lease would be lost when the disk
+ * stalls.
+ */
 export const lease = "5 seconds"
 
 /** The stores that have their data in one file. */
@@ -108,7 +111,7 @@ const fill = Effect.gen(function* () {
   yield* (yield* results).set(prompt, { answer: 42 }, undefined)
 })
 
-/** Takes one thing of each kind, and dies with it. */
+/** Acquires one resource of each kind, and dies while holding them. */
 const hold = Effect.gen(function* () {
   yield* orders.takeLeased
   yield* reports.scoped

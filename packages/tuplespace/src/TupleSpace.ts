@@ -349,8 +349,8 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   /** Predicates that templates can use with `where`. */
   readonly predicates?: Ps | undefined
   /**
-   * Leases after whose failure a tuple becomes a dead letter. Default: 10, which takes about eight minutes with the
-   * default backoffs. A change also applies to the tuples that are there, from their next lease on.
+   * The number of failed deliveries after which a tuple becomes a dead letter. Default: 10, which takes about eight
+   * minutes with the default backoffs. A change also applies to existing tuples, from their next lease on.
    */
   readonly maxDeliveries?: number | undefined
   /**
@@ -368,7 +368,7 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
    * The maximum number of tuples in the space, including those that are leased, in backoff or dead. If it is full, `out` fails with
    * `LimitExceeded`, even if a taker waits for the tuple. A returned tuple is never refused. Default: 10,000,000 in a
    * local space, unbounded in a store. You can add, change or remove it while a space in a store is in use. Each
-   * process applies its own limit, and counts the tuples of all. A lower one removes no tuple.
+   * process applies its own limit to the tuples of all processes. Lowering the limit removes no tuple.
    */
   readonly maxTuples?: number | undefined
   /** Notices to keep for a slow listener. Default: 1,024. */

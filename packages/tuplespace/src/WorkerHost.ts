@@ -1,6 +1,6 @@
 /**
  * Runs one worker in a thread or process that `WorkerRuntimes` has started. Call `serve` in the module whose path you
- * pass to `WorkerRuntimes`. If the process that started this one is gone, this one ends immediately.
+ * pass to `WorkerRuntimes`. A worker process exits immediately if its parent process is gone.
  *
  * ```ts
  * await WorkerHost.serve([fold], Store.layer(FileBackend.layer({ path: process.argv[2]! })))

@@ -98,7 +98,7 @@ describe.each([
     )
   )
 
-  it.each(["take", "read", "takeLeased"])("%s wakes at the end of a backoff that began before or after it", (name) =>
+  it.each(["take", "read", "takeLeased"])("a waiting %s wakes when a backoff ends, whichever began first", (name) =>
     simulate(connect, () =>
       Effect.gen(function* () {
         const space = make({ redeliverAfter: "5 seconds" })
@@ -128,7 +128,7 @@ describe.each([
       })
     ))
 
-  it("backs off from the fourth interruption on, and counts none as a delivery", () =>
+  it("a tuple backs off from its fourth interrupted lease on, and no interruption counts as a delivery", () =>
     simulate(connect, () =>
       Effect.gen(function* () {
         const space = make({ maxDeliveries: 1 })
@@ -182,7 +182,7 @@ describe("in a store", () => {
     it(title, () => simulate(FarStore.remote, body))
   const space = stored()
 
-  test("a dead letter has its last error and its deliveries", () =>
+  test("a dead letter records its last error and its number of deliveries", () =>
     Effect.gen(function* () {
       const space = stored({ maxDeliveries: 2 })
       yield* addAndFail(space, 1)
@@ -225,7 +225,7 @@ describe("in a store", () => {
       expect(yield* Effect.timeout(Fiber.join(reading), "5 seconds")).toEqual(["task", 1])
     }))
 
-  test("a search promotes the due tuples, with an index that was added meanwhile", () =>
+  test("a search promotes a due tuple, also into an index that was created during its backoff", () =>
     Effect.gen(function* () {
       yield* addAndFail(space, 1)
       expect(yield* space.count([any, 1])).toBe(0)
@@ -329,7 +329,7 @@ describe("in a store", () => {
       expect([yield* cellsInBackoff, yield* wide.count([any, any])]).toEqual([0, 0])
     }))
 
-  test("forged index entries stay within the space", () =>
+  test("promoting a tuple with forged index entries writes nothing outside the space", () =>
     Effect.gen(function* () {
       const secret = encode(["secret", true, 1])
       yield* addAndFail(space, 1)

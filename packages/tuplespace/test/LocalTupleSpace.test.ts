@@ -34,7 +34,7 @@ it.live("the 100,001st waiter is refused, and those before it are served", () =>
 
 const tuple = Schema.Tuple([Schema.Literal("job"), Schema.Int])
 
-it.live("a leased tuple that has expired goes to no taker that waits", () =>
+it.live("a tuple that expires during its lease is not handed to a waiting taker", () =>
   Effect.gen(function* () {
     const space = LocalTupleSpace.make("jobs", { tuple })
     yield* space.out(["job", 1], { timeToLive: "1 hour" })

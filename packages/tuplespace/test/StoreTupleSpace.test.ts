@@ -87,7 +87,7 @@ it.live("maxTuples can be added, changed and removed, and counts the tuples of a
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("tuples whose Schema needs effects are read together, and counted and moved once", () =>
+it.live("tuples with an asynchronous codec are decoded concurrently, and collect moves each once", () =>
   Effect.gen(function* () {
     let running = 0
     let most = 0
@@ -115,7 +115,7 @@ it.live("tuples whose Schema needs effects are read together, and counted and mo
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("takers that wait get many large tuples at once", () =>
+it.live("60 waiting takers all get their large tuples, although these don't fit in one commit", () =>
   Effect.gen(function* () {
     const space = StoreTupleSpace.make("awaited", { tuple })
     const numbers = Array.from({ length: 60 }, (_, i) => i)

@@ -29,7 +29,9 @@ const tasks = Array.from({ length: 160 }, (_, i) => i)
 const addsTicket = ({ writes }: CommitRequest): boolean =>
   writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("shown"))
 
-/** A take that waits reads its session. */
+/**
+ * Whether a commit is the first phase of a two-phase take. A waiting take also adds a ticket, but reads its session.
+ */
 const isReservation = (request: CommitRequest): boolean =>
   addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
 
@@ -38,11 +40,13 @@ type Service = Store["Service"]
 type Consume = (got: Array<number>, process: number) => Step
 
 interface Options {
+  /** The reply to every nth commit is lost. */
   readonly loseEvery?: number
+  /** How many of the takers' processes die when they have written a ticket. */
   readonly dying?: number
   /** Runs in a process of its own, from before the first task is added. */
   readonly beside?: Step
-  /** Runs before that, in a process that dies when it has written a ticket. */
+  /** Starts before `beside`, in a process that dies when it has written a ticket. */
   readonly rival?: Step
   /** Adds the tasks. */
   readonly fill?: Step

@@ -67,7 +67,7 @@ for (const isSync of [true, false]) {
                     counts.leased++
                     consume(tuple[1])
                   }
-                  // A lease that was lost is no consumption: the tuple comes again. An interrupted `done` may take
+                  // A lost lease does not count: the tuple is redelivered. An interrupted `done` may take
                   // effect, and would not be counted.
                   yield* Effect.uninterruptible(Effect.ignore(Effect.map(done, count)))
                 })
@@ -94,7 +94,8 @@ for (const isSync of [true, false]) {
                   if (random.below(8) === 0) yield* Effect.sleep(random.below(3))
                 }
               }).pipe(Effect.provideContext(context))
-            // By work done, not by time: on a busy machine the takers would never get anywhere between two removals.
+            // Sessions are removed by progress, not by time. Otherwise takers on a busy machine would make no progress
+            // between two removals.
             const killer = Effect.gen(function* () {
               let next = tuples
               while (left > 0) {

@@ -1,6 +1,6 @@
 /**
- * Processes that wait pass one tuple around. Tests the cost of a hand-over, and that a stuck taker blocks at most one
- * tuple. The store and its change feed are 1 ms away, in simulated time.
+ * Waiting processes pass one tuple around: each takes it, and adds it again. Tests the cost of such a hand-over, and
+ * that a stuck taker blocks at most one tuple. The store and its change feed are 1 ms away, in simulated time.
  */
 import { Clock, Effect, Fiber, Latch, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -18,7 +18,7 @@ import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 import { makeCells } from "./support/tupleModel/state.ts"
 
-/** The name is that of `makeCells`. */
+/** Must have the name that `makeCells` uses. */
 const space = StoreTupleSpace.make("s", { tuple: Schema.Tuple([Schema.String, Schema.Number]) })
 const take = space.take(["token", any])
 
@@ -114,7 +114,7 @@ it("a paused taker holds back one tuple until its lease ends, and takes again af
     })
   ))
 
-it("a ticket that no session would remove holds back a tuple only briefly", () =>
+it("an orphaned ticket, without a cleanup action, holds back a tuple only briefly", () =>
   simulate(
     Effect.gen(function* () {
       const { run } = yield* makeCluster().start()

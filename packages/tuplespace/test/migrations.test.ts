@@ -50,7 +50,7 @@ for (const [what, kind] of [
   ["stay", "mail"],
   ["change", "post"]
 ] as const) {
-  it.live(`a leased tuple whose indexed fields ${what} is found when it has come back`, () =>
+  it.live(`a leased tuple whose indexed fields ${what} in a migration is found after its lease`, () =>
     Effect.gen(function* () {
       const { second, third } = spaces(() => kind)
       const first = StoreTupleSpace.make("tasks", { tuple: Old })
@@ -64,7 +64,7 @@ for (const [what, kind] of [
   )
 }
 
-it.live("an older version does not move a tuple to another space without its new field", () =>
+it.live("moving a tuple to another space fails if an older Schema would drop its new field", () =>
   Effect.gen(function* () {
     const fields = { id: Schema.Int }
     const older = { tuple: Schema.Tuple([Schema.Struct(fields)]) }

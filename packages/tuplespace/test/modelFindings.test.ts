@@ -57,7 +57,7 @@ class ModelSpace {
 }
 
 describe("known flaws of tuple space designs", () => {
-  it("an out conflicts neither with another out nor with a take that begins to wait", () => {
+  it("`out` conflicts neither with another `out` nor with a take that begins to wait", () => {
     const model = new ModelSpace()
     const { request } = runOperation(model.store, (tx) => cells.addTuple(tx, ["job", 1], undefined))
     const changes = [

@@ -1,4 +1,7 @@
-/** A tuple is indexed as its readers see it. */
+/**
+ * If a Schema normalizes a field (here to lowercase), the tuple is indexed by the normalized value, which its readers
+ * see.
+ */
 import { expect, it } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { Store } from "@weft/domain"

@@ -45,7 +45,7 @@ it("an interrupted take requeues its tuple, although it has also removed an expi
     Effect.tap(memory.commit(requests), () => Effect.andThen(Effect.sync(onCommit), Effect.sleep(1)))
   return Effect.gen(function* () {
     const put = Effect.all([space.out(["a", "old"], { timeToLive: 100 }), space.out(["a", "new"]), count])
-    // This process would remove its own tuple as soon as it expires.
+    // Another process adds the tuples, because this process would remove its own tuple as soon as it expires.
     yield* Effect.andThen(count, Effect.provide(put, Store.layer(Layer.succeed(Backend, memory)), { local: true }))
     yield* Effect.sleep(200)
     const taker = yield* Effect.forkChild(Tx.transact(space.takeAll(["a", any])))

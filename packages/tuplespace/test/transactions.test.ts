@@ -57,7 +57,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "bytes in a tuple are copies: changed in place, they change no later read of any handle",
+      "bytes in a tuple are copied, so mutating them changes no later read of any handle",
       Effect.gen(function* () {
         const tuple = Schema.Tuple([Schema.String, Schema.Uint8Array])
         const [one, two] = [StoreTupleSpace.make("copies", { tuple }), StoreTupleSpace.make("copies", { tuple })]
@@ -95,7 +95,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "a tuple of a newer version of the application fails a take that it may match, and stays for a program that can read it",
+      "a tuple of a newer Schema fails an older take that it may match, and stays for a newer program",
       Effect.gen(function* () {
         const Id = { id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) }
         const older = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Schema.Struct(Id)]) })
@@ -123,7 +123,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "an index is complete again after the return of a tuple that was leased before the index was made",
+      "if a tuple that was leased before an index was built returns, later reads complete the index again",
       Effect.gen(function* () {
         const isComplete = Effect.flatMap(Store, ({ engine }) =>
           Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\uffff" }] }), ({ ranges }) =>
@@ -158,7 +158,7 @@ for (const [name, backend] of [
           )
         yield* put(1, lasting, "1 hour")
         const expected = yield* cells
-        // More than the reaper looks at in one step.
+        // More than the cleanup of expired tuples checks in one step.
         yield* put(lasting, 4 * lasting, "1 milli")
         while ((yield* cells) > expected) yield* Effect.sleep(20)
         assert.strictEqual(yield* cells, expected)
@@ -203,7 +203,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "own tuples are seen before the commit; a take that finds none waits for one",
+      "a transaction sees its own uncommitted tuples, and its take waits if no tuple matches",
       Effect.gen(function* () {
         const seen = yield* Tx.transact(
           Effect.gen(function* () {

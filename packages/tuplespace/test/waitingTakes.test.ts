@@ -184,7 +184,7 @@ const runHistory = (random: Prng.Prng): void => {
   expect(dueIn(store.at(-1)!).size).toBe(0)
 }
 
-it("a take gets the second tuple if the first comes and goes during its look", () => {
+it("a take gets the second tuple if the first is added and removed while a read of the store is in flight", () => {
   const store: Array<Version> = [{ tickets: [], tuples: [] }]
   const process = new Process(store)
   const deliver = () => process.pending.shift()?.()

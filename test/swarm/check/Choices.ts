@@ -1,4 +1,7 @@
-/** Enumerates the sequences of choices of a computation, which runs once for each. */
+/**
+ * Enumerates all paths through a nondeterministic computation, by running it once for each sequence of choices. The
+ * swarm's checker uses this to try each outcome that the model allows.
+ */
 export class Choices {
   private readonly path: Array<{ chosen: number; readonly count: number }> = []
   private depth = 0

@@ -1,4 +1,7 @@
-/** What the processes of one run have seen. */
+/**
+ * The history of one swarm run: each call that its processes have made, with its times and results. `check.ts` checks
+ * it against the model.
+ */
 import type { CommitRecord } from "../../../packages/domain/src/core/commits/Commit.ts"
 import type { KindName } from "../kinds/kinds.ts"
 import type { Steps } from "../plan/Plan.ts"
@@ -26,7 +29,7 @@ export interface Observation {
    * - `discarded`: its results count, but not its writes.
    */
   readonly outcome: Outcome | "unknown" | "refused" | "discarded"
-  /** Set if it has sent no write, whatever its steps. */
+  /** Set if the call has sent no write, whatever its steps. */
   readonly isReader?: boolean
   /** Absent if they are unknown. */
   readonly results?: Results | undefined
@@ -36,13 +39,13 @@ export interface Observation {
   readonly version?: number | undefined
   /** An observation that must come before this one. */
   readonly follows?: Observation | undefined
-  /** Set if it was interrupted, so that Weft may requeue what it has taken. */
+  /** Set if the call was interrupted, so that Weft may requeue what it has taken. */
   readonly isInterrupted?: boolean
-  /** Set if Weft must do so: the time by which the requeue has committed. */
+  /** Set if Weft must requeue it: the time by which the requeue has committed. */
   readonly requeuesByMillis?: number | undefined
-  /** Set if it stands for that requeue, of the observation that it `follows`. */
+  /** Set if this observation represents the requeue for the observation that it `follows`. */
   readonly isRequeue?: boolean
-  /** A collection that it has emptied, instead of running steps. */
+  /** A collection that this observation has emptied, instead of running steps. */
   readonly drops?: KindName
 }
 

@@ -1,4 +1,7 @@
-/** Runs the steps of one observation on the model, and compares the results. */
+/**
+ * Runs the steps of one observation (a recorded call, see `History.ts`) on the swarm's reference model, and compares
+ * the model's results with Weft's.
+ */
 import { valuesIn } from "../kinds/arguments.ts"
 import { checksum } from "../kinds/details.ts"
 import { type Circumstances, type Expiry, isFailure, type Model, waits } from "../kinds/Kind.ts"
@@ -12,7 +15,8 @@ export interface Contents {
   readonly json: string
   /**
    * The entries whose expiry a writer has relied on. No later call may find them alive.
-   * What only a reader has found expired may return: a reader leaves nothing that a late renewal could conflict with.
+   * An entry that only a reader has found expired may reappear, because a reader writes nothing that a late renewal
+   * could conflict with.
    */
   readonly expired: ReadonlySet<string>
   /** What interrupted calls may still requeue, by the tick of their start. */
@@ -66,7 +70,7 @@ class Replay {
   private readonly latestMillis: number
   /** Whether entries are alive, by the id of their expiry. One call sees one time. */
   private readonly decided = new Map<string, boolean>()
-  /** Those decisions that were choices. */
+  /** The decisions about expiry that could have gone either way. */
   private readonly chosen: Array<readonly [Expiry, isAlive: boolean]> = []
   /** The ids of the `hook` steps that have not been rolled back. */
   private hooks: ReadonlyArray<number> = []
@@ -120,7 +124,10 @@ class Replay {
     return this.state
   }
 
-  /** Removes the entries that are gone. They would keep equal states apart, and the search would try each again. */
+  /**
+   * Removes the entries that are gone. Otherwise equivalent states would look different, and the search would visit
+   * each of them.
+   */
   private updateExpired(on: KindName): void {
     const { expired, json, taken } = this.state[on]!
     const all = [...expired, ...this.foundExpired.filter(([name]) => name === on).map(([, entry]) => entry)]

@@ -54,7 +54,7 @@ it.each(
     "an unknown outcome that takes effect late": [unknown, get(3, 4, ""), get(5, 6, "a")],
     "an unknown outcome that never takes effect": [unknown, get(3, 4, "")],
     "the requeue of an interrupted take": returningAfter(takeFirst),
-    "both results around an expiry time": [expiring, get(9, 13, "a"), get(10, 14, "")]
+    "either result of a read that overlaps an expiry time": [expiring, get(9, 13, "a"), get(10, 14, "")]
   })
 )("accepts %s", (_, observations) => expect(verdictOf(observations)).toBeUndefined())
 
@@ -62,15 +62,15 @@ it.each(
   Object.entries<Array<Observation>>({
     "a lost update": [update(1, 3, "a"), update(2, 4, "b"), get(5, 6, "b")],
     "a stale read": [update(1, 2, "a"), get(3, 4, "")],
-    "an order against the versions": [
+    "an order that contradicts the commit versions": [
       { ...update(1, 3, "a"), version: 1 },
       { ...update(2, 4, "b"), version: 2 },
       get(5, 6, "ba")
     ],
     "an unknown outcome that takes effect twice": [unknown, get(3, 4, "aa")],
     "a refused call that takes effect": [{ ...unknown, outcome: "refused" }, get(3, 4, "a")],
-    "a call that waits for nothing": [{ ...unknown, outcome: "waits" }],
-    "a watcher that goes back": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
+    "a call that still waits although the model would not": [{ ...unknown, outcome: "waits" }],
+    "a watcher that sees an older state after a newer one": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
     "a removal that is reversed": returningAfter(["map", "DMap.remove", 1]),
     "the requeue of a take that committed with an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
     "an early expiry": [expiring, get(3, 4, "")],
@@ -78,7 +78,7 @@ it.each(
   })
 )("rejects %s", (_, observations) => expect(verdictOf(observations)).toBe("no order"))
 
-/** The log of one key, which gets the same value and is deleted by turns, at these times. */
+/** The log of one key, which is alternately set to the same value and deleted, at these times. */
 const logAt = (...times: Array<number>): History["commits"] =>
   times.map((millis, version) => {
     const after = version % 2 === 0 ? { value: { bytes: Buffer.from("<100>") } } : undefined

@@ -30,7 +30,10 @@ const firstCommits = ({ commits }: History): ReadonlyMap<string, Commit> => {
   return first
 }
 
-/** Adds what the log says about each call that may have written. With `arePrompt`, none commits after its end. */
+/**
+ * Adds what the log says about each call that may have written. With `arePrompt`, it assumes that no call commits after
+ * it has ended.
+ */
 const withLog = (history: History, arePrompt = false): Array<Candidate> => {
   const first = firstCommits(history)
   return history.observations.flatMap((observation: Observation): Array<Candidate> => {
@@ -96,7 +99,7 @@ const checkReturns = (history: History): void => {
       const removal = removedMillis.get(key + text)
       if (value === undefined || removal === undefined || isSystemKey(key)) continue
       removedMillis.delete(key + text)
-      // A take explains one return. The latest one leaves the most for other returns.
+      // Each take explains one returned entry. Choosing the latest take leaves the most candidates for other returns.
       const take = takes.findLastIndex(({ millis, on }) => on === maps.get(value) && millis <= removal)
       if (take >= 0) takes.splice(take, 1)
       else history.fail("wrong commit", `commit ${record.version} has brought back ${value}, which no take had removed`)

@@ -1,6 +1,6 @@
 /**
- * Checks who holds locks at the same time, and in which order. A process can lose a lock before it notices, so this
- * checks nothing if the plan has outages. `lockedMap` checks the fences that then protect the data.
+ * Checks mutual exclusion and the order of grants for the locks of a swarm run. A process can lose a lock before it
+ * notices, so this checks nothing if the plan has outages. `lockedMap` checks the fences that then protect the data.
  */
 import { Effect } from "effect"
 import type { Work } from "./Kind.ts"
@@ -10,7 +10,7 @@ import { type Witness, witnessed } from "./Witness.ts"
 export interface Claims {
   readonly read?: ReadonlyArray<string>
   readonly write?: ReadonlyArray<string>
-  /** Of the semaphore. */
+  /** The number of permits of the semaphore. */
   readonly permits?: number
 }
 

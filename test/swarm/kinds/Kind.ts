@@ -33,7 +33,7 @@ export interface Model<Data> {
   readonly choose: (count: number) => number
   /** Whether the present transaction has written this value. */
   readonly isOwn: (value: string) => boolean
-  /** Without a TTL, it uses that of the kind. */
+  /** Without a TTL, it uses the kind's default TTL. */
   readonly expiryAfter: (timeToLive: Lifetime["timeToLive"]) => Expiry | undefined
   /**
    * Ask only about entries that the result depends on: once a writer has found an entry expired, it must stay so. If the
@@ -67,9 +67,9 @@ export const isFailure = (result: unknown): boolean => typeof result === "string
 
 export interface Traits {
   readonly mayWait?: boolean
-  /** It retries after each error of the store, and so may take as long as the faults last. */
+  /** The operation retries after each error of the store, and so may take as long as the faults last. */
   readonly retriesInOutages?: boolean
-  /** It hides an item for a while, so that later ones may be taken first. */
+  /** The operation hides an item for a while, so that later ones may be taken first. */
   readonly requeues?: boolean
   /** Where the operation can run. The setup comes before the processes start, and the audit at the end. */
   readonly runsOnly?: "alone" | "inTransaction" | "inSetup" | "inAudit"
@@ -77,7 +77,7 @@ export interface Traits {
   readonly needsIndex?: boolean
   /** A typed client needs several calls for the operation, and so runs it in a server function. */
   readonly needsStore?: boolean
-  /** It may have to wait until the lock of a dead process is free. */
+  /** The operation may have to wait until the lock of a dead process is free. */
   readonly needsLock?: boolean
   /** The model identifies versions by their values, so a plan with `null` values leaves the operation out. */
   readonly needsUniqueValues?: boolean

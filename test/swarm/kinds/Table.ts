@@ -1,4 +1,4 @@
-/** The model of what has keys and may expire: maps, sets, refs and counters. */
+/** The swarm's reference model of collections whose entries have keys and may expire: maps, sets, refs and counters. */
 import type { Lifetime, Range } from "./arguments.ts"
 import type { Expiry, Model } from "./Kind.ts"
 

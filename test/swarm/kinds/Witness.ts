@@ -1,6 +1,7 @@
 /**
- * An observer that all processes of a swarm run share. Rows use it for what the model can't check, because it happens
- * during a call or in an attempt that is discarded: who holds a lock, or when a handler gets an item.
+ * An observer that all processes of a swarm run share. The model's rows (`Kind.ts`) use it for what the model can't
+ * check, because it happens during a call or in an attempt that is discarded: who holds a lock, or when a handler gets
+ * an item.
  */
 import { Context, Effect } from "effect"
 import { type Model, waits, type Work } from "./Kind.ts"
@@ -20,7 +21,10 @@ export class Witness extends Context.Service<
 
 export const witnessed = <A>(use: (witness: Witness["Service"]) => Work<A>): Work<A> => Effect.flatMap(Witness, use)
 
-/** The model of a row that waits for what only the witness knows. The audit of its kind checks that it was right to. */
+/**
+ * The model of a row that waits for what only the witness knows. The audit of its kind checks that the wait was
+ * justified.
+ */
 export const waitsIfUnfinished = ({ observed }: Model<unknown>) => (observed === undefined ? waits : undefined)
 
 /** Longer than two leases, after which the work of a dead process is free. */

@@ -1,5 +1,5 @@
 /**
- * The arguments that rows have in common.
+ * Generators of the arguments that the rows of the swarm's model (`Kind.ts`) have in common.
  *
  * Each value is written only once, and looks like `<123>`. An update appends such a value to the old one. So a result
  * shows which calls have made it, and the store's log shows which commit belongs to which call.
@@ -76,7 +76,7 @@ export const suffix: Argument<string, (old?: Value) => Value> = {
       makeValue(textOf(old) + text)
 }
 
-/** Finds the drawn values in a string. Those of the copies of a call begin with a letter. */
+/** Finds the drawn values in a string. The values of a duplicated call begin with a letter. */
 export const valuesIn = (text: string): ReadonlyArray<string> => text.match(/<[a-z]?\d{3,}>/g) ?? []
 
 /** Without `max`, the list is sometimes as long as there are keys. */

@@ -1,4 +1,4 @@
-/** A sequence of bytes. The model keeps only those that are not zero. */
+/** The swarm's model of `DBytes` (see `Kind.ts`). It stores only the bytes that are not zero. */
 import { Effect } from "effect"
 import { DBytes } from "@weft/domain"
 import { someOf } from "../../ownWrites/subject.ts"
@@ -13,7 +13,7 @@ interface Sparse {
 
 const { read, write } = rowsFor<DBytes.DBytes, Sparse>()
 
-/** Near the borders of blocks. */
+/** Offsets near the boundaries of blocks. */
 const offset = plain((dice) => dice.pick([0, 16_382, 32_766]) + dice.below(4))
 const range = plain((dice) => someOf(dice, { from: offset.draw(dice), until: offset.draw(dice) }, 0.8))
 

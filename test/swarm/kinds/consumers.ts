@@ -1,7 +1,7 @@
 /**
- * Takes and handlers that run outside transactions, on a queue, a tuple space and a job queue. They share commits, and
- * hold items that they may requeue. Each item must leave exactly once. If nothing in the plan can requeue an item, each
- * take must also get the oldest one.
+ * The swarm's model (see `Kind.ts`) of takes and handlers that run outside transactions, on a queue, a tuple space and
+ * a job queue. They share commits, and hold items that they may requeue. Each item must leave exactly once. If nothing
+ * in the plan can requeue an item, each take must also get the oldest one.
  */
 import { Effect, Option } from "effect"
 import { DJobs, DQueue } from "@weft/domain"
@@ -29,7 +29,7 @@ const addUnordered = ({ data }: Model<Items>, ...values: ReadonlyArray<string>):
   }
 }
 
-/** Removes the items that Weft has returned, if it was right to return them. Otherwise returns what was due. */
+/** Removes the items that Weft has returned, if that result is valid. Otherwise returns the expected items. */
 const take = (model: Model<Items>, min: number, max: number, template: Template = [null, null]) => {
   const matching = model.data.filter(({ tuple }) => tuple === undefined || matches(template, tuple))
   const values = matching.map(({ value }) => value)

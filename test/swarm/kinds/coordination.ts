@@ -1,4 +1,7 @@
-/** Locks of all sorts, a latch and a barrier. Only the latch has data, so the witness checks the others. */
+/**
+ * The swarm's model (see `Kind.ts`) of all sorts of locks, a latch and a barrier. Only the latch has data, so a shared
+ * observer (`Witness.ts`) checks the others.
+ */
 import { Effect, Equal, Option, Record } from "effect"
 import { Coordination, LocalLock, Lock, Tx } from "@weft/domain"
 import { between, oneOf, plain, several } from "./arguments.ts"
@@ -69,7 +72,7 @@ const inspecting = (tree: Tree, millis: number) => (request: Request) =>
         millis
       )
 
-/** Holds a lock while it changes. A request that waits while it holds a lock may close a cycle. */
+/** Holds a lock, and changes its mode meanwhile. A request that waits while it holds a lock may close a cycle. */
 const changing = (
   tree: Tree,
   first: Claims,

@@ -1,4 +1,4 @@
-/** A counter, and counters by key. */
+/** The swarm's model (see `Kind.ts`) of a counter, and of counters by key. */
 import { Effect } from "effect"
 import { DCounter, Tx } from "@weft/domain"
 import { key, type Lifetime, lifetime, plain, rangeOf } from "./arguments.ts"

@@ -1,7 +1,7 @@
 /**
- * A queue and a tuple space whose handlers fail. The model knows only which items were offered. The witness checks each
- * delivery: its number, that it is due, and that no other handler has the item. At the end, each item must be in exactly
- * one place.
+ * The swarm's model (see `Kind.ts`) of a queue and a tuple space whose handlers fail. The model knows only which items
+ * were offered. The witness (`Witness.ts`) checks each delivery: its number, that it is due, and that no other handler
+ * has the item. At the end, each item must be in exactly one place.
  */
 import { Effect, Exit, Option } from "effect"
 import { DQueue, Tx } from "@weft/domain"

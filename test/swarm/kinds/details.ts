@@ -1,7 +1,7 @@
 /**
- * Fields of many types, which a value can have in addition to its text. Their contents follow from the text, so each
- * result can be checked. They lie on both sides of the sizes at which a codec changes its format. Some can be changed
- * in place.
+ * Extra fields of many types, which a value in the swarm can have in addition to its text, to test the codecs. Their
+ * contents follow from the text, so each result can be checked. They lie on both sides of the sizes at which a codec
+ * changes its format. Some can be changed in place.
  */
 import { BigDecimal, DateTime, Option, Schema } from "effect"
 

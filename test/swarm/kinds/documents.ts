@@ -1,4 +1,7 @@
-/** A document with two levels. Its names are digits, so that JSON has them in the same order on both sides. */
+/**
+ * The swarm's model (see `Kind.ts`) of a `DDoc` with two levels. Its field names are digits, so that JSON orders them
+ * alike in Weft and in the model.
+ */
 import { Effect, Record, Schema } from "effect"
 import { DDoc } from "@weft/domain"
 import { type Argument, field, oneOf, suffix } from "./arguments.ts"

@@ -1,4 +1,7 @@
-/** A map with tuples as its keys, and with indexes and a total that are declared by fields. Some fields may be absent. */
+/**
+ * The swarm's model (see `Kind.ts`) of a map with tuples as its keys, and with indexes and a total that are declared by
+ * fields. Some fields may be absent.
+ */
 import { Effect, Schema } from "effect"
 import { DMap } from "@weft/domain"
 import { someOf } from "../../ownWrites/subject.ts"
@@ -51,7 +54,7 @@ type Handle = ReturnType<typeof declareTasks>
 
 const { read, write } = rowsFor<Handle, Tasks>()
 
-/** Compares only as many parts as the second has. `null` comes first. */
+/** Compares only as many parts as the second key has. `null` comes first. */
 const compare = (parts: Parts, bound: Parts): number => {
   const i = bound.findIndex((part, i) => part !== parts[i])
   return i < 0 ? 0 : parts[i] === null || (bound[i] !== null && parts[i]! < bound[i]!) ? -1 : 1

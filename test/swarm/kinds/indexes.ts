@@ -1,4 +1,4 @@
-/** Maps with an index, with a unique index, and with a total. */
+/** The swarm's model (see `Kind.ts`) of maps with an index, with a unique index, and with a total. */
 import { Effect, Record, Schema } from "effect"
 import { DMap } from "@weft/domain"
 import { type Bounds, boundsOf, forever, lifetime, mortal, type Range, rangeOf, several, small } from "./arguments.ts"
@@ -108,7 +108,7 @@ export const indexedMap = kind<Indexed, Table.Table>({
   }
 })
 
-/** Lets a write fail if it gives two entries the same name. */
+/** Makes a write fail if it gives two entries the same name, which is their key in the unique index. */
 const keepingNamesUnique = (row: Row<AnyMap, Table.Table>): typeof row => ({
   ...row,
   model: (m, ...args) => {
@@ -117,13 +117,16 @@ const keepingNamesUnique = (row: Row<AnyMap, Table.Table>): typeof row => ({
     const written = Object.entries(m.data).filter(([key, entry]) => entry !== before[Number(key)])
     const names = written.flatMap(([, { value }]) => namesOf(value))
     const living = written.filter(([key]) => Table.has(m, Number(key))).flatMap(([, { value }]) => namesOf(value))
-    // An entry with a TTL of 0 can't have the name of an older one, but it keeps no other from having its own.
+    // An entry with a TTL of 0 can't take the name of an existing entry, but does not reserve its own name either.
     const isTaken = (name: number) => Table.keys(m, only(name), namesOf).some((key) => m.data[key] === before[key])
     return new Set(living).size < living.length || names.some(isTaken) ? fails("NotUnique") : result
   }
 })
 
-/** All releases have this index, because one without it could write duplicates. Entries that expire pass their names on. */
+/**
+ * All releases have this index, because one without it could write duplicates. The name of an expired entry becomes
+ * free.
+ */
 export const uniqueMap = kind<Indexed, Table.Table>({
   ...anyIndexed,
   declare: ({ key, name, use, values }) =>

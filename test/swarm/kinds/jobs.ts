@@ -1,4 +1,7 @@
-/** A job queue without workers: jobs are added, replaced, delayed, cancelled and removed. `consumers.ts` runs jobs. */
+/**
+ * The swarm's model (see `Kind.ts`) of a job queue without workers: jobs are added, replaced, delayed, cancelled and
+ * removed. `consumers.ts` runs jobs.
+ */
 import { Effect, Option } from "effect"
 import { DJobs } from "@weft/domain"
 import { type Argument, dayMillis, type Dice, oneOf, plain, several, value } from "./arguments.ts"
@@ -30,7 +33,7 @@ type Jobs = DJobs.DJobs<Value>
 
 const { read, write } = rowsFor<Jobs, Queue>()
 
-/** An id begins with the name of its job's group, unless that has none. Several groups keep their queues short. */
+/** An id begins with the name of its job's group, if the job has a group. Several groups keep their queues short. */
 const group = oneOf("a", "b", "c")
 const drawGroup = (dice: Dice) => (dice.chance(0.2) ? "" : group.draw(dice))
 const drawId = (dice: Dice, group: string) => group + dice.pick([1, 1, 1, 2])
@@ -106,7 +109,7 @@ const pendingCounts = ({ blocked, delayed, waiting }: ReturnType<typeof countsOf
 export const listValues = (h: Jobs, state: ReadonlyArray<DJobs.State>) =>
   Effect.map(h.list({ state }, { limit: 1_000 }), (jobs) => jobs.map(({ value }) => toPlain(value)).sort())
 
-// Alone, a search through several states takes several transactions, because its length has no bound.
+// Outside a transaction, a search through several states takes several transactions, because its length has no bound.
 const runsOnly = "inTransaction"
 
 export const jobs = kind<Jobs, Queue>({

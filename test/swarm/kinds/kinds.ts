@@ -1,4 +1,7 @@
-/** All kinds of collection. A plan has at most one collection of each, under this name. */
+/**
+ * All kinds of collection in the swarm's model (see `Kind.ts`). A plan has at most one collection of each, under this
+ * name.
+ */
 import { bytes } from "./bytes.ts"
 import { consumedJobs, consumedQueue, consumedSpace } from "./consumers.ts"
 import { barrier, coordination, latch, localLocks, locks } from "./coordination.ts"

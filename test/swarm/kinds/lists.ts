@@ -1,4 +1,4 @@
-/** A list. */
+/** The swarm's model of `DList` (see `Kind.ts`). */
 import { DList } from "@weft/domain"
 import { someOf } from "../../ownWrites/subject.ts"
 import { invalid, plain, several, value, valueOrNull } from "./arguments.ts"

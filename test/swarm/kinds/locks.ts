@@ -1,4 +1,7 @@
-/** A map whose updates are a read and a write in two transactions. Only a lock and its fence make them atomic. */
+/**
+ * The swarm's model (see `Kind.ts`) of a map whose updates are a read and a write in two transactions. Only a lock and
+ * its fence make them atomic.
+ */
 import { Effect, Option, Record, Schema } from "effect"
 import { Coordination, DMap, Lock, Store, Tx } from "@weft/domain"
 import { runAction } from "../../../packages/domain/src/data/sessions/cleanup.ts"

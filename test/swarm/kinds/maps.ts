@@ -1,4 +1,4 @@
-/** A map, and the rows that maps with indexes share with it. */
+/** The swarm's model of `DMap` (see `Kind.ts`), and the rows that maps with indexes share with it. */
 import { Effect, Option, Stream } from "effect"
 import { type Changes, DMap, type Key as Keys } from "@weft/domain"
 import {

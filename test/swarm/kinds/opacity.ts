@@ -1,6 +1,7 @@
 /**
- * Invariants that each attempt checks by itself. The model can't check an attempt that may have read writes of its
- * process that were never committed, but even such an attempt must see one state.
+ * Checks opacity in the swarm: each attempt verifies by itself that it sees a consistent state. The model can't check
+ * an attempt that may have read writes of its process that were never committed, but even such an attempt must see one
+ * state.
  */
 import { Array, Effect, Request, RequestResolver, Schema } from "effect"
 import { DMap, Store, Tx } from "@weft/domain"
@@ -36,7 +37,7 @@ const getHalf = (h: Twins, way: "key" | "range", from: number): Work =>
 const restart = Operation.make(Store, "restart", (tx) => tx.restart("the simulation needs a second attempt"))
 
 /**
- * A retry fetches ahead what the attempt before it has read. This one first reads something new, so that its snapshot
+ * A retry prefetches the previous attempt's read set. This retry first reads something new, so that its snapshot
  * may move before it uses what it has fetched.
  */
 const getAllAfterRetry = Effect.fnUntraced(function* (

@@ -1,4 +1,7 @@
-/** Queues whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
+/**
+ * The swarm's model (see `Kind.ts`) of queues whose takes run inside transactions. `consumers.ts` has the takes that
+ * run outside.
+ */
 import { Deferred, Effect } from "effect"
 import { type Changes, DPriorityQueue, DQueue } from "@weft/domain"
 import { someOf } from "../../ownWrites/subject.ts"

@@ -1,4 +1,4 @@
-/** A ref. Its model is a table with the one key 0. */
+/** The swarm's model of `DRef` (see `Kind.ts`): a `Table` with the single key 0. */
 import { Effect } from "effect"
 import { DRef } from "@weft/domain"
 import { lifetime, suffix, value, valueOrNull } from "./arguments.ts"

@@ -1,4 +1,7 @@
-/** The Schemas that a seed can choose. In the model, a key is always a number, and a value a string. */
+/**
+ * The Schemas of keys and values that a swarm run can choose by its seed. In the model, a key is always a number, and a
+ * value a string.
+ */
 import { Effect, Equal, Hash, Option, Predicate, Record, Result, Schema, SchemaGetter } from "effect"
 import { Migrations } from "@weft/domain"
 import { Detailed, detailed, Exotic, exotic } from "./details.ts"

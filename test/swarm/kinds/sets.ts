@@ -1,4 +1,4 @@
-/** A set. */
+/** The swarm's model of `DSet` (see `Kind.ts`). */
 import { Effect, type Stream } from "effect"
 import { DSet } from "@weft/domain"
 import { boundsOf, invalid, key, type Lifetime, lifetime, rangeOf, several } from "./arguments.ts"

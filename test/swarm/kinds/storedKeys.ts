@@ -1,4 +1,7 @@
-/** Forms in which a key can be stored. Each has 24 keys in ascending order, with neighbours that are easy to confuse. */
+/**
+ * The forms in which the swarm can store a key. Each has 24 keys in ascending order, with neighbours that are easy to
+ * confuse.
+ */
 import { BigDecimal, Schema } from "effect"
 
 const form = <A>(schema: Schema.Codec<A, any>, first: ReadonlyArray<A>, later: (index: number) => A) => ({

@@ -1,4 +1,7 @@
-/** Topics: one with two subscriptions, one that is streamed, and one whose messages expire. */
+/**
+ * The swarm's model (see `Kind.ts`) of three topics: one with two subscriptions, one that is streamed, and one whose
+ * messages expire.
+ */
 import { Effect, Record, Stream } from "effect"
 import { type Changes, DTopic, Key, Tx } from "@weft/domain"
 import { between, invalid, oneOf, plain, several, small, value } from "./arguments.ts"
@@ -7,7 +10,7 @@ import { textOf, type Value } from "./schemas.ts"
 import { Witness } from "./Witness.ts"
 
 interface Log {
-  /** Includes the trimmed ones. */
+  /** Includes the trimmed messages. */
   readonly messages: Array<string>
   trimmed: number
   /** The index of each subscription's next message. */
@@ -107,7 +110,7 @@ export const topic = kind<Topic, Log>({
       (h, name, last) => Effect.asVoid(h.subscribe(name, { from: { last } })),
       (m, name, last) => (name in m.data.cursors ? undefined : seek(m, name, last))
     ),
-    // Alone, it works in several commits.
+    // Outside a transaction, this operation makes several commits.
     "DTopic.trim": write(
       [small],
       (h, last) => h.trim({ last }),

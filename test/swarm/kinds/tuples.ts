@@ -1,4 +1,7 @@
-/** Two tuple spaces whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
+/**
+ * The swarm's model (see `Kind.ts`) of two tuple spaces whose takes run inside transactions. `consumers.ts` has the
+ * takes that run outside.
+ */
 import { Effect, Option, Schema } from "effect"
 import type { Store } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"

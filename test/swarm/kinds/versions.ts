@@ -1,6 +1,6 @@
 /**
- * `getVersioned` and `compareAndSet` of maps and refs. The model has no versions. But no value is written twice, so a
- * version is current as long as the key still has the value that was read with it.
+ * The swarm's model of `getVersioned` and `compareAndSet`, for maps and refs. The model has no versions. But no value
+ * is written twice, so a version is current as long as the key still has the value that was read with it.
  */
 import { Effect } from "effect"
 import type { Lifetime } from "./arguments.ts"

@@ -1,4 +1,7 @@
-/** All that a run will do, as JSON. So a plan can be shrunk, saved and replayed. */
+/**
+ * The plan of a swarm run: its processes, calls, events and faults, as JSON. So a plan can be shrunk, saved and
+ * replayed.
+ */
 import type { Fault } from "../../../packages/domain/testing/FaultyBackend.ts"
 import type { Row } from "../kinds/Kind.ts"
 import { type KindName, kinds } from "../kinds/kinds.ts"
@@ -50,7 +53,8 @@ export const modifiers = [
   "timeout",
   "schedule",
   "interrupt",
-  // With `interrupt`: the store's next commit ends the call, too. If that is its own, the response is still on its way.
+  // With `interrupt`: the store's next commit ends the call, too. If that is the call's own commit, the response is
+  // still in flight.
   "atCommit",
   "underLock",
   "tripled",
@@ -90,7 +94,7 @@ export type Release = ReadonlyArray<"indexes" | "migration">
 export interface Process {
   readonly name: string
   readonly link: Link
-  /** Only at its first start. After a restart, it has the current release. */
+  /** The release of the process at its first start. After a restart, it has the current release. */
   readonly lacks: Release
 }
 

@@ -1,4 +1,7 @@
-/** Draws the operations and steps of one plan, from the subset of rows and shapes that the plan has. */
+/**
+ * Generates the random operations and steps of one swarm plan. It uses only the plan's subset of the model's rows
+ * (`kinds/Kind.ts`) and of `shapes`, the types of control-flow steps.
+ */
 import type { Dice } from "../kinds/arguments.ts"
 import type { Row } from "../kinds/Kind.ts"
 import { type KindName, kinds } from "../kinds/kinds.ts"

@@ -1,6 +1,7 @@
 /**
- * Draws the plan of a seed. Each seed has only a subset of all features ("swarm testing", Groce et al. 2012). With all
- * of them at once, some would hide the faults of others: a map that is often cleared never grows.
+ * Generates the random plan (`Plan.ts`) of a seed. Each seed has only a subset of all features ("swarm testing", Groce
+ * et al. 2012). With all of them at once, some would hide the faults of others: a map that is often cleared never
+ * grows.
  */
 import { Record } from "effect"
 import { badNetwork, type Fault } from "../../../packages/domain/testing/FaultyBackend.ts"
@@ -82,7 +83,7 @@ const callsOf = (
       const operation = programs.operation((row) => runsAlone(row) && !(isReader && row.isWrite))
       return { form: "alone", modifiers: [], steps: [operation] }
     }
-    // A survey shows what the calls before it have done, before later ones overwrite that.
+    // A survey, which reads a whole collection, shows the effects of earlier calls before later calls overwrite them.
     const survey = dice.chance(0.15) ? programs.survey() : []
     const steps = [...programs.steps(isReader ? isQuery : joins, 1, maxSteps), ...survey]
     if (dice.chance(explainShare) && !mayWait(steps)) return { form: "explain", modifiers: [], steps }

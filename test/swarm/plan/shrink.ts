@@ -1,6 +1,7 @@
 /**
  * Shrinks a plan that fails. Any change of a plan also changes the timing of its run, and so may hide a race that the
- * smaller plan still has. So once no smaller plan fails, each is tried under more and more schedules.
+ * smaller plan still has. So once no smaller plan fails, each is tried under more and more schedules (seeds that
+ * determine the interleaving).
  */
 import { type Call, filterOperations, kindsOf, operationsOf, type Plan, type Steps } from "./Plan.ts"
 

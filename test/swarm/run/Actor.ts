@@ -1,4 +1,7 @@
-/** One started process, as its calls and watchers know it, and the errors that it may get. */
+/**
+ * An `Actor` is one running process of a swarm run, as its calls and watchers see it. This file also decides which
+ * errors the plan's faults can explain.
+ */
 import { Cause, Effect } from "effect"
 import { StoreError } from "@weft/domain"
 import type { History } from "../check/History.ts"

@@ -1,4 +1,4 @@
-/** The collections of one started process, and how it runs steps on them through Weft's public API. */
+/** The collections of one process in a swarm run, and how it runs a plan's steps on them through Weft's public API. */
 import { inspect } from "node:util"
 import { Context, Effect, Equal, Predicate } from "effect"
 import { DCounter, Lock, Tx, type View } from "@weft/domain"

@@ -1,6 +1,6 @@
 /**
- * Runs a plan on a stage: starts its processes, lets its events happen, waits until all is idle, and audits what is
- * left.
+ * Runs a swarm plan on a `Stage`, which is a simulated network or a real store. It starts the plan's processes,
+ * triggers its events, waits until all is idle, and audits the final state.
  */
 import { Cause, Effect, Fiber, Latch, type Layer, Logger, Semaphore, Stream } from "effect"
 import { Archive, DMap, Migrations, type Store } from "@weft/domain"

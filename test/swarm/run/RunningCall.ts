@@ -1,4 +1,7 @@
-/** Makes one call in its form, and adds what it has seen to the history. */
+/**
+ * Makes one call of a swarm plan in its form (such as `alone` or `transact`, see `Plan.ts`), and records its results in
+ * the history.
+ */
 import { Cause, Effect, Exit, Schedule } from "effect"
 import { Store, StoreError, Tx } from "@weft/domain"
 import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
@@ -20,7 +23,7 @@ interface Attempt {
   hasWrites: boolean
 }
 
-/** The errors that a call asks for. */
+/** The errors that a call's own options may cause. */
 const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
   TransactionTimeout: "timeout",
   RetriesExhausted: "schedule",

@@ -1,6 +1,7 @@
 /**
- * The views, live queries, followers and change streams of one process. Each result must be of a state since the
- * watcher's start, and not older than the one before. At the end of a run, the latest one must be current.
+ * The views, live queries, followers and change streams of one process. Each result must reflect a state since the
+ * watcher's start, and must not be older than the previous result. At the end of a swarm run, the latest result must be
+ * current.
  */
 import { Cause, Effect, Stream } from "effect"
 import { type Changes, type StoreError, Tx, View } from "@weft/domain"
@@ -19,7 +20,7 @@ interface Watched {
   latest: () => Results | undefined
 }
 
-/** How long a new stream of changes may need for its first one. */
+/** How long a new stream of changes may need for its first change. */
 const maxResumeMillis = 200
 
 /** A consumer is slow only this many times, so that it catches up before the run ends. */
@@ -141,8 +142,9 @@ export class Watchers {
   }
 
   /**
-   * Streams all changes since the store was empty. Each must begin with the value that the last one of its key has left,
-   * and together they must lead to the final contents. After a gap, only the keys that have changed since are known.
+   * Streams all changes since the store was empty. The old value of each change must be the new value of its key's
+   * previous change, and together they must lead to the final contents. After a gap, only the keys that have changed
+   * since are known.
    */
   private changes(watcher: Watcher, watched: Watched): Work {
     const { application, history, plan } = this.actor

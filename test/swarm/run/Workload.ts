@@ -1,4 +1,7 @@
-/** What one process does between its start and its end: it keeps its watchers running, and makes its calls. */
+/**
+ * What one process of a swarm run does between its start and its end: it keeps its watchers running, and makes its
+ * calls.
+ */
 import { Effect, Fiber, type Latch } from "effect"
 import { valuesIn } from "../kinds/arguments.ts"
 import type { Work } from "../kinds/Kind.ts"

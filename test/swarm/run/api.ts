@@ -1,4 +1,4 @@
-/** What the server offers to typed clients: all collections, and a function and a query that run any steps. */
+/** What the swarm's server offers to typed clients: all collections, and a function and a query that run any steps. */
 import { Effect, Predicate, Schema, type Stream } from "effect"
 import { type Store, Tx } from "@weft/domain"
 import * as ServerFunction from "../../../packages/server/src/ServerFunction.ts"

@@ -172,7 +172,10 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
   return stage
 })
 
-/** A session closes when it has held nothing for a lease. One that stays has leaked a lock, a lease or their cleanup. */
+/**
+ * A session closes when it has held nothing for a lease. A session that remains has leaked a lock, a lease or their
+ * cleanup.
+ */
 const expectNoSession = Effect.fnUntraced(function* (history: History) {
   yield* Effect.sleep(recoveryMillis)
   const cells = new Map(history.commits.flatMap(({ record }) => record.changes.map(({ after, key }) => [key, after])))

@@ -1,6 +1,6 @@
 /**
- * Validates every take of a space by the log of its store, commit by commit, for a space of which all takes have one
- * template. A take with n tickets ahead gets tuple n + 1, so it leaves an older tuple for each of them.
+ * Checks that tuples are taken in FIFO order, by replaying the store's log commit by commit. All takes must use the
+ * same template. A take with n tickets ahead gets tuple n + 1, so it leaves an older tuple for each of them.
  *
  * A waiting take may get a younger tuple, if an older one became free while its commit was on its way. So the audit
  * allows one position for each tuple that became free since the ticket was added. To prevent that, each requeue would
@@ -57,7 +57,7 @@ export class Audit {
   private readonly seen = new Set<Key>()
   /** How often a tuple has become free: it came back, or its taker left or took a younger one. */
   private freed = 0
-  /** That number when each ticket was added. */
+  /** For each ticket, how often a tuple had become free when the ticket was added. */
   private readonly freedBefore = new Map<Key, number>()
 
   constructor(name: string) {

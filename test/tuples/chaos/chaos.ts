@@ -38,7 +38,7 @@ export interface Report {
   /** By plain takes, and in transactions. */
   readonly inDiaries: number
   readonly inLedger: number
-  /** Received in the instant of a kill. */
+  /** Tuples that a plain take had received just when its process was killed. */
   readonly withTheDead: number
   readonly cancelled: number
   readonly leasesDropped: number
@@ -84,7 +84,7 @@ class Crew {
       path.join(directory, `${name}.diary`)
     ]
     const child = fork(path.join(import.meta.dirname, "chaosWorker.ts"), args, {
-      // Half of a short life would go into reading the same modules again.
+      // A short-lived process would otherwise spend half of its life loading the same modules again.
       env: { NODE_COMPILE_CACHE: path.join(os.tmpdir(), "weft-compile-cache"), ...process.env },
       stdio: ["ignore", "ignore", "pipe", "ipc"]
     })
@@ -198,7 +198,7 @@ const run = (options: Options, file: string) =>
     yield* until(() => isBroken() || isEmpty())
     yield* Effect.promise(() => crew.stop())
     yield* until(() => isBroken() || audit.present.tickets === 0)
-    // What came back from takes that were interrupted by the end.
+    // The tuples that were requeued from takes that the end of the run has interrupted.
     const drained = (yield* space.takeAll(["job", any])).map(([, n]) => n)
     const left = yield* space.count(["job", any])
     const validated = validate(

@@ -1,6 +1,7 @@
 /**
- * A process of the chaos test: `chaosWorker.ts FILE SEED TAKERS DIARY`. Its takers consume, are cancelled, drop leases; it
- * ends when it is told to, or is killed. Lines of the diary: `TUPLE` for each one received by a plain take.
+ * A process of the chaos test: `chaosWorker.ts FILE SEED TAKERS DIARY`. Its takers consume tuples, are cancelled, or
+ * drop their leases. It ends when it is told to, or is killed. The file DIARY gets a line for each tuple that a plain
+ * take has received.
  */
 import * as fs from "node:fs"
 import { Effect, Fiber } from "effect"

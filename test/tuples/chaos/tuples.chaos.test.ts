@@ -15,7 +15,7 @@ const kills = isFullScale ? 40 : 2
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 
 it.live(
-  `${tuples} tuples through 8 takers in 4 processes, ${kills} of them killed: each consumed once, in order (replay: WEFT_SEED=${seed})`,
+  `${tuples} tuples are each consumed once, in order, although ${kills} processes are killed (replay: WEFT_SEED=${seed})`,
   () =>
     Effect.gen(function* () {
       const parent = fs.existsSync("/dev/shm") ? "/dev/shm" : os.tmpdir()

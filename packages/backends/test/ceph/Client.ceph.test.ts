@@ -52,7 +52,7 @@ const countBlockingCalls = Effect.promise(async () => {
   return counts
 })
 
-onCeph("the client of a process", ({ cluster, fresh }) => {
+onCeph("the shared librados client", ({ cluster, fresh }) => {
   const ask = (command: Record<string, unknown>) => Effect.promise(() => cluster().ask(command))
   const createPool = (pool: string) => ask({ prefix: "osd pool create", pool, pg_num: 1 })
   /** Pauses daemons, and returns the effect that resumes them. */
@@ -63,7 +63,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     return resume
   })
 
-  it.live("100 tenants have their own data, and at most 1.2 times the threads of one", () =>
+  it.live("serves 100 tenants with separate data, with at most 1.2 times the threads of one tenant", () =>
     Effect.gen(function* () {
       class Shops extends Tenants.Service<Shops>()("Shops", {
         backend: (name: string) => CephBackend.layer(cluster().options(`shop ${name}`)),
@@ -128,7 +128,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
       )
       const set = (name: string, val: string) => ask({ prefix: "osd pool set", pool: "stuck", var: name, val })
       yield* Effect.all([set("size", "2"), set("min_size", "2")])
-      // This fetches the map in which the pool lacks a replica.
+      // Makes the client fetch the new OSD map, in which the stuck pool lacks a replica.
       yield* createPool("newer")
       yield* objects({ ...fresh(), pool: "newer", responseTimeout })
       const put = [["x", new Uint8Array(90_000)]] as const
@@ -143,7 +143,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     })
   )
 
-  it.live("an outage takes one of libuv's threads, while stores wait, write, open and close", () =>
+  it.live("blocks only one libuv thread in an outage, while stores wait, write, open and close", () =>
     Effect.gen(function* () {
       const options = () => ({ ...fresh(), responseTimeout: "1 second", retries: 1 }) as const
       const stores = yield* Effect.replicateEffect(
@@ -172,7 +172,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     })
   )
 
-  it.live("an interrupted opening does not wait for the monitors, takes no further thread, and leaves nothing", () =>
+  it.live("an interrupted open does not wait for the monitors, and leaks no thread or connection", () =>
     Effect.gen(function* () {
       const options = { ...fresh(), responseTimeout: "1 minute" } as const
       const counts = yield* countBlockingCalls
@@ -210,7 +210,7 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     })
   )
 
-  it.live("a notification reaches the watcher of its own store, until that closes", () =>
+  it.live("a notification reaches only the watcher of its own store, until the watcher closes", () =>
     Effect.gen(function* () {
       const heard: Array<number> = []
       const all = [fresh(), fresh()]

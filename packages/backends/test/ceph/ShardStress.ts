@@ -193,7 +193,7 @@ export class ShardStress {
     const { cluster } = process.store
     const strikes = (rate = this.faultRate): boolean => !this.isOver && random.chance(rate)
     const mayPause = async (rate: number): Promise<void> => {
-      // One process always keeps running, or no pause would end. If that one dies, a new one takes its place.
+      // One process always keeps running, or no pause would end. If that process dies, a new one replaces it.
       const isAnotherAwake = [...this.processes].some((other) => other !== process && other.pausedCalls === 0)
       if (!isAnotherAwake || !strikes(rate)) return
       counts.pauses++

@@ -23,13 +23,13 @@ import { onCeph } from "../services/onCeph.ts"
 import { clientOf, objectsOf, sets } from "./support.ts"
 
 onCeph("a connection to Ceph", ({ cluster, fresh }) => {
-  it("the names of a write are not garbage-collected before librados has copied them", async () => {
+  it("the key buffers of a write are not garbage-collected before librados has copied them", async () => {
     setFlagsFromString("--expose-gc")
     const collect: () => void = runInNewContext("gc")
     const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 60 }
     const [objects, closed] = await Promise.all([Cluster.connect(options), Cluster.connect(options)])
     const one = Buffer.from("1")
-    // Optimized code keeps nothing that it does not need any more.
+    // Warms up the JIT, because only optimized code drops its references to buffers early.
     await closed.close()
     for (let i = 0; i < 20_000; i++) {
       await closed.write("o", {
@@ -61,7 +61,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await objects.close()
   })
 
-  it.live("a commit whose writes time out asks the monitors only twice, because they may hang, too", () =>
+  it.live("a commit whose writes time out checks for a full pool only twice, as monitors may hang, too", () =>
     Effect.gen(function* () {
       const store = yield* objectsOf({ ...fresh(), retries: 3 })
       const calls: Array<string> = []

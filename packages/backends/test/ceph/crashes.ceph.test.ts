@@ -12,7 +12,7 @@ const rounds = isFullScale ? 5 : 1
 onCeph(
   "a Ceph cluster with failing daemons",
   ({ cluster, fresh }) => {
-    it.live("a store in a pool with three replicas reports the durability quorum", () =>
+    it.live("a store in a pool with three replicas reports its durability as 'quorum'", () =>
       Effect.scoped(
         Effect.map(CephBackend.make(fresh()), ({ capabilities }) =>
           assert.strictEqual(capabilities.durability, "quorum")
@@ -25,7 +25,7 @@ onCeph(
       () => {
         const trouble = Effect.promise(async () => {
           for (let i = 0; i < rounds; i++) {
-            // In this order the library can miss that the osd is back, until the store connects again.
+            // In this order librados can miss that the osd is back, until the store connects again.
             for (const name of ["mon.a", `osd.${i % 3}`]) {
               await cluster().stop(name)
               await sleep(1000)

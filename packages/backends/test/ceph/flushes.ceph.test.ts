@@ -1,6 +1,6 @@
 /**
- * Flushes of the Ceph store keep up with its writers, or slow them down. `WEFT_SCALE=full`: imports of 1,000,000
- * entries, with the default settings and on a disk.
+ * A flush of the Ceph store writes cells from the log to the shards. Flushes must keep up with the writers, or apply
+ * backpressure to them. `WEFT_SCALE=full`: imports of 1,000,000 entries, with the default settings and on a disk.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schema } from "effect"
@@ -47,7 +47,7 @@ const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   return largest
 })
 
-/** Commits cells in a process that dies in their flush, while it has the lease. */
+/** Commits cells in a process that dies in their flush, while it holds the flush lease. */
 const dieInFlush = Effect.fnUntraced(function* (options: CephBackend.Options, cells: number) {
   const store = yield* objectsOf({ ...options, flushRows: 1 })
   const paused = yield* pause(store, "write", () => true)
@@ -63,7 +63,7 @@ onCeph(
       { order: "ascending", step: 1 },
       { order: "scattered", step: 7919 }
     ])(
-      `four writers import ${entries} entries in $order order: no shard has twice its limit, and the last ten cost 100 kB at most`,
+      `four writers import ${entries} entries in $order order: no shard exceeds twice its limit, and reading ten costs at most 100 kB`,
       ({ step }) =>
         Effect.gen(function* () {
           const options: CephBackend.Options = { ...fresh(), ...(isFullScale ? {} : small) }
@@ -100,7 +100,7 @@ onCeph(
       1_800_000
     )
 
-    it.live("no shard has twice its limit, even if each process ends after one commit", () =>
+    it.live("no shard exceeds twice its size limit, even if each process exits after one commit", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         const largest = yield* watchShards(options)
@@ -113,7 +113,7 @@ onCeph(
       })
     )
 
-    it.live("while a process flushes, others don't: their large commits wait for it, and small ones continue", () =>
+    it.live("only one process flushes at a time: large commits of others wait, and small ones continue", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         const flusher = yield* objectsOf(options)
@@ -141,7 +141,7 @@ onCeph(
     it.live.each([
       { keys: "new", first: 2000 },
       { keys: "the same", first: 0 }
-    ])("small commits to $keys keys can't take the room that a flush makes for a large one", ({ first }) =>
+    ])("small commits to $keys keys can't use up the log capacity that a flush frees for a large commit", ({ first }) =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         const flusher = yield* objectsOf(options)
@@ -149,7 +149,7 @@ onCeph(
         yield* clientOf(flusher).commit(sets(0, 2000))
         yield* paused.begun
         const other = yield* objectsOf(options)
-        // Small commits could do the same during each further flush, so this one must be enough.
+        // Small commits could refill the log during each further flush, so the paused flush must be enough.
         other["flusher"].flushIfDue = () => {}
         Object.assign(other.committer["options"], { maxStallMillis: 0 })
         const { commit } = clientOf(other)

@@ -1,4 +1,4 @@
-/** The bytes of a row in the log of a store in Ceph. */
+/** The encoding of a row in the Ceph store's log. Each row has a random `tag`, and the tag of the `previous` row. */
 import { expect, it } from "vitest"
 import { decodeRow, encodeRow, randomTag } from "../../src/internal/ceph/headCodec.ts"
 

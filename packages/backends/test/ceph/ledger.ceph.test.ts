@@ -1,4 +1,7 @@
-/** A ledger on three monitors and three OSDs, while daemons and application processes are killed or hang. */
+/**
+ * Workers transfer money on a cluster of three monitors and three OSDs, while daemons and application processes are
+ * killed or hang. Each acknowledged transfer must be applied exactly once.
+ */
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isFullScale } from "@weft/domain/testing/scale"

@@ -37,7 +37,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
       Effect.gen(function* () {
         const options = fresh()
         const client = yield* open(options)
-        // These give up after a second, so a busy machine needs several tries.
+        // These two clients time out after a second, so a busy machine needs several tries.
         const raw = yield* objects({ ...options, responseTimeout: "1 second" })
         const hasty = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), { times: 30 })
         const base = yield* Effect.retry(hasty.version, { times: 30 })
@@ -104,7 +104,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a store whose objects were deleted begins a new epoch, too", () =>
+  it.live("a store whose head object was deleted begins a new epoch", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -126,7 +126,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a new epoch begins although a process that has died has the writer lease", () =>
+  it.live("raiseEpoch succeeds although a dead process holds the writer lease", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -143,7 +143,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a process that has the writer lease, or had it, does not overwrite a commit that it has not seen", () =>
+  it.live("a current or former holder of the writer lease can't overwrite a commit that it has not seen", () =>
     Effect.scoped(
       Effect.gen(function* () {
         for (const hasEnded of [false, true]) {
@@ -260,7 +260,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
             [1, 2, 3, 4].map((n) => set(`k${i}-${n}`))
           )
         )
-        // This request depends on the first one, which is written long before.
+        // This request depends on the first request of the batch, which goes into an earlier write.
         const next = client.request(base, [{ _tag: "Delete", key: "k0-1" }], {
           reads: [{ key: "k0-1", version: 0, after: 0 }]
         })
@@ -298,7 +298,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
   )
 })
 
-it("a missing package or library is named with the command that installs it", async () => {
+it("if koffi or librados is missing, the error says how to install it", async () => {
   const script = (before: string) => `
     import { registerHooks } from "node:module"
     ${before}

@@ -1,7 +1,8 @@
 /**
  * The shards of the Ceph store: the objects that hold its cells, each for one range of keys. A flush writes cells from
  * the log to the shards, splits a large shard, and drops an empty one. Reads must stay correct if processes pause or
- * die meanwhile. `WEFT_SCALE=full`: 300,000 cells, with the default size of a shard.
+ * die meanwhile. The head object has the log and the list of shards. `WEFT_SCALE=full`: 300,000 cells, with the default
+ * size of a shard.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -46,7 +47,7 @@ const dropFirstResponse = (cluster: Cluster): void => {
   }
 }
 
-/** Deletes all cells. Their objects are dropped, and nothing that a split has left behind comes back. */
+/** Deletes all cells. Checks that their shards are dropped, and that no stale cell from before a split reappears. */
 const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const store = yield* objectsOf(options)
   const { head } = store.localState
@@ -140,7 +141,7 @@ it("a process notices that one shard was dropped and another one split, although
   assert.notStrictEqual(localState.shardState, shardState)
 })
 
-it("a process does not keep all cells in memory that it ever wrote", () => {
+it("a process evicts cells that it wrote from its cache once they are flushed", () => {
   const localState = new LocalState({ limits: Limits.make(), cacheBytes: 10_000, recentBytes: 1e6 })
   const first = { seq: 1, previous: "", tag: "1", version: 1, body: new LogWriter().encode([]).slice() }
   const head = { ...first, place: "", flushedTo: 0, first: 1, shards: [{ start: "", object: "cells" }] }
@@ -157,7 +158,7 @@ it("a process does not keep all cells in memory that it ever wrote", () => {
   assert.isBelow(keys.filter((key) => localState.has(key)).length, 100)
 })
 
-onCeph("cells in several objects", ({ fresh }) => {
+onCeph("shards", ({ fresh }) => {
   it.live("the log stays short even if each process commits only once", () =>
     Effect.scoped(
       Effect.gen(function* () {
@@ -187,7 +188,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a split that got no response is tried again, although its shard is not written again", () =>
+  it.live("a split that timed out is retried, even without further writes to its shard", () =>
     Effect.gen(function* () {
       const { commit, hasShards, store } = yield* smallShards(fresh())
       yield* commit(sets(0, 12))
@@ -246,7 +247,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("of two processes that split one shard, the slower one deletes its copy", () =>
+  it.live("if two processes split one shard, the slower process deletes the object that it created", () =>
     Effect.gen(function* () {
       const options = fresh()
       const slow = yield* pausedInSplit(options)
@@ -257,7 +258,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a split whose cells were all deleted meanwhile makes no shard", () =>
+  it.live("a split creates no shard if the cells to move were all deleted meanwhile", () =>
     Effect.gen(function* () {
       const options = fresh()
       const slow = yield* pausedInSplit(options)
@@ -289,7 +290,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a paused flush does not create a dropped shard again, where a slow reader would find only some cells", () =>
+  it.live("a paused flush does not recreate a dropped shard, in which a slow reader would miss cells", () =>
     Effect.gen(function* () {
       const options = fresh()
       const other = yield* smallShards(options)
@@ -308,7 +309,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a flush of several writes stops if an older one has written between them, even cells of the same size", () =>
+  it.live("a flush aborts if an older flush writes between two of its writes, even if no size changes", () =>
     Effect.gen(function* () {
       const options = fresh()
       const [newer, older] = [yield* objectsOf(options), yield* objectsOf(options)]
@@ -335,7 +336,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live("a read from the end of a range finds the cells that a split moves meanwhile", () =>
+  it.live("a reverse range read finds the cells that a concurrent split moves", () =>
     Effect.gen(function* () {
       const options = fresh()
       const writer = yield* smallShards(options)
@@ -354,7 +355,7 @@ onCeph("cells in several objects", ({ fresh }) => {
     })
   )
 
-  it.live(`ranges of keys with any bytes are read from both ends (WEFT_SEED=${seed})`, () =>
+  it.live(`forward and reverse range reads return keys with arbitrary bytes in order (WEFT_SEED=${seed})`, () =>
     Effect.gen(function* () {
       const random = new Prng(seed)
       const bytes = ["\0", "\u0001", "\u0002", "\u007f", "\u0080", "\xfe", "\xff"]
@@ -387,7 +388,7 @@ onCeph("cells in several objects", ({ fresh }) => {
   it.live.each([
     { what: "split", writes: sets(12, 18), shards: 3 },
     { what: "drop", writes: deleteUpperHalf, shards: 1 }
-  ])("if a process stops before a $what, another one does it, although the shard is not written again", (each) =>
+  ])("if a process hangs before a $what, another takes over, even without further writes to the shard", (each) =>
     Effect.gen(function* () {
       const options = fresh()
       const { commit, store } = yield* smallShards(options)

@@ -21,7 +21,7 @@ import { client, contents, opened, value } from "./support.ts"
 const backupOf = (file: string) =>
   Effect.provide(Stream.runCollect(Backup.stream()), Store.layer(FileBackend.layer({ path: file })))
 
-/** Replaces a file by a backup. `last` runs when the new store is complete. */
+/** Replaces a file by a backup. `afterRestore` runs when the new store is complete. */
 const restore = (file: string, backup: ReadonlyArray<Uint8Array>, last: Effect.Effect<unknown, string> = Effect.void) =>
   FileMaintenance.replace(
     { path: file },
@@ -36,7 +36,7 @@ const keysIn = (file: string) =>
 const filesBeside = (file: string) => fs.readdirSync(path.dirname(file))
 
 describe("replacing a file", () => {
-  inDirectory("begins an epoch above that of the old store, also if that is corrupt", (file) =>
+  inDirectory("begins a higher epoch than the old store had, even if the old store is corrupt", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 2)
       const backup = yield* backupOf(file)
@@ -52,7 +52,7 @@ describe("replacing a file", () => {
     })
   )
 
-  inDirectory("works in the last epoch, and clients notice that commits were lost", (file) =>
+  inDirectory("works in the highest possible epoch, and change streams report a Gap", (file) =>
     Effect.gen(function* () {
       const version = Version.make(Version.maxEpoch, 0)
       new Database({ path: file, journal: "wal", pageBytes: 4096, version }).close()
@@ -182,7 +182,7 @@ describe("maintenance", () => {
     })
   )
 
-  inDirectory("a new epoch begins although another process is just committing", (file) =>
+  inDirectory("raiseEpoch succeeds while another process is in the middle of a commit", (file) =>
     using(file, (backend) =>
       Effect.gen(function* () {
         const other = new DatabaseSync(file)
@@ -195,7 +195,7 @@ describe("maintenance", () => {
     )
   )
 
-  inDirectory("compact returns space while the store is in use", (file) =>
+  inDirectory("compact frees disk space while the store is in use", (file) =>
     using(file, (backend) =>
       Effect.gen(function* () {
         const { commit } = client(backend)

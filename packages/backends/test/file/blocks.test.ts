@@ -1,6 +1,6 @@
 /**
- * The file store's table of blocks, each with the cells of one key range, and the log rows of bulk loads. Replay with
- * `WEFT_SEED=<seed>`.
+ * Tests the file store's table of blocks, each with the cells of one key range. It also tests bulk loads: large commits
+ * whose values go straight to the blocks, and are omitted from the log. Replay with `WEFT_SEED=<seed>`.
  */
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -90,7 +90,7 @@ withFile("after random writes, the reads of two processes and the change stream 
   for (const each of stores) each.close()
 })
 
-it("setting a cell in a block's bytes gives the same bytes as encoding all cells, and a part decodes alone", () => {
+it("Block.bodyWith gives the same bytes as encoding all cells, and entriesWithin decodes any range", () => {
   const seed = Prng.chooseSeed()
   const random = Prng.make(seed)
   for (let step = 0; step < steps; step++) {
@@ -118,7 +118,7 @@ it("setting a cell in a block's bytes gives the same bytes as encoding all cells
   }
 })
 
-withFile("a corrupted block with unflushed cells stops no other write, and keeps those cells", (file) => {
+withFile("a corrupted block does not stop writes, and the unflushed cells in its range stay readable", (file) => {
   const first = open(file)
   const keys = Array.from({ length: 300 }, (_, i) => `k${100 + i}`)
   commit(
@@ -155,7 +155,7 @@ withFile("a corrupted block with unflushed cells stops no other write, and keeps
   store.close()
 })
 
-withFile("blocks of keys that are longer than a page are joined when they become empty", (file) => {
+withFile("blocks of keys that are longer than a page are merged when they become empty", (file) => {
   const store = open(file, 512)
   const keys = Array.from({ length: 40 }, (_, i) => `${100 + i}`.padStart(4096, "k"))
   commit(
@@ -203,7 +203,7 @@ for (const [valueBytes, count, maxBytes, maxStatements] of [
   [50, 20_000, 75, 0.05],
   [1000, 3000, 1450, 0.4]
 ] as const) {
-  withFile(`a loaded value of ${valueBytes} bytes takes ${maxBytes} bytes and ${maxStatements} statements`, (file) => {
+  withFile(`bulk loading ${valueBytes} bytes costs < ${maxBytes} bytes, < ${maxStatements} statements`, (file) => {
     const store = open(file)
     const prepare = store.database.prepare.bind(store.database)
     let statements = 0

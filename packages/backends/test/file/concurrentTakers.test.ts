@@ -8,7 +8,7 @@ import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
 
 for (const fibers of [64, 1024]) {
-  it.live(`${fibers} takers on a file share commits, and almost none is retried`, () =>
+  it.live(`${fibers} consumers on a file share commits, and almost no take is retried`, () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "crowd.weft")

@@ -34,7 +34,7 @@ const makeStore = Effect.fnUntraced(function* () {
     for (const end of ["", "-wal"]) fs.copyFileSync(file + end, `${file}.copy${end}`)
   })
   yield* Effect.scoped(Effect.flatMap(open, write))
-  // A process that only reads closes the copy, and flushes nothing. `readAll` also writes, so it gets another one.
+  // Opens and closes the copy without writing, which flushes nothing. `readAll` also writes, so it gets a second copy.
   yield* using(`${file}.copy`, contents)
   fs.copyFileSync(`${file}.copy`, `${file}.sound`)
   return { file: `${file}.copy`, sound: yield* readAll(`${file}.sound`) }
@@ -114,7 +114,7 @@ flipping("a flipped bit in the header of a page, or in its first pointers, is re
   return isFullScale ? bits : Array.from({ length: flips }, () => random.pick(bits))
 })
 
-/** A flipped bit in the number of a page's rows hides the last ones. That leaves the same as a deletion. */
+/** A flipped bit in a page's row count hides its last rows. Deleting a row simulates that. */
 for (const [which, seq] of [
   ["last", commits + 1],
   ["last but one", commits]

@@ -78,7 +78,7 @@ describe("unflushed cells", () => {
       .flatMap((body) => new Block(body as Uint8Array).entries())
       .map(({ key }) => key)
 
-  inDirectory("a set stays in the log until the flush, a deletion deletes its row immediately", (file) =>
+  inDirectory("a Set reaches the table only with the flush, but a Delete reaches it immediately", (file) =>
     Effect.scoped(
       Effect.gen(function* () {
         const { commit, set } = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
@@ -132,7 +132,7 @@ describe("unflushed cells", () => {
     )
   )
 
-  inDirectory("a flush takes short steps, and a process that opens the file meanwhile takes the next one", (file) =>
+  inDirectory("a flush is incremental, and a process that opens the file meanwhile continues it", (file) =>
     Effect.scoped(
       Effect.gen(function* () {
         const open = Effect.map(FileBackend.make({ path: file, flushCells: 64 }), (backend) => client(backend))

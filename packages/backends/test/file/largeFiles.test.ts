@@ -26,11 +26,11 @@ const versionOf = (backend: Backend["Service"]) =>
 const counters = "/proc/thread-self/io"
 const bytesRead = (): number => Number(/^rchar: (\d+)/m.exec(fs.readFileSync(counters, "utf8"))![1])
 
-describeUnless(fs.existsSync(counters) ? undefined : "needs Linux", "a short program reads little of a file", () => {
+describeUnless(fs.existsSync(counters) ? undefined : "needs Linux", "a get reads under 2 MB of a file", () => {
   const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
   const setAll = (from: number, count: number) => notes.setMany(upTo(count).map((n) => [from + n, text]))
   const histories = {
-    "that was loaded": Effect.forEach(upTo(20), (i) => setAll(1000 * i, 1000)),
+    "that was bulk-loaded": Effect.forEach(upTo(20), (i) => setAll(1000 * i, 1000)),
     "whose log has many small rows": Effect.forEach(upTo(5000), () => setAll(0, 2)),
     "whose log has large rows": Effect.forEach(upTo(60), () => setAll(0, 160))
   }
@@ -83,7 +83,7 @@ withFile("a reopened store knows the outcomes, commits and epochs of log rows th
 )
 
 for (const journal of ["wal", "rollback"] as const) {
-  withFile(`compact returns the space of nine tenths of the cells, with a concurrent writer: ${journal}`, (file) =>
+  withFile(`compact frees the space of deleted cells, with a concurrent writer: ${journal}`, (file) =>
     Effect.gen(function* () {
       const options = { path: file, journal }
       const backend = yield* FileBackend.make(options)

@@ -1,4 +1,7 @@
-/** A file that has lost its write-ahead log is refused, and no other file is. */
+/**
+ * Opening a file store must fail if its write-ahead log was lost after a crash, and must succeed if no log is needed.
+ * An operator accepts the loss by creating an empty `-accept` file.
+ */
 import * as fs from "node:fs"
 import { DatabaseSync } from "node:sqlite"
 import { assert } from "@effect/vitest"
@@ -38,7 +41,7 @@ for (const [what, meanwhile] of Object.entries({
   "another process has closed it": opened,
   "it was compacted": (path: string) => FileMaintenance.compact({ path })
 })) {
-  inDirectory(`a file is refused until its log is back, after ${what}`, (first) =>
+  inDirectory(`opening fails until the missing log is back, if the crash came after ${what}`, (first) =>
     Effect.gen(function* () {
       const file = yield* crashed(first, meanwhile(first))
       fs.renameSync(`${file}-wal`, `${file}.away`)
@@ -65,7 +68,7 @@ for (const journal of ["wal", "rollback"] as const) {
   )
 }
 
-inDirectory("an emptied file is refused, and keeps its log until the file is back", (first) =>
+inDirectory("opening an emptied file fails, and preserves the log until the file is back", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)
     const whole = fs.readFileSync(file)
@@ -116,7 +119,7 @@ inDirectory("another SQLite program may empty the log of an open store", (file) 
   )
 )
 
-inDirectory("an accepted file has all commits if another program has checkpointed its log", (first) =>
+inDirectory("after -accept, a file has all commits if another program had checkpointed its log", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)
     const other = new DatabaseSync(file)
@@ -148,7 +151,7 @@ inDirectory("a crashed store can continue with a rollback journal, and then need
   }).pipe(Effect.scoped)
 )
 
-inDirectory("a store opens after Node has closed its connection, as that of a terminated thread", (path) =>
+inDirectory("a store opens after Node has closed its SQLite connection, as when a thread is terminated", (path) =>
   Effect.gen(function* () {
     for (const _ of ["new", "existing"]) {
       const { db, presence } = new Database({ path, journal: "wal", pageBytes: 4096, version: 0 })

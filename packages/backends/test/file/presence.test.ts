@@ -1,4 +1,7 @@
-/** Which processes count as having a file store open. */
+/**
+ * Tests `Presence`, which tracks the processes that have a file store open. Each keeps a file in the store's `-open`
+ * directory.
+ */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { Worker } from "node:worker_threads"
@@ -10,7 +13,7 @@ import { until } from "../services/kit.ts"
 import { contents, memoryDirectory } from "./support.ts"
 
 describe("a process with the store open", () => {
-  it.live("is seen again after a pause in which another process presumed it dead", () =>
+  it.live("registers again after a pause in which another process presumed it dead", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "desk.weft")
@@ -25,7 +28,7 @@ describe("a process with the store open", () => {
 
   // Without `/proc`, a thread counts until its file has become old.
   it.live.runIf(fs.existsSync("/proc/thread-self"))(
-    "does not count any more when its thread was ended from outside",
+    "no longer counts as present once its worker thread is terminated",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -48,7 +51,7 @@ describe("a process with the store open", () => {
       )
   )
 
-  inDirectory("locks out no other user who may write the file", (file) =>
+  inDirectory("gives the sidecar files the store's permissions, so other users can write", (file) =>
     Effect.gen(function* () {
       yield* using(file, contents)
       fs.chmodSync(file, 0o660)

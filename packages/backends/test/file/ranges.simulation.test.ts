@@ -1,4 +1,7 @@
-/** Random range reads while commits are in progress, with one or two stores on a file. */
+/**
+ * Random transactions read ranges while commits are in progress, with one or two stores on a file. Each range must
+ * match the state just before its transaction's commit (`RangeHistories`).
+ */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
@@ -8,7 +11,7 @@ import * as RangeHistories from "@weft/domain/test/internal/RangeHistories"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
 
-describe("ranges match the version before the commit", () => {
+describe("range reads match the state just before their commit", () => {
   for (const stores of [1, 2]) {
     it.live(`${stores} ${stores === 1 ? "store" : "stores"} on one file`, () =>
       Effect.scoped(

@@ -1,5 +1,5 @@
 /**
- * Two stores on one file. After a commit of the first one, the second one's read cache is stale. No transaction may end
+ * Two stores on one file. After the first store commits, the second store's read cache is stale. No transaction may end
  * with stale data. Each test runs without a pause, so that no event can notify the second store of the commit.
  */
 import * as path from "node:path"
@@ -153,7 +153,7 @@ describe("the read cache of a store", () => {
     })
   )
 
-  /** A body that reads `mine`, then `look`; in between a commit sets both to `value`. */
+  /** Tests a body that reads `mine` and then runs the read `look`. In between, `change` sets both to `value`. */
   const testOneSnapshot = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: Look) => {
     for (const who of ["another process", "this one"] as const) {
       onTwo(`a body never sees ${what} of two versions when ${who} commits in between`, (first, second) =>
@@ -182,7 +182,7 @@ describe("the read cache of a store", () => {
   testOneSnapshot("cells", 7, Effect.andThen(mine.set(7), other.set(7)), other.get)
 })
 
-it.live("a read that loads its block needs no second check, and a cached one still sees another process", () =>
+it.live("a cache miss needs no validating read, and a cache hit still sees commits of another process", () =>
   Effect.gen(function* () {
     const file = path.join(yield* directory, "desk.weft")
     const first = yield* open(file)
@@ -209,7 +209,7 @@ it.live("a read that loads its block needs no second check, and a cached one sti
   }).pipe(Effect.scoped)
 )
 
-it.live("a read has one version, although a commit arrives within it and the cache is too small", () =>
+it.live("a read returns one snapshot, even if a commit arrives during it and the cache is too small", () =>
   Effect.scoped(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")

@@ -1,4 +1,7 @@
-/** Commits that the file refuses, for example because the disk is full, leave no trace in the store's memory. */
+/**
+ * If SQLite fails a commit, for example because the disk is full, the file store must roll back its state in memory,
+ * too.
+ */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -26,7 +29,7 @@ const textsIn = (store: FileStore) =>
       .ranges[0]!.map(({ cell, key }) => [key, textOf(cell.value)])
   )
 
-it.live("random commits, of which the file refuses many, have the right results without reading the log again", () =>
+it.live("random commits with many disk-full errors give correct results, without a reload of the log", () =>
   Effect.gen(function* () {
     const file = path.join(yield* memoryDirectory, "desk.weft")
     const open = () => new FileStore(new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 }), options)
@@ -83,7 +86,7 @@ it.live("random commits, of which the file refuses many, have the right results 
         isFull = false
         assert.deepStrictEqual(textsIn(store), expected, where)
       }
-      // If they were refused, they now take effect. If nothing was to be written, they have the same reply again.
+      // Batches that failed now take effect. Batches that had nothing to write get the same reply again.
       assert.isTrue(
         tags(store.commit(batches)).every((tag) => tag === "Committed"),
         where
@@ -130,7 +133,7 @@ it.live("a deleted key stays deleted after a refused batch has deleted it and se
   }).pipe(Effect.scoped)
 )
 
-it.live("a commit waits if this process has lost the race for the file's locks, as it can among many others", () =>
+it.live("a commit retries after SQLite's locking protocol error, which heavy lock contention can cause", () =>
   Effect.gen(function* () {
     const database = new Database({
       path: path.join(yield* memoryDirectory, "desk.weft"),

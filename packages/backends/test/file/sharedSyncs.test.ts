@@ -1,6 +1,6 @@
 /**
- * Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each iteration of
- * its event loop.
+ * Group commit in a server on a slow disk. Node accepts only one connection in each iteration of its event loop. So the
+ * store delays a batch for a few iterations, and requests on new connections can share its sync.
  */
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
@@ -72,7 +72,7 @@ it.live("if the iterations of the event loop are long, a commit waits for few of
   })
 )
 
-it.live("a lone caller seldom waits for new connections", () =>
+it.live("the commits of a single caller are seldom delayed to wait for new connections", () =>
   Effect.gen(function* () {
     const { run } = yield* onSlowDisk()
     const commits = 64

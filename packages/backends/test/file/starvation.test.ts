@@ -1,4 +1,7 @@
-/** Two stores on one file that change the same cells. Neither starves. */
+/**
+ * Two stores on one file change the same cells: one in a long transaction, the other in many short ones. The long
+ * transaction must not starve.
+ */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema } from "effect"
@@ -12,7 +15,7 @@ import { memoryDirectory } from "./support.ts"
 const cells = Array.from({ length: 5 }, (_, i) => DRef.make(`cell/${i}`, { value: Schema.Int, initial: 0 }))
 const sum = DRef.make("sum", { value: Schema.Int, initial: 0 })
 
-/** The long body waits five times this long, in milliseconds. That is more than a time slice. */
+/** The long body waits five times this long, in milliseconds. That is more than a time slice of the writer lease. */
 const sleepMillis = 10
 
 /**

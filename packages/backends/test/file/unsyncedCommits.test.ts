@@ -37,7 +37,7 @@ const crash = (file: string, died: string) =>
   )
 
 describe("relaxed commits", () => {
-  inDirectory("are kept when all processes die, and begin a new epoch once; a clean close keeps the epoch", (file) =>
+  inDirectory("survive a crash of all processes, which begins one new epoch; a clean close begins none", (file) =>
     Effect.gen(function* () {
       const died = `${file}.died`
       const told = yield* crash(file, died)
@@ -53,7 +53,7 @@ describe("relaxed commits", () => {
     })
   )
 
-  inDirectory("do not lock up a store that has had as many crashes as there are epochs", (file) =>
+  inDirectory("survive a crash in the highest possible epoch, and change streams report a Gap", (file) =>
     Effect.gen(function* () {
       const version = Version.make(Version.maxEpoch, 0)
       new Database({ path: file, journal: "wal", pageBytes: 4096, version }).close()
@@ -72,7 +72,7 @@ describe("relaxed commits", () => {
     })
   )
 
-  inDirectory("skip the sync only if the whole transaction is relaxed, and only after the file records it", (file) =>
+  inDirectory("skip the sync only if all requests are relaxed, and the file is already marked as unsynced", (file) =>
     Effect.sync(() => {
       const begun: Array<boolean> = []
       const open = (journal: "wal" | "rollback") => {

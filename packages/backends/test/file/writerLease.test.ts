@@ -1,4 +1,7 @@
-/** When a process that shares a file keeps its writer lease. The clock moves only if a test moves it. */
+/**
+ * Processes that share a file write one at a time, each under the writer lease. Tests when a process keeps that lease
+ * and when it hands it over. The clock moves only if a test moves it.
+ */
 import * as path from "node:path"
 import { setImmediate } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"

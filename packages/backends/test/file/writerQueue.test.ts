@@ -1,4 +1,7 @@
-/** Simulates processes that queue for the writer lease of a file, with a list in memory and a simulated clock. */
+/**
+ * Simulates processes that queue for the writer lease of a file, with a simulated clock, and their shared list of
+ * waiters in memory. Each must get a fair share of time slices.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Prng } from "@weft/domain/testing/Prng"
 import {
@@ -40,7 +43,7 @@ class Simulation {
     return process
   }
 
-  /** Runs the processes for `millis`. `othersSeen` is passed to each. */
+  /** Runs the processes for `millis`. `othersSeen` says whether each has noticed other writers. */
   run(millis: number, othersSeen = true): void {
     const until = this.now + millis
     for (;;) {
@@ -64,6 +67,7 @@ class Process {
   readonly queue: WriterQueue
   nextAt = 0
   readonly committed: Array<number> = []
+  // Every nth commit of this process writes nothing, as after a conflict.
   lostEvery = Infinity
   private isAlive = true
 
@@ -98,7 +102,7 @@ const withProcesses = (count: number): Simulation => {
 }
 
 describe("the writer queue", () => {
-  it("a process alone never waits and never writes to the list", () => {
+  it("a single process never waits and never writes to the list", () => {
     const simulation = withProcesses(1)
     simulation.run(1000, false)
     assert.strictEqual(simulation.processes[0]!.commits, 1000 / commitMillis)
@@ -129,7 +133,7 @@ describe("the writer queue", () => {
     assert.isAbove(late.commits, 0)
   })
 
-  it("a time slice lasts until a few commits were written, up to its maximum", () => {
+  it("a time slice is extended, up to its maximum, while none of its commits succeeds", () => {
     const simulation = withProcesses(2)
     simulation.run(100)
     for (const one of simulation.processes) one.lostEvery = 1

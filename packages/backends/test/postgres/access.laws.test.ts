@@ -105,13 +105,13 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
       yield* inEachMode(url.replace("127.0.0.1", "localhost"), trusting)
       yield* inEachMode(url, `&sslrootcert=${path.join(server.data, "other.crt")}`)
       for (const role of ["tls_only", "plain_only"]) yield* inEachMode(url.replace("//weft@", `//${role}@`), trusting)
-      // Heroku prints no mode, and Cloud SQL a socket.
+      // Heroku's URLs have no sslmode, and Cloud SQL's name a Unix socket.
       assert.strictEqual(yield* compare(`${url.replace("//weft@", "//tls_only@")}?connect_timeout=30`), "true")
       yield* compare(`postgres://weft@/weft?host=${server.directory}&port=${server.port}&sslmode=require`)
       yield* compare(`${url}?ssl=true`)
       yield* compare(`${url}?sslmode=prefer&sslmode=verify-full`)
 
-      // These ask for more than encryption, in the words of Neon, Prisma, libpq 16 and Postgres.js.
+      // These parameters of Neon, Prisma, libpq 16 and Postgres.js ask for a verified certificate.
       for (const query of [
         "sslmode=require&channel_binding=require",
         "sslaccept=strict",

@@ -1,4 +1,8 @@
-/** What jobs cost a PostgreSQL server, in bytes of WAL, statements and rows, and what becomes of large values. */
+/**
+ * What jobs cost a PostgreSQL server, in bytes of WAL, statements and rows, and how large values are stored: in
+ * separate rows, to which cells refer. A dispatch is the commit in which a worker completes jobs and takes new ones.
+ * The fast path is in `fastPath/Changes.ts`.
+ */
 import { createHash } from "node:crypto"
 import { assert, it } from "@effect/vitest"
 import { type Context, Effect, Layer, Schema, Stream } from "effect"
@@ -75,8 +79,8 @@ withPostgres("the cost of calls on PostgreSQL", () => {
         const added = yield* costOf(Effect.provide(mails.addMany(jobs), stores[0]!))
         const run = yield* costOf(runAll(stores, count))
         assert.isBelow((added.walBytes + run.walBytes) / count, maxWalBytes)
-        // A worker's second dispatch leaves the idle workers, and any dispatch may share its batch with a read of a
-        // range.
+        // Some dispatches miss the fast path: a worker's second one, which unregisters it as idle, and any that shares
+        // its batch with a range read.
         assert.isAbove(run.fastInserts, count / 2)
       }
     }).pipe(
@@ -84,7 +88,7 @@ withPostgres("the cost of calls on PostgreSQL", () => {
     )
   )
 
-  it.live("a lone read or commit beside another process is a few statements", () =>
+  it.live("a single read or commit costs a few statements, even while another process writes", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting
       const [client, other] = [yield* open(server.url), yield* open(server.url)]
@@ -100,16 +104,18 @@ withPostgres("the cost of calls on PostgreSQL", () => {
         Effect.map(Effect.replicateEffect(Effect.andThen(other.set("b", "1"), costOf(call)), 4), (costs) =>
           Math.min(...costs.map(({ statements }) => statements))
         )
-      // Only the head. An empty cache subscribes to no channel, so the log is not searched.
+      // Reads only the head: the row with the store's version. An empty cache subscribes to no channel, so the log is
+      // not searched.
       assert.strictEqual(yield* statementsOf(client.version), 1)
-      // The head, the cell and the client's row, updates of these two, the log, and a receipt unless the machine is slow.
+      // The head, the cell and the client's row, updates of these two, the log, and a receipt (durability marker)
+      // unless the machine is slow.
       assert.isAtMost(yield* statementsOf(add), 7)
       // The head, the keys for the read cache, and the cell.
       assert.strictEqual(yield* statementsOf(client.get("b")), 3)
     })
   )
 
-  it.live("a dispatch of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
+  it.live("a dispatch of 200 cells costs a few statements, and pages per take don't grow with the batch", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting
       const client = yield* open(server.url, { maxConnections: 1 })
@@ -144,7 +150,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     return { client, schema, stored }
   })
 
-  it.live("an ordinary record is in the row of its cell, unless it is appended", () =>
+  it.live("a value of 1.5 kB is stored inline, unless it is appended", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
       const references = ask(server(), `select from ${schema}.cells where value >= '\\xff' and length(value) = 23`)
@@ -155,7 +161,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("are kept while a cell or the log refers to them, also when a take moves them", () =>
+  it.live("a large value is kept while a cell or the log refers to it, even if a take moves it", () =>
     Effect.gen(function* () {
       const { client, stored } = yield* setUp
       const from = yield* client.version
@@ -175,7 +181,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("are deleted by a new epoch or an emptied log if overwritten, and by drop_store", () =>
+  it.live("a new epoch or an emptied log deletes overwritten large values, and drop_store deletes all", () =>
     Effect.gen(function* () {
       const { client, schema, stored } = yield* setUp
       const overwrite = Effect.forEach([1, 2], (seed) => client.set("a", noise(seed, 2000)))
@@ -188,7 +194,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("a batch whose values don't fit into a response is a Gap, but only for a stream with values", () =>
+  it.live("a change stream with values gets a Gap for a batch whose values exceed one response", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
       yield* Effect.forEach([1, 2], (i) => client.set(`a${i}`, noise(i, 2000)))

@@ -1,7 +1,8 @@
 /**
- * The server commits simple batches by a function of their own (`fastPath/Changes.ts`). That must change no result, whatever
- * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this file generates
- * its own.
+ * The fast path commits simple batches with a cheaper SQL function (`fastPath/Changes.ts`). It must give the same
+ * results as the general path, whatever other processes have written meanwhile. A request is resolved once its client
+ * has received the outcome (`resolvedBelow`). The requests of `BackendSuite` are hardly ever simple, so this file
+ * generates its own.
  */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema, Stream } from "effect"
@@ -59,7 +60,7 @@ const probed = () => {
 
 type Parts = Pick<CommitRequest, "writes"> & Partial<CommitRequest>
 
-/** A batch as the engine sends it: it has the outcomes of all earlier ones. */
+/** Builds a batch as the engine does: it marks all earlier requests as resolved. */
 const batchOf = (client: Client, parts: ReadonlyArray<Parts>): ReadonlyArray<CommitRequest> => {
   const requests = parts.map((each) => client.request(client.store.readCache!.version(), each.writes))
   return requests.map((request, i) => ({ ...request, resolvedBelow: requests[0]!.id!.sequence, ...parts[i] }))
@@ -139,7 +140,7 @@ class Requests {
     return prng.chance(0.2) ? { _tag: "Delete", key } : this.set(key)
   }
 
-  /** A large value has a row of its own. So has one that looks like the reference to such a row. */
+  /** A large value is stored in a separate row. So is a small value that looks like a reference to such a row. */
   private set(key: string): Write {
     const { prng } = this
     if (prng.chance(0.7)) return { _tag: "Set", key, value: fromCounter(this.number()) }
@@ -257,7 +258,7 @@ const compare = Effect.fnUntraced(function* (
   assertSame(yield* logOf(client.store, ...span), yield* logOf(reference, ...span))
 })
 
-/** Chooses the first response that has a version. */
+/** Returns a predicate that matches only the first response that contains `version`. */
 const onceAt = (version: number) => {
   const bytes = Buffer.alloc(8)
   bytes.writeDoubleBE(version)
@@ -282,8 +283,8 @@ const trickyBatches: Record<string, readonly [cells: Record<string, string>, ...
   {
     "a take whose target the batch has set": [{ q1: "a" }, set("t1", "b"), { writes: [takeOf("q", "t")] }],
     "two takes with one target": [{ q1: "a", q1x: "b" }, { writes: [takeOf("q", "t", "x"), takeOf("q", "t")] }],
-    "two takes from one range to others": [{ q1: "a", q2: "b" }, { writes: [takeOf("q", "t"), takeOf("q", "u")] }],
-    "a take of what another has moved": [{ q1: "a" }, { writes: [takeOf("q", "t"), takeOf("t", "u")] }],
+    "two takes with different targets": [{ q1: "a", q2: "b" }, { writes: [takeOf("q", "t"), takeOf("q", "u")] }],
+    "a take of a cell that another take has moved": [{ q1: "a" }, { writes: [takeOf("q", "t"), takeOf("t", "u")] }],
     "a take that makes a key too long": [{ q1: "a" }, { writes: [takeOf("q", "t", "x".repeat(99))] }],
     "a take of too many bytes": [
       { q1: "a".repeat(600_000), q2: "b".repeat(600_000) },
@@ -300,7 +301,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   const seed = chooseSeed()
   // With a short log, the server often can't tell what a process has missed.
   for (const recentCommits of [4, 16_384])
-    it.live(`changes no result, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
+    it.live(`matches the store in memory, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
       Effect.gen(function* () {
         const probe = probed()
         probe.keepOpen()
@@ -311,7 +312,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       })
     )
 
-  it.live.each(Object.keys(trickyBatches))("changes no result of %s", (name) =>
+  it.live.each(Object.keys(trickyBatches))("matches the store in memory for %s", (name) =>
     Effect.gen(function* () {
       const [cells, ...parts] = trickyBatches[name]!
       const limits = { keyBytes: 100 }
@@ -357,7 +358,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("caches no writes of a request whose id is known", () =>
+  it.live("does not cache the writes of a request with a duplicate id", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
@@ -368,7 +369,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("does not advance the cached start of a range (its front) for a request whose id is known", () =>
+  it.live("does not advance the cached start of a range (its front) for a request with a duplicate id", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
@@ -383,7 +384,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("commits no copy of a resolved request, also after a late request that had not resolved it", () =>
+  it.live("ignores a duplicate of a resolved request, even after a late request with a lower resolvedBelow", () =>
     Effect.gen(function* () {
       const probe = probed()
       const client = yield* probe.open(url(), { schema: fresh().schema })
@@ -400,7 +401,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("commits nothing that has read a lost value, also after a restore that has begun no epoch", () =>
+  it.live("rejects a request that has read a lost value, even if the restore began no new epoch", () =>
     Effect.gen(function* () {
       const probe = probed()
       const original = yield* startServer()
@@ -411,7 +412,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       yield* Effect.promise(() => Promise.all([original.start(), copy.start()]))
       yield* client.store.commit(batchOf(client, [set("balance", "50")]))
       const lost = yield* client.version
-      // The copy knows the client, and gets past the version that it has seen.
+      // The restored server knows the client, and advances past the version that the client has seen.
       const other = yield* probe.open(copy.url)
       yield* other.store.commit([{ ...batchOf(client, [set("other", "1")])[0]!, base: lost - 1 }])
       yield* other.set("other", "2")
@@ -427,7 +428,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("commits nothing that was read in an earlier epoch", () =>
+  it.live("rejects requests from an earlier epoch with TooOld", () =>
     Effect.gen(function* () {
       const probe = probed()
       const { schema } = fresh()
@@ -442,7 +443,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("commits no copy of a request whose client was evicted, and has come back", () =>
+  it.live("does not commit a duplicate request of a client that was evicted and has returned", () =>
     Effect.gen(function* () {
       const probe = probed()
       const options = { schema: fresh().schema, limits: { clients: 1 } }
@@ -486,7 +487,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("serves two processes that alternate, adding jobs and setting keys", () =>
+  it.live("handles all commits of two processes that alternately add jobs and set keys", () =>
     Effect.gen(function* () {
       const jobs = DJobs.make("mails", { value: Schema.Int })
       const users = DMap.make("users", { key: Schema.Int, value: Schema.Int })
@@ -507,7 +508,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("serves concurrent transactions of PostgresTx that add jobs", () => {
+  it.live("handles all commits of concurrent PostgresTx transactions that add jobs", () => {
     const probe = probed()
     const jobs = DJobs.make("mails", { value: Schema.Int })
     const add = (n: number) => PostgresTx.transact(jobs.add(n))
@@ -524,7 +525,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     }).pipe(Effect.provide(bothLayers(locationAt(url()))), probe.watch)
   })
 
-  it.live("costs few further calls if it fails each time", () =>
+  it.live("is rarely tried again if it fails each time", () =>
     Effect.gen(function* () {
       const probe = probed()
       const { schema } = fresh()

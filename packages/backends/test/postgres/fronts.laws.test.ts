@@ -64,7 +64,7 @@ onPostgres("the cached state of a process on PostgreSQL", ({ url }) => {
   const seed = chooseSeed()
   // With a short log, the server often can't tell what a process has missed.
   for (const recentCommits of [4, 8192])
-    it.live(`changes no result, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
+    it.live(`never makes a result wrong, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
       Effect.gen(function* () {
         const prng = new Prng(seed)
         const options = { namespace: `log of ${recentCommits}`, limits: { recentCommits } }

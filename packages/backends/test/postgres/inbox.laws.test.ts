@@ -1,6 +1,7 @@
 /**
- * Jobs that any SQL transaction adds, with `add_job` or `toSql`, on a real server. Each is a row of the inbox until the
- * relay turns it into a job, exactly once. The tools in `t` come from `inboxTools.ts`.
+ * Jobs that any SQL transaction adds, with `add_job` or `toSql`, on a real server. Each is a row of the inbox until a
+ * relay, which runs in each worker, turns it into a job, exactly once. A row that can't become a job is refused, and
+ * stays in the inbox with its error. The tools in `t` come from `inboxTools.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
@@ -31,7 +32,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     assert.strictEqual(yield* t.cells, 0)
   })
 
-  test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
+  test("an idle worker wakes for each row, even if rows commit out of order", function* (t) {
     const slow = yield* session(t.location.url)
     const program = Effect.gen(function* () {
       // No relay sleeps yet, so this transaction won't notify. Rolling back the savepoint releases its first locks.
@@ -42,7 +43,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
         yield* t.add("mails", `"${value}"`)
         assert.deepStrictEqual(yield* worker.take(1), [value])
       }
-      // These move the front of the inbox as far as it may go.
+      // These rows advance the relay's cached start of the inbox as far as possible.
       for (const _ of [1, 2]) {
         yield* t.sql(`select weft.add_job('mails', '"many"', '{}', $1) from generate_series(1, 70)`, [
           t.location.namespace
@@ -109,7 +110,7 @@ onPostgres("the inbox", (on) => {
     )
   })
 
-  test("a call that can never become a job fails", function* (t) {
+  test("add_job and toSql reject arguments that can never become a job", function* (t) {
     const refusal = (args: string) => Effect.map(Effect.flip(t.sql(`select weft.add_job(${args})`)), String)
     const own = `'${t.location.namespace}'`
     assert.include(yield* refusal("'mails', '1', namespace => 'typo'"), 'no store with the namespace "typo"')
@@ -182,7 +183,7 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([(yield* t.inbox).length, rounded.length], [5, 1])
   })
 
-  test("a row of an earlier Schema gets its migration", function* (t) {
+  test("a row written with an earlier Schema is migrated when it is relayed", function* (t) {
     const Euros = Schema.Struct({ sum: Schema.Int })
     const Cents = Schema.Struct({ sum: Schema.Number, unit: Schema.optionalKey(Schema.Literal("cent")) })
     const migrations = [
@@ -203,11 +204,11 @@ onPostgres("the inbox", (on) => {
     assert.strictEqual(yield* Fiber.join(waiting), "late")
   })
 
-  test("relays that race and stop add each job once, in the order of its group", function* (t) {
+  test("concurrent relays that are interrupted add each job once, in the order of its group", function* (t) {
     const steps = DJobs.make("steps", { value: Schema.Tuple([Schema.Int, Schema.Int]) })
     const [groups, length] = [4, 40]
     yield* steps.pause
-    // A take relays while it waits, and the queue is paused. So all of these relay, unlike workers.
+    // `process` relays while it waits, and the queue is paused. So all three fibers relay, unlike workers.
     const relay = Effect.provide(
       Effect.forever(
         Effect.timeoutOption(
@@ -241,7 +242,7 @@ onPostgres("the inbox", (on) => {
       )
   })
 
-  test("a backup has the rows that wait, and a worker of any store relays them", function* (t) {
+  test("a backup contains the inbox, and after a restore into any store a worker relays it", function* (t) {
     const backUp = Effect.map(Stream.runCollect(Backup.stream()), Stream.fromIterable)
     yield* mails.add("direct")
     // No cache may remember that this backup has found no row.
@@ -274,7 +275,7 @@ onPostgres("the inbox", (on) => {
     const write = Effect.fnUntraced(function* (chunk: Uint8Array) {
       // Each commit follows its row. So a backup that has the commit must have the row.
       yield* Effect.all([t.add("mails", `"${++steps}"`), filler.set(-1, steps)])
-      // Only a page of the inbox is as large.
+      // Only a chunk with rows of the inbox is this large.
       if (chunk.length > 50_000) yield* Effect.scoped(Effect.andThen(workerOf(numbers), until(isRelayed)))
     })
     const backup = Stream.fromIterable(yield* Stream.runCollect(Stream.tap(Backup.stream(), write)))
@@ -325,13 +326,13 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([(yield* mails.counts).waiting, yield* t.cells], [0, 0])
   })
 
-  test("drop removes the inbox of its queue, also of one that has nothing else", function* (t) {
+  test("drop removes a queue's rows from the inbox, even if the queue has no other data", function* (t) {
     yield* Effect.all([mails.add("a"), t.addMany("mails", 300), t.add("mials", "1"), t.add("mails2", "1")])
     for (const name of ["mails", "mials"]) assert.isTrue((yield* Migrations.drop(name)).existed)
     assert.deepStrictEqual([(yield* t.inbox).map(({ queue }) => queue), yield* t.cells], [["mails2"], 2])
   })
 
-  test("an export has the inbox, and an import puts it before the rows that SQL adds later", function* (t) {
+  test("an export contains the inbox, and imported rows come before those that SQL adds later", function* (t) {
     const exported = Stream.mkString(Archive.export([mails]))
     const imported = (text: string, replace = false) =>
       Stream.runDrain(Archive.import([mails], Stream.succeed(text), { replace }))

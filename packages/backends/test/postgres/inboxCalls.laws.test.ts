@@ -1,6 +1,7 @@
 /**
- * Each call of a queue sees a job that SQL has committed to the inbox, even if no worker runs. The tools in `t` come
- * from `inboxTools.ts`. `jobsBySql.laws.test.ts` has the other laws.
+ * Every method of a job queue must see a job that SQL has committed to the inbox, even if no worker runs. To do so, it
+ * relays the inbox's rows into the queue first. The tools in `t` come from `inboxTools.ts`. `jobsBySql.laws.test.ts`
+ * has the other laws.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
@@ -31,7 +32,7 @@ const calls = (test: Test): void => {
     assert.strictEqual(yield* Effect.andThen(t.addMany("numbers", 210), numbers.cancelAll({ group: "all" })), 210)
   })
 
-  test("a job has the name of its options, or the tag of its value", function* (t) {
+  test("a job's name comes from its options, or else from the _tag of its value", function* (t) {
     const tasks = DJobs.make("tasks", { value: Schema.TaggedStruct("Mail", {}) })
     yield* t.add("tasks", '{"_tag": "Mail"}')
     yield* t.add("tasks", '{"_tag": "Mail"}', '{"name": "Digest"}')
@@ -40,7 +41,7 @@ const calls = (test: Test): void => {
     assert.sameMembers(found, ["Mail", "Digest", "Mail"])
   })
 
-  test("readers that can't relay count the rows, and a relay keeps the age", function* (t) {
+  test("read-only callers count the rows without relaying them, and relaying preserves a job's age", function* (t) {
     yield* Effect.flatMap(numbers.toSql(0, { delay: "1 hour" }), t.run)
     yield* t.addMany("numbers", 20)
     const [gauges] = yield* Catalog.jobQueues
@@ -52,7 +53,7 @@ const calls = (test: Test): void => {
     assert.isEmpty(yield* t.inbox)
   })
 
-  test("a later add replaces the job, follows it in its group, and can be its parent", function* (t) {
+  test("a later add can replace the job, queue behind it in its group, or be its parent", function* (t) {
     const replace = { id: "tea", onDuplicate: "replace" } as const
     yield* Effect.andThen(Effect.flatMap(numbers.toSql(100, replace), t.run), numbers.add(200, replace))
     assert.strictEqual(yield* next, 200)
@@ -78,7 +79,7 @@ const calls = (test: Test): void => {
     for (const { error } of refused) assert.match(error, /needs an `?id/)
   })
 
-  test("a flow is refused before anything is committed", function* (t) {
+  test("toSql and add_job reject a job with children, and write no row", function* (t) {
     const flow: DJobs.AddOptions = { children: [numbers.ref(yield* numbers.add(1))] }
     assert.match((yield* Effect.flip(numbers.toSql(0, flow))).message, /InvalidInput.*takes no `children`/)
     assert.match(String(yield* Effect.exit(t.add("numbers", "0", JSON.stringify(flow)))), /has children/)
@@ -87,7 +88,7 @@ const calls = (test: Test): void => {
 }
 
 const races = (test: Test): void => {
-  test("a transaction restarts for new rows at most four times, which doesn't count as a conflict", function* (t) {
+  test("new rows restart a transaction at most four times, which doesn't count as a conflict", function* (t) {
     const body = Effect.andThen(t.add("numbers", "1"), numbers.counts)
     assert.include(yield* Tx.transactWith(body, { retry: RetryPolicy.times(0) }), { waiting: 4 })
   })
@@ -127,7 +128,7 @@ const races = (test: Test): void => {
     assert.include(yield* Effect.provide(numbers.counts, Layer.fresh(late)), { waiting: 2 })
   })
 
-  test("a row that commits late is found, however many were relayed since its call", function* (t) {
+  test("a row that commits late is found, even if many later rows were relayed first", function* (t) {
     const slow = yield* session(t.location.url)
     yield* Effect.andThen(slow("begin"), t.add("numbers", "0", "{}", slow))
     yield* Effect.all([t.addMany("numbers", 70), Effect.replicateEffect(numbers.counts, 3), slow("commit")])
@@ -166,7 +167,7 @@ const deploys = (test: Test): void => {
     assert.deepStrictEqual(yield* (yield* workerOf(newer)).take(3), events)
   })
 
-  test("migrate converts the rows, and check finds one that comes later", function* (t) {
+  test("migrate converts the rows, and Migrations.check reports an old row that arrives later", function* (t) {
     const value = Schema.Struct({ cents: Schema.Int })
     const during = DJobs.make("numbers", {
       value,

@@ -1,6 +1,6 @@
 /**
- * `add_job` sends `NOTIFY` only when needed, which advisory locks decide (`inboxLocks.ts`). Each relay must still be
- * woken.
+ * `add_job` sends `NOTIFY` only if a relay (the part of a worker that reads the inbox) is asleep, which advisory locks
+ * show (`inboxLocks.ts`). No relay may miss a wake-up.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Schema, Scope } from "effect"
@@ -66,7 +66,7 @@ onPostgres("add_job", (on) => {
     assert.isFalse(yield* notifies)
   })
 
-  test("may not notify in a long transaction, so a new relay polls until that ends", function* (t) {
+  test("in an open transaction may have skipped its NOTIFY, so a new relay polls until the commit", function* (t) {
     const slow = yield* session(t.location.url)
     yield* Effect.andThen(slow("begin"), t.add("mails", "1", "{}", slow))
     const relay = yield* (yield* setUp(t)).watch

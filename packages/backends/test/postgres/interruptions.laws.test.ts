@@ -1,4 +1,7 @@
-/** An interrupted call leaves nothing on its connection that the next call would get, or wait for. */
+/**
+ * Interrupts a query to PostgreSQL. The next query on that connection must neither get the old response nor wait for
+ * it.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Redacted } from "effect"
 import { generousMillis } from "@weft/domain/test/timeouts"

@@ -1,4 +1,4 @@
-/** The laws of job queues, with `toSql` in place of each `add` outside a transaction. */
+/** Runs the shared tests (laws) of job queues, with `toSql` in place of each `add` outside a transaction. */
 import { Clock, Effect, Layer, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import type { Client } from "pg"

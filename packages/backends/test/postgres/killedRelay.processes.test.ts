@@ -1,4 +1,6 @@
-/** Each row of the inbox becomes one job, though its relay is killed in the middle of a commit. */
+/**
+ * Each row of the inbox becomes exactly one job, even if the worker that relays it is killed in the middle of a commit.
+ */
 import { execFile } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue } from "effect"
@@ -10,7 +12,9 @@ import { query } from "../services/postgres.ts"
 import { numbers, type Plan } from "./killedRelay.ts"
 import { locationAt, untilAllEnded } from "./withSql/support.ts"
 
-/** The longest one lets the commit take effect, and the relay dies at its reply. */
+/**
+ * Delays from sending a commit to the kill. The longest lets the commit take effect, and the relay dies at the reply.
+ */
 const delaysMillis = isFullScale ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
 
 /** A relay commits 200 rows at a time. */
@@ -26,7 +30,7 @@ const runUntilKilled = (plan: Plan) =>
   })
 
 onPostgres("a relay that is killed", (on) => {
-  it.live("leaves each row either in the inbox or as a job, and the next one keeps their order", () => {
+  it.live("leaves each row either in the inbox or as a job, and the next relay keeps their order", () => {
     const place = locationAt(on.url())
     const ask = (sql: string) => Effect.promise(() => query<{ value: number }>(place.url, sql, [place.namespace]))
     const all = Array.from({ length: count }, (_, i) => i + 1)

@@ -1,6 +1,7 @@
 /**
- * Which notifications (`NOTIFY`) a commit sends on PostgreSQL, and to which names a process listens. A poll would find
- * the commit, too, so the laws of streams don't show that.
+ * Which notifications (`NOTIFY`) a commit sends on PostgreSQL, and to which names a process listens. The shared tests
+ * of change streams can't check this, because polling would find the commit, too. A quiet process is one with few
+ * commits. `Wiretap` records the calls to the server.
  */
 import * as PgConnection from "@effect/sql-pg/PgConnection"
 import { assert, it } from "@effect/vitest"
@@ -50,7 +51,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
-  it.live("the poll tells a store that only waits that the server's clock has jumped", () =>
+  it.live("an idle store learns from its poll that the server's clock has jumped", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
       const store = yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema })
@@ -183,7 +184,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     { limits: { recentCommits: 40 }, bytes: 1 },
     // The log counts a large value once, so the 40 commits fill it about once.
     { recentBytes: 80_000, bytes: 2000 }
-  ])("a commit notifies only its channel, but each quarter of the log notifies all: %o", ({ bytes, ...limits }) =>
+  ])("a commit notifies only its channel, and all channels once per quarter of the log: %o", ({ bytes, ...limits }) =>
     Effect.gen(function* () {
       const options = { ...fresh(), namespace, ...limits }
       const writer = new Client(yield* PostgresBackend.make(options))

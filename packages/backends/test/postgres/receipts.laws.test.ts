@@ -1,7 +1,8 @@
 /**
  * Group commit on PostgreSQL, by which processes share syncs. A batch commits asynchronously, and then writes a
- * receipt: a row that proves it durable (`docs/internals/POSTGRES.md`). A commit without a receipt is invisible, until
- * any later call writes one.
+ * receipt: a durability marker, in a row with `store & 3 = 1` (`docs/internals/POSTGRES.md`). A commit without a
+ * receipt is invisible, until any later call writes a receipt. If the receipt is overdue (missing for several seconds),
+ * even a read writes it.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Option, Stream } from "effect"
@@ -35,7 +36,7 @@ const neverAlone = (schema: string): string => `
 
 const receiptsOf = (schema: string): string => `from ${schema}.cells where store & 3 = 1`
 
-onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
+onPostgres("receipts", ({ fresh, server, url }) => {
   const setUp = Effect.gen(function* () {
     const { schema } = fresh()
     const options = { schema, limits: { recentCommits: 4 } }
@@ -52,7 +53,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     return { schema, other, orphan }
   })
 
-  it.live("is in no read and no stream, however short the log is", () =>
+  it.live("a commit without a receipt is invisible to reads and streams, even after the log is trimmed", () =>
     Effect.gen(function* () {
       const { orphan, other, schema } = yield* setUp
       const large = "b".repeat(2000)
@@ -77,7 +78,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("is not on the page of the log that has the commit before it", () =>
+  it.live("a change stream stops before a commit without a receipt", () =>
     Effect.gen(function* () {
       const { orphan, other } = yield* setUp
       const from = yield* other.version
@@ -93,7 +94,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("gets one before a conflict, a check of reads or an outcome reveals it", () =>
+  it.live("a conflict, a read validation or `outcome` writes the receipt of the commit that it reveals", () =>
     Effect.gen(function* () {
       const { orphan, other } = yield* setUp
       for (const key of ["conflict", "check", "outcome"]) {
@@ -107,7 +108,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("gets one from a reader when it is overdue", () =>
+  it.live("a read writes an overdue receipt, which makes the commit visible", () =>
     Effect.gen(function* () {
       const { orphan, other, schema } = yield* setUp
       yield* orphan(set("a", "new"))
@@ -116,7 +117,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("is overdue although further commits without one follow it", () =>
+  it.live("a receipt becomes overdue even while newer commits without receipts keep arriving", () =>
     Effect.gen(function* () {
       const { orphan, other, schema } = yield* setUp
       yield* orphan(set("a", "new"))
@@ -130,7 +131,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("does not make PostgresTx conflict forever", () =>
+  it.live("PostgresTx does not conflict forever with a commit that has no receipt", () =>
     Effect.gen(function* () {
       const { schema } = yield* setUp
       const inProcess = Effect.provide([storeLayer({ url: url(), schema }, { reportInterval: 0 }), clientLayer(url())])
@@ -143,7 +144,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("receipts don't accumulate, also where no request changes anything", () =>
+  it.live("receipts don't accumulate, even if the commits change nothing", () =>
     Effect.gen(function* () {
       const { other, schema } = yield* setUp
       yield* Effect.replicateEffect(other.set("a", "new"), 10)
@@ -152,7 +153,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("a process that is alone needs no receipts", () =>
+  it.live("a single writer writes no receipts", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const client = yield* open(url(), { schema, maxConnections: 1 })
@@ -162,8 +163,8 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
   )
 })
 
-describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different processes", () => {
-  it.live("wait for their standby concurrently, and are neither visible nor acknowledged until then", () =>
+describeUnless(withoutPostgres() ?? withoutSlowDisk(), "group commit", () => {
+  it.live("commits wait for the standby concurrently, and are neither visible nor acknowledged until then", () =>
     Effect.gen(function* () {
       const server = yield* startServer({ synchronous_commit: "on" })
       const clients = yield* Effect.replicateEffect(open(server.url), 4)
@@ -180,7 +181,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
     })
   )
 
-  it.live("don't use up the sessions of the server with their copies while the standby is away", () =>
+  it.live("retries don't exhaust PostgreSQL's connections while the synchronous standby is down", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
@@ -192,7 +193,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
     })
   )
 
-  it.live("are unknown, and not refused, if their receipt can't notify", () =>
+  it.live("a commit fails with CommitUnknown, and is not rejected, if the NOTIFY of its receipt blocks", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* open(server.url, { outageTimeout: 0, limits: { recentCommits: 2 } })
@@ -207,7 +208,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
     })
   )
 
-  it.live("don't keep the session of a new listener while the standby is away", () =>
+  it.live("a new listener does not hold a blocked connection while the synchronous standby is down", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* open(server.url)
@@ -224,7 +225,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
     })
   )
 
-  it.live("share their syncs", () =>
+  it.live("concurrent commits of 12 processes share disk syncs", () =>
     Effect.gen(function* () {
       const server = yield* startServer({}, 1)
       const disk = server.disk!

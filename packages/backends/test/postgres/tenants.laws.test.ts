@@ -38,9 +38,9 @@ const openTenants = (tap: Wiretap, schema: string, length: number) =>
   )
 
 onPostgres("tenants on PostgreSQL", ({ fresh, url }) => {
-  it.live("they share a few connections, need little memory, and see only their own data", () =>
+  it.live("tenants share a few connections, need little memory, and see only their own data", () =>
     Effect.gen(function* () {
-      // The code that they load and compile is no part of their cost.
+      // Warms up, so that loading and compiling code does not count as memory of the tenants.
       yield* openTenants(new Wiretap(url()), fresh().schema, 20)
       const tap = new Wiretap(url())
       const before = usedBytes()
@@ -59,7 +59,7 @@ onPostgres("tenants on PostgreSQL", ({ fresh, url }) => {
     })
   )
 
-  it.live("those that wait share one poll, idle ones send nothing, and a commit wakes only its tenant", () =>
+  it.live("waiting tenants share one poll, idle ones send nothing, and a commit wakes only its tenant", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const tap = new Wiretap(url())

@@ -1,4 +1,4 @@
-/** The addresses that a Raft node finds by itself. */
+/** How a Raft node derives addresses: those of its seed nodes, and the one that it advertises. */
 import { expect, it } from "vitest"
 import { ownAddress, parseSeeds } from "../../src/internal/raft/discovery.ts"
 
@@ -6,7 +6,7 @@ it("a seed without a port gets the default one", () => {
   expect(parseSeeds("weft.internal,10.0.0.1:7001")).toEqual(["weft.internal:7000", "10.0.0.1:7001"])
 })
 
-it("a node that listens on all addresses tells the others one that they can reach", () => {
+it("a node that listens on 0.0.0.0 advertises a concrete address", () => {
   expect(ownAddress("127.0.0.1:7001")).toEqual({ listen: "127.0.0.1:7001" })
   const { advertise } = ownAddress("0.0.0.0:7001") ?? {}
   // A machine without a network has no such address.

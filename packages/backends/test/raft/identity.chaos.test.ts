@@ -50,7 +50,10 @@ const makeSite = Effect.fnUntraced(function* (given: (id: string) => Options = (
   const lose = (...lost: ReadonlyArray<string>) => {
     for (const file of fs.readdirSync(directory)) if (lost.includes(file[0]!)) fs.rmSync(path.join(directory, file))
   }
-  /** Runs all nodes until each has the text, and knows that the others have the log. Returns the identity. */
+  /**
+   * Starts all nodes, writes `text`, and stops them once each has it and knows that the others have a log. Returns the
+   * cluster's identity.
+   */
   const fill = (text: string) =>
     Effect.gen(function* () {
       const nodes = yield* startAll()
@@ -70,8 +73,8 @@ const untilComplete = (node: Node["node"]) =>
     return voters.length === 3 && outgoing.length === 0 && lineage?.absent?.length === 0 && index <= commit
   })
 
-describe("a node whose log is", () => {
-  it.live("of another cluster is refused, the others report it, and both clusters keep their data", () =>
+describe("a node with a foreign log", () => {
+  it.live("is refused if the log is from another cluster, and both clusters keep their data", () =>
     Effect.gen(function* () {
       const [staging, production] = yield* Effect.all([makeSite(), makeSite()])
       const identities = yield* Effect.all([staging.fill("staging"), production.fill("production")], { concurrency: 2 })
@@ -87,7 +90,7 @@ describe("a node whose log is", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("from when it ran alone is refused, and keeps its data", () =>
+  it.live("is refused if the log is from its time as a single node, and keeps its data", () =>
     Effect.gen(function* () {
       const { refusal, startAll } = yield* makeSite()
       const alone = startAll(["c"], { members: { c: "c" } })
@@ -124,7 +127,7 @@ describe("a lost disk", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live.each(["members", "join"] as const)("of the only founder is filled by the others, with %s", (how) =>
+  it.live.each(["members", "join"] as const)("is refilled even on the only founding node, with %s", (how) =>
     Effect.gen(function* () {
       const at = yield* addresses
       const { fill, lose, optionsOf, startAll } = yield* makeSite((id) =>
@@ -190,7 +193,7 @@ describe("a lost majority", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("a log from before the recovery is neither started nor recovered", () =>
+  it.live("after a recovery, a node with an older log can neither start nor be recovered", () =>
     Effect.gen(function* () {
       const { fill, optionsOf, refusal, startAll } = yield* makeSite()
       yield* fill("kept")
@@ -219,7 +222,7 @@ describe("a lost majority", () => {
 const address = Effect.map(Effect.promise(freePort), (port) => `127.0.0.1:${port}`)
 const addresses = Effect.all({ a: address, b: address, c: address })
 
-it.live.each(["members", "join"] as const)("nodes meet again when all addresses change, by %s", (how) =>
+it.live.each(["members", "join"] as const)("nodes reconnect after all addresses change, with the option %s", (how) =>
   Effect.gen(function* () {
     const [before, after] = yield* Effect.all([addresses, addresses])
     const { fill, optionsOf } = yield* makeSite(() => ({ members: before, tcp: {} }))

@@ -46,7 +46,7 @@ it.live("a transaction on unchanged accounts needs one attempt despite a concurr
 )
 
 it.live(
-  "a report, a stream and an export outlive a drop of 21 MB in one commit, unless they read that collection",
+  "a transaction, a stream and an export keep their snapshot if another collection of 21 MB is dropped",
   () =>
     onOneNode(
       Effect.gen(function* () {

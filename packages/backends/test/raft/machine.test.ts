@@ -1,7 +1,6 @@
 /**
- * The replicas of a Raft store must give the same replies, whatever happens to each of them. Here, one runs
- * uninterrupted, and the other is replaced by a restored snapshot again and again, and has subscribers that come and
- * go.
+ * The replicas of a Raft store must give the same replies, whatever happens to each of them. Here, one replica runs
+ * uninterrupted. The other is replaced by a restored snapshot again and again, and has subscribers that come and go.
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
@@ -121,10 +120,13 @@ describe("replicas of a Raft store", () => {
       .range({ start: "", end: "\xff" })
       .map(({ cell, key }) => [key, cell.version, ...cell.value.bytes.subarray(0, 4)])
 
-  /** Only its watch of the machine keeps the old values of a snapshot in memory. The first watcher is the log of streams. */
+  /**
+   * Counts the snapshots that keep old values in memory, each with a listener. The first listener is the log for change
+   * streams.
+   */
   const watchersOf = ({ machine }: StoreMachine) => machine["listeners"].length - 1
 
-  it("a snapshot has the state of its beginning, whatever is written meanwhile", () => {
+  it("a snapshot has the state at its start, despite concurrent writes", () => {
     const replica = new StoreMachine()
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
     fill(replica, 1, "a")
@@ -141,7 +143,7 @@ describe("replicas of a Raft store", () => {
     assert.equal(watchersOf(replica), 0, "old values stay in memory")
   })
 
-  it("an abandoned snapshot keeps old values only until the next one", () => {
+  it("an abandoned snapshot releases its old values when the next snapshot starts", () => {
     const replica = new StoreMachine()
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
     fill(replica, 1, "a")
@@ -154,7 +156,7 @@ describe("replicas of a Raft store", () => {
     assert.equal(watchersOf(replica), 0)
   })
 
-  it("refuse a late copy from an evicted client, but no new client", () => {
+  it("reject a late duplicate from an evicted client with TooOld, but accept a new client", () => {
     /** Commits one request after another. Each has a client, its sequence, its base, and whether it changes a cell. */
     const lastReply = (requests: ReadonlyArray<readonly [string, number, number, boolean]>): string => {
       const replica = new StoreMachine()

@@ -15,7 +15,7 @@ import { describeUnless } from "../services/describeUnless.ts"
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run ${import.meta.filename}`
 
-/** Returns what is wrong with the operations of clients, of whom some read at a node that is behind. */
+/** Writes at a majority and reads at a partitioned node. Returns the violations that the checker finds. */
 const readBehind = async (directory: string): Promise<ReadonlyArray<string>> => {
   const cluster = await Cluster.start({ nodes: 3, directory, consistency: "quorum", hasSpares: false })
   try {
@@ -36,7 +36,7 @@ const readBehind = async (directory: string): Promise<ReadonlyArray<string>> => 
 
 describeUnless(process.platform === "linux" ? undefined : "this is not Linux", "a store on failing nodes", () => {
   it.live(
-    "loses nothing, repeats nothing, and reads what is current",
+    "loses no write, applies none twice, and returns no stale read",
     () =>
       Effect.gen(function* () {
         const directory = yield* memoryDirectory

@@ -179,7 +179,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("a commit without a majority is unknown, and takes effect once when it is sent again", () =>
+  it.live("a commit fails without a majority, and takes effect once when it is sent again", () =>
     Effect.gen(function* () {
       const { backends, network } = yield* cluster({ leaderWaitTimeout: 50, raftLimits: { requestTicks: 20 } })
       const [a] = backends
@@ -198,7 +198,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("a node that was away gets a snapshot, and its streams miss nothing", () =>
+  it.live("a node that was partitioned gets a snapshot, and its streams miss nothing", () =>
     Effect.gen(function* () {
       const { backends, network, nodes } = yield* cluster({
         raftLimits: { keepEntries: 1, keepBytes: 1, electionTicks: 50 }
@@ -223,7 +223,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("with quorum, reads need no other node but may be old, and commits are checked", () =>
+  it.live("with quorum consistency, reads are local and may be stale, but commits validate them", () =>
     Effect.gen(function* () {
       const { backends, network } = yield* cluster({ consistency: "quorum", raftLimits: { electionTicks: 50 } })
       const [a, b] = backends
@@ -266,7 +266,7 @@ describe("the store on Raft", () => {
     })
   )
 
-  it.live("commits that are too long for the log only together are sent again, each alone", () =>
+  it.live("if a batch exceeds maxCommandBytes, its commits are sent again one by one", () =>
     Effect.gen(function* () {
       const [context] = yield* storesOf([yield* RaftBackend.make({ id: "a", raftLimits: { maxCommandBytes: 10_000 } })])
       const queue = DQueue.make("queue", { value: Schema.String })
@@ -368,7 +368,7 @@ describe("the store on Raft", () => {
   it.live.each([
     { when: "just now", electionTicks: 100 },
     { when: "long ago", electionTicks: 10 }
-  ])("a node that was removed $when, while it was down, says so when it can't open", ({ when, electionTicks }) =>
+  ])("a node that was removed $when, while it was down, fails to open and says why", ({ when, electionTicks }) =>
     Effect.gen(function* () {
       const directory = yield* memoryDirectory
       const transport = new LocalNetwork()
@@ -416,7 +416,7 @@ describe("the store on Raft", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("a node that the others cannot reach is refused", () =>
+  it.live("a node without an address is refused with InvalidInput", () =>
     Effect.gen(function* () {
       const error = yield* Effect.flip(RaftBackend.make({ id: "d", members: { a: "127.0.0.1:7000" } }))
       assert.match(error.message, /^InvalidInput: Node "d" has no address/)

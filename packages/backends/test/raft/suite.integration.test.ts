@@ -1,6 +1,7 @@
 /**
  * Runs the conformance suite on the Raft store: on one and on three nodes, with logs in memory and on a disk. Opening a
- * log on a disk takes long, so the short form tests there only what depends on it. `WEFT_SCALE=full`: everything.
+ * log on a disk takes long, so by default only the groups of tests (`themes`) that depend on the disk run there.
+ * `WEFT_SCALE=full`: everything.
  */
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -20,8 +21,8 @@ BackendSuite.suite("raft, three nodes in memory, small limits", {
   layer: () => raft.layer({ nodes: 3, limits })
 })
 
-// Its reads are local, so these laws hold only if each commit waits for all nodes.
-BackendSuite.suite("raft, three nodes in memory, answered by all", {
+// Reads are local here, so these tests pass only if each commit waits for all nodes.
+BackendSuite.suite("raft, three nodes in memory, acknowledged by all", {
   methods: ["effect"],
   themes: isFullScale ? undefined : ["reads"],
   layer: () => raft.layer({ nodes: 3, limits, consistency: "all" })

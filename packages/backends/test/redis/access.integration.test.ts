@@ -23,7 +23,7 @@ import { ask, type Client, nextChange, open, serverOf } from "./support.ts"
 
 const docs = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/operations/redis.md"), "utf8")
 
-/** The commands of the docs: for any server, for a cluster, and for pushes. */
+/** The ACL commands of the docs: for any server, for a cluster, and for pushes (changes sent by pub/sub). */
 const [setUser = [], setClusterUser = [], setPushes = []] = docs
   .match(/^ACL SETUSER .*/gm)!
   .map((line) => line.split(" "))
@@ -115,7 +115,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("the user of the docs gets pushes, and falls back to reads when it loses the channel", () =>
+  it.live("the user of the docs gets changes by pub/sub, and falls back to XREAD without channel access", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* Effect.all([ask(server, ...setUser), ask(server, ...setPushes)])
@@ -133,7 +133,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("a key prefix makes another store, as an option and in an address", () =>
+  it.live("each keyPrefix is a separate store, as an option and in a URL", () =>
     Effect.gen(function* () {
       const { url } = fresh()
       yield* (yield* open({ url, keyPrefix: "a:" })).set("k", "1")

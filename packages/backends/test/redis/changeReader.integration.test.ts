@@ -1,4 +1,7 @@
-/** Streams of changes of a Redis store that are far behind, and those to which the server pushes. */
+/**
+ * Change streams of a Redis store must miss no commit: when they are far behind, when the server pushes commits by
+ * pub/sub, and when they fall back to XREAD.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Queue, Stream } from "effect"
 import { onRedis, withRedis } from "../services/onRedis.ts"
@@ -9,7 +12,7 @@ const size = 1000
 const batches = 10
 
 onRedis("a stream of changes", ({ fresh }) => {
-  it.live("has all commits that the server keeps, however many small ones it reads in one call", () =>
+  it.live("catches up without a Gap, even if one call returns more commits than the reader buffers", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const client = yield* open({ ...fresh(), limits: { recentCommits: 2 * size * batches } })
@@ -39,11 +42,11 @@ onRedis("a stream of changes", ({ fresh }) => {
 })
 
 for (const [name, channels] of [
-  ["a user with the channel follows without calls", "allchannels"],
-  ["a user without the channel follows by reads", "resetchannels"]
+  ["with pub/sub access, a stream gets commits by push", "allchannels"],
+  ["without pub/sub access, a stream gets commits by reads", "resetchannels"]
 ] as const)
   it.live(
-    `${name}, and misses no large commit, nor one while its connection is lost`,
+    `${name}, and misses none that is large or made during a disconnect`,
     () =>
       Effect.scoped(
         Effect.gen(function* () {

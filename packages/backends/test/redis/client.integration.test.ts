@@ -40,7 +40,7 @@ const blocked = (server: RedisServer, count: number) =>
   )
 
 onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
-  it.live("a blocked reader holds up its connection: the store's change reader has one of its own", () =>
+  it.live("a blocking read stalls its connection: the store's change reader uses a separate connection", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()
@@ -51,7 +51,7 @@ onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
           .then(() => order.push("reader"))
         yield* Effect.promise(() => Promise.all([reader, raw.get("a").then(() => order.push("get"))]))
         assert.deepStrictEqual(order, ["reader", "get"])
-        // Without the channel, the change reader blocks.
+        // Without pub/sub access, the change reader uses a blocking read.
         yield* ask(one, "ACL", "SETUSER", "default", "resetchannels")
         const client = yield* open({ url: one.url })
         yield* client.set("a", "1")
@@ -66,7 +66,7 @@ onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
   )
 
   it.live(
-    "a lost connection ends a process that does not listen to errors: the store and its change readers continue",
+    "a lost connection crashes a process without an error listener: the store and its change readers continue",
     () =>
       Effect.scoped(
         Effect.gen(function* () {
@@ -108,7 +108,7 @@ onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a user may run scripts, but not all of their commands: the store says that it is denied", () =>
+  it.live("an ACL may allow scripts but forbid a command in them: opening fails with Denied", () =>
     Effect.scoped(
       Effect.gen(function* () {
         yield* ask(shared(), "ACL", "SETUSER", "partly", "on", ">secret", "~*", "+@all", "-time")
@@ -119,7 +119,7 @@ onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a time limit for sockets closes the client permanently when it is idle: the store stays open", () =>
+  it.live("socketTimeout closes an idle client permanently: an idle store stays open", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const raw = createClient({ url: shared().url, socket: { socketTimeout: 100 } }).on("error", () => {})
@@ -151,7 +151,7 @@ onRedis("pitfalls of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("replies that nobody has read fill the server: a change reader asks for little at a time", () =>
+  it.live("a large reply overflows the server's output buffer: the change reader reads in small pages", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf({ "client-output-buffer-limit": "normal 6mb 0 0" })

@@ -1,4 +1,4 @@
-/** What calls cost on the wire and in the server, in counts that don't depend on the machine. */
+/** What calls of the Redis store cost on the wire and in the server, in counts that don't depend on the machine. */
 import { assert, it } from "@effect/vitest"
 import { Effect, identity, Layer, Schema } from "effect"
 import { RateLimiter } from "effect/persistence"
@@ -43,7 +43,7 @@ redis.call('SET', 'steps', steps)
 return response`)
 
 onRedis("costs on Redis", ({ fresh, server: shared }) => {
-  it.live("a single call names 6 keys, and has few bytes and commands", () =>
+  it.live("a single call declares 6 keys, and stays within its budget of bytes and commands", () =>
     Effect.gen(function* () {
       const server = yield* serverOf({ "slowlog-log-slower-than": 0, "slowlog-max-len": 1000 })
       const views = DCounter.make("views")
@@ -62,7 +62,8 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         const calls = Math.round(Number(/cmdstat_evalsha:calls=(\d+)/.exec(info)![1]) / times)
         return { commands: commands.sort().join(", "), calls, bytes: bytesOf("input"), received: bytesOf("output") }
       })
-      // The first round opens the collection, and a slow round has heartbeats. Both only add, so one good round is proof.
+      // The first round opens the collection, and a slow round has heartbeats. Both only add cost, so one round within
+      // the budget is enough.
       const expectCost = (
         call: Effect.Effect<unknown, unknown, Store>,
         check: (cost: Effect.Success<ReturnType<typeof measure>>) => void
@@ -120,7 +121,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     return { ...response, steps: Number(yield* ask(shared(), "GET", "steps")) }
   })
 
-  it.live("a call that asks for no channel does no work for the commits of others, and keeps its cache", () =>
+  it.live("a call that follows no channel costs no more after others' commits, and keeps its cache", () =>
     Effect.gen(function* () {
       const options = fresh()
       const client = yield* open(options)
@@ -137,7 +138,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  /** The parts of request i, in batches that look for keys in a range once for each request. */
+  /** Batches in which each request scans a range. Each function returns the parts of request `i`. */
   const batches: Record<string, (i: number, base: number) => Partial<CommitRequest>> = {
     "adds of jobs": (i) => ({ writes: [set(`job${i}`), { _tag: "Add", key: "count", delta: 1 }, take("idle")] }),
     "takes from one queue": () => ({ writes: [take("queue", "active")] }),
@@ -168,7 +169,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("the log has a value once when a take moves it", () =>
+  it.live("the log stores a value only once when a take moves it", () =>
     Effect.gen(function* () {
       const options = fresh()
       const client = yield* open(options)

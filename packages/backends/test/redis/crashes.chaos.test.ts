@@ -1,6 +1,6 @@
 /**
  * A Redis server dies, hangs, or comes back without its last commits, under load. No commit may count twice, and a loss
- * must begin a new epoch.
+ * must begin a new epoch. `underTrouble` runs workers that transfer money during a fault, and checks their ledger.
  */
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -49,7 +49,7 @@ const register = (): void => {
 
   const pauses = isFullScale ? 5 : 1
   it.live(
-    `stopped ${pauses} times for longer than every limit under 16 workers: outcomes are resolved, each counted once`,
+    `paused ${pauses} times for longer than all timeouts under 16 workers: outcomes are resolved, each counted once`,
     () =>
       Effect.gen(function* () {
         const server = yield* serverOf()
@@ -70,7 +70,7 @@ const register = (): void => {
 
   const cuts = isFullScale ? 5 : 1
   it.live(
-    `everysec, and ${cuts} times the end of the AOF is lost under 16 workers: a new epoch, and no partial transfer`,
+    `the AOF's tail is lost ${cuts} times under 16 workers (everysec): a new epoch, and no partial transfer`,
     () =>
       Effect.gen(function* () {
         const server = yield* serverOf({ appendonly: "yes", appendfsync: "everysec" }, false)

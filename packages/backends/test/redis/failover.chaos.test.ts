@@ -128,7 +128,7 @@ describeUnless(without, "a Redis Cluster", () => {
   )
 
   it.live.skipIf(!isFullScale)(
-    "a call that runs for longer than cluster-node-timeout is answered, and lost: the largest commit takes far less",
+    "a call that outlasts cluster-node-timeout is acknowledged but lost: the largest commit takes far less",
     () =>
       Effect.gen(function* () {
         const client = yield* open({ url: cluster.url, namespace: "large" })
@@ -158,7 +158,7 @@ describeUnless(without, "a Redis Cluster", () => {
       }).pipe(Effect.scoped)
   )
 
-  it.live("a large hash can't be moved: a store that is created in a cluster spreads its cells", () =>
+  it.live("a large hash can't be migrated: a store created in a cluster spreads its cells over many hashes", () =>
     Effect.gen(function* () {
       const client = yield* open({ url: cluster.url, namespace: "spread" })
       const keys = Array.from({ length: 20_000 }, (_, i) => `k${i}`)
@@ -215,7 +215,7 @@ describeUnless(without, "a Redis Cluster", () => {
           const slots = yield* Effect.forEach(["a", "b"], (part) =>
             Effect.promise(() => cluster.nodes[0]!.ask("CLUSTER", "KEYSLOT", `{${namespace}}${part}`))
           )
-          assert.strictEqual(slots[0] === slots[1], namespace === "ö/ü", "an empty tag is none")
+          assert.strictEqual(slots[0] === slots[1], namespace === "ö/ü", "Redis ignores an empty hash tag")
           const client = yield* open({ url: cluster.url, namespace })
           yield* client.set("a", namespace)
           assert.strictEqual(yield* client.get("a"), namespace)

@@ -1,4 +1,7 @@
-/** A server that has reached `maxmemory`: it refuses new data, and can be drained. */
+/**
+ * A Redis store whose server has reached `maxmemory` refuses new data, but can be drained. Small writes that draining
+ * needs, such as sessions and state changes of jobs, use a bounded reserve (`reserveBytes`).
+ */
 import { assert, it } from "@effect/vitest"
 import { Clock, Deferred, Effect, Fiber, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -58,7 +61,7 @@ withRedis("a full Redis server", () => {
     })
   )
 
-  it.live("refuses reports, which would use up the reserve for sessions", () =>
+  it.live("refuses metrics reports, which would use up the reserve that sessions need", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
@@ -115,7 +118,7 @@ withRedis("a full Redis server", () => {
     })
   )
 
-  it.live("starts due jobs of many groups and of schedules, also behind a schedule that is too large for it", () =>
+  it.live("starts due jobs of many groups, even behind a schedule whose job is too large to write", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* Effect.gen(function* () {

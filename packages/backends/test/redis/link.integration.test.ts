@@ -1,6 +1,6 @@
 /**
  * A `Link` to Redis must keep all its subscriptions on one connection. Pub/sub messages are ordered only within a
- * connection, so a stream with channels on two would silently skip commits.
+ * connection, so a change stream with channels on two connections would silently skip commits.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

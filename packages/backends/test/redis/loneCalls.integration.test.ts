@@ -46,7 +46,7 @@ const commandsIn = (info: string): string =>
 const write = (client: Client, base: number, key: string) =>
   client.store.commit([client.request(base, [{ _tag: "Set", key, value: value("1") }])])
 
-onRedis("lone requests on Redis", ({ fresh, server }) => {
+onRedis("unbatched requests on Redis", ({ fresh, server }) => {
   for (const [name, request, commands] of requests) {
     it.live(`${name} runs few commands`, () =>
       Effect.gen(function* () {
@@ -71,7 +71,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     )
   }
 
-  it.live("a process that has cached only the priority cells learns of a new one with its next call", () =>
+  it.live("a cached range of priority cells is invalidated by the next call after one is added", () =>
     Effect.gen(function* () {
       const options = fresh()
       const [client, other] = [yield* open(options), yield* open(options)]

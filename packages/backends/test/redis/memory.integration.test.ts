@@ -11,13 +11,13 @@ const cached = ({ store: { readCache } }: Client, key: string): string | undefin
   return cell === "unknown" ? cell : textOf(cell?.value)
 }
 
-onRedis("cells in memory", ({ fresh }) => {
+onRedis("the read cache", ({ fresh }) => {
   const two = Effect.suspend(() => {
     const options = fresh()
     return Effect.all([open(options), open(options)])
   })
 
-  it.live("own commits are known without a read", () =>
+  it.live("a process caches its own writes without a read", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const [one] = yield* two
@@ -29,7 +29,7 @@ onRedis("cells in memory", ({ fresh }) => {
     )
   )
 
-  it.live("a commit on top of those of another process evicts only the keys that the other changed", () =>
+  it.live("a commit's response evicts only the keys that another process has changed meanwhile", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const [one, other] = yield* two
@@ -37,7 +37,7 @@ onRedis("cells in memory", ({ fresh }) => {
         yield* one.set("c", "3")
         const base = yield* one.version
         yield* other.set("a", "2")
-        // No read in between, from which it would learn.
+        // No read in between, which would update the cache first.
         yield* one.store.commit([one.request(base, [{ _tag: "Delete", key: "b" }])])
         assert.strictEqual(cached(one, "a"), "unknown")
         assert.strictEqual(cached(one, "c"), "3")

@@ -49,7 +49,7 @@ withRedis("pushed changes", () => {
       Effect.scoped(
         Effect.gen(function* () {
           const { done, producer, run, server } = yield* scenario("allchannels")
-          // Each worker has a channel of its own, and all have that of the scheduler's role.
+          // Each worker subscribes to its own channel, and to the channel of the scheduler's role.
           const untilSettled = until(
             ask(server, "CLIENT", "LIST"),
             (clients) => clients.match(/ sub=([3-9]|\d\d)/g)?.length === 4
@@ -79,7 +79,7 @@ withRedis("pushed changes", () => {
   )
 
   it.live(
-    "workers of a user without channels run jobs, too",
+    "workers run jobs even if their ACL user has no pub/sub access",
     () =>
       Effect.scoped(
         Effect.flatMap(scenario("resetchannels"), ({ run }) => Effect.forEach([1, 2, 3], run, { discard: true }))
@@ -109,7 +109,7 @@ withRedis("pushed changes", () => {
     return next
   })
 
-  it.live("a subscription that was given up before its confirmation does not hide the next one", () =>
+  it.live("a new subscription gets commits after an earlier one was cancelled before its confirmation", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
       const users = encode(["users"])
@@ -127,7 +127,7 @@ withRedis("pushed changes", () => {
       server.resume()
       yield* writer.set(`${users}1`, "")
       assert.deepStrictEqual(yield* next, [`${users}1`])
-      // This commit comes in two messages, and that of the users is the second.
+      // This commit arrives as two messages, and the message for `users` is the second.
       yield* writer.commit(...[mails, `${users}2`].map((key) => ({ _tag: "Add" as const, key: `${key}n`, delta: 1 })))
       yield* writer.set(`${users}3`, "")
       assert.deepStrictEqual(yield* next, [`${users}2n`])
@@ -148,7 +148,7 @@ withRedis("pushed changes", () => {
   )
 
   it.live.each(["resetchannels", "-publish", "-pubsub"])(
-    "a push does not hide the commit of a user with %s before it",
+    "a stream does not skip the unpublished commit of an ACL user with %s",
     (rule) =>
       Effect.gen(function* () {
         const server = yield* serverOf()
@@ -159,13 +159,13 @@ withRedis("pushed changes", () => {
         yield* limited.set(`${mails}1`, "")
         yield* writer.set(`${mails}2`, "")
         assert.deepStrictEqual([yield* next, yield* next], [[`${mails}1`], [`${mails}2`]])
-        // No push follows this one.
+        // No later push reveals this commit.
         yield* limited.set(`${mails}3`, "")
         assert.deepStrictEqual(yield* next, [`${mails}3`])
       })
   )
 
-  it.live("a stream misses nothing if only its subscription has stayed with a primary that became a replica", () =>
+  it.live("a stream misses nothing if its pub/sub connection stays on the old primary after a failover", () =>
     Effect.gen(function* () {
       const [first, second] = [yield* serverOf(), yield* serverOf()]
       for (const each of [first, second]) yield* ask(each, "CONFIG", "SET", "repl-diskless-sync-delay", 0)

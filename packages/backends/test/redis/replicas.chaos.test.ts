@@ -32,7 +32,7 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
         const restart = (copy: { stop: () => Promise<void>; start: () => Promise<void> }) =>
           Effect.promise(() => copy.stop().then(() => copy.start()))
 
-        // A second for each key in microseconds, so that the file is not written before the server stops. Valkey 9.1 takes
+        // Delays each key by a second, so that the AOF is not written before the server stops. Valkey 9.1 takes
         // the copied snapshot as its file unless `aof-use-rdb-preamble` is off.
         const hasty = yield* copyWith({ "rdb-key-save-delay": 1_000_000, "aof-use-rdb-preamble": "no" })
         const client = yield* open({ url: hasty.url })
@@ -48,7 +48,7 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
     )
   )
 
-  it.live("no setting makes a replica have each commit: the store does not count as durable with one", () =>
+  it.live("no setting ensures that a replica has each commit: the store is not durable if it has a replica", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const primary = yield* serverOf({ ...durable, "min-replicas-to-write": 0 })
@@ -74,7 +74,7 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
         yield* client.set("a", "old")
         yield* ask(primary, "SET", "raw", "old")
         yield* follow(replica, primary)
-        // It follows a server that is not there, and keeps what it has.
+        // The replica now follows an unreachable server, and keeps its data.
         yield* ask(replica, "REPLICAOF", "127.0.0.1", 1)
         yield* client.set("a", "new")
         yield* ask(primary, "SET", "raw", "new")
@@ -117,7 +117,7 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
     )
   )
 
-  it.live("settings that lose data are warned of", () =>
+  it.live("the health check warns of settings that can lose data", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const warnings = (url: string) =>

@@ -1,4 +1,4 @@
-/** Failovers by Redis Sentinel. `WEFT_SCALE=full`: 20 under load, not 2. */
+/** Failovers by Redis Sentinel. The test under load runs 2 failovers, or 20 with `WEFT_SCALE=full`. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger, Schema, Stream } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Store, Tx } from "@weft/domain"
@@ -34,7 +34,7 @@ const orderFailover = (old: RedisServer, { sentinels: [sentinel] }: SentinelGrou
 const scriptCalls = (server: RedisServer) =>
   Effect.map(ask(server, "INFO", "commandstats"), (info) => /cmdstat_evalsha:calls=(\d+)/.exec(info)![1])
 
-/** Each fails the primary, and returns what brings it back. */
+/** Each fault takes the primary out of service, and returns a function that brings it back. */
 const faults: ReadonlyArray<(primary: RedisServer, group: SentinelGroup) => Promise<() => unknown>> = [
   (primary) => primary.stop().then(() => () => primary.start()),
   (primary) => primary.pause().then(() => () => primary.resume()),
@@ -46,14 +46,14 @@ const jobs = DJobs.make("jobs", { value: Schema.String })
 const queue = DQueue.make("queue", { value: Schema.String, redeliverAfter: () => 0 })
 /** The jobs and items that are not done. Each is added and removed by the same transactions as its entry here. */
 const pending = DMap.make("pending", { key: Schema.String, value: Schema.Boolean })
-/** Each message names the one before it in the store, so that a reader can tell whether it has read another one. */
+/** Each message has the number of its predecessor in the store, so a reader can detect that its own history differs. */
 const topic = DTopic.make("topic", { value: Schema.Struct({ n: Schema.Int, previous: Schema.Int }) })
 const latest = DRef.make("latest", { value: Schema.Int, initial: 0 })
 
 class Load {
   produced = 0
   readonly progress = { locks: 0, jobs: 0, items: 0 }
-  /** The last message that was read, and how often the one after it did not follow from it. */
+  /** The last message that was read. `breaks` counts the messages whose `previous` was not the last one read. */
   lastRead = 0
   breaks = 0
   readonly violations: Array<string> = []
@@ -206,7 +206,7 @@ withRedis("Sentinel failovers", () => {
 
         for (let round = 0; round < failovers; round++) yield* failOver(group, load, round)
 
-        // The processes live on, so no lease that runs out can hide what they still hold.
+        // The processes keep running, so no lease expires and releases a stuck lock, job or item.
         yield* Fiber.interruptAll([producer, ...lockers])
         const last = yield* Effect.provide(untilAllDone, yield* process())
         yield* untilTrue("the last message", () => load.lastRead === last)

@@ -60,7 +60,7 @@ const assertSharedPoll = Effect.fnUntraced(function* (url: string, nodes: Readon
     open({ url, namespace: `polled ${n}`, responseTimeout: generousMillis })
   )
   const changes = yield* Effect.forEach(clients, following)
-  /** Counts the calls of single stores, until each node has had two more polls. */
+  /** Counts the calls that stores make individually, while each node gets two more shared polls. */
   const ownCalls = Effect.gen(function* () {
     const [before, polls] = [yield* total("cmdstat_evalsha:calls"), yield* total("cmdstat_eval:calls")]
     yield* untilStat(nodes, "cmdstat_eval:calls", (count) => count >= polls + 2 * nodes.length)
@@ -91,7 +91,7 @@ withRedis("a Redis Cluster of three", () => {
     sum(all.flat())
   )
 
-  it.live("tenants that wait share one poll on each node, which finds a commit that was not pushed", () =>
+  it.live("subscribed tenants share one poll per node, which finds a commit that had no notification", () =>
     assertSharedPoll(cluster.url, cluster.nodes)
   )
 
@@ -107,7 +107,7 @@ withRedis("a Redis Cluster of three", () => {
         Effect.forEach(numbers(tenantCount), (n) => Effect.provide(self(n), Orgs.get(n)), { concurrency: 50 })
       return Effect.gen(function* () {
         const use = Effect.andThen(users.set(1, "Ada"), users.get(1))
-        // The first tenants pay for the clients and their code.
+        // Warm-up: the first tenants allocate the shared clients and load their code.
         yield* Effect.forEach(numbers(20), (n) => Effect.provide(use, Orgs.get(-1 - n)), { concurrency: 20 })
         const bytes = usedBytes()
         yield* inEach(() => use)
@@ -223,7 +223,7 @@ withRedis("a Redis Cluster of three", () => {
 })
 
 withRedis("stores that share a server", () => {
-  it.live("waiting stores share one poll, which finds a commit that was not pushed", () =>
+  it.live("subscribed stores share one poll, which finds a commit that had no notification", () =>
     Effect.flatMap(serverOf(), (server) => assertSharedPoll(server.url, [server]))
   )
 
@@ -233,7 +233,7 @@ withRedis("stores that share a server", () => {
       yield* ask(server, "ACL", "SETUSER", "default", "resetkeys", "~{weft:t*")
       const tenant = (namespace: string) => open({ url: server.url, namespace, responseTimeout: generousMillis })
       const scope = yield* Scope.fork(yield* Effect.scope)
-      // The first one opens the connections, and follows the same store as another.
+      // The client that will be closed opens the shared connections, and subscribes to the same store as `good`.
       const closed = yield* Scope.provide(Effect.tap(tenant("t1"), following), scope)
       const [good, corrupt] = [yield* tenant("t1"), yield* tenant("t2")]
       const changes = yield* following(good)
@@ -248,7 +248,7 @@ withRedis("stores that share a server", () => {
       yield* good.set("a", "1")
       assert.strictEqual((yield* Queue.take(changes))._tag, "Commit")
       assert.include(yield* ask(server, "PUBSUB", "CHANNELS"), keysOf("t1")[1]!)
-      // One for calls, one for pushes, and the test's own.
+      // One connection for calls, one for Pub/Sub, and the test's own.
       yield* untilStat([server], "connected_clients", (clients) => clients === 3)
     })
   )

@@ -15,7 +15,7 @@ export interface Needed {
   readonly packages: ReadonlyArray<string>
 }
 
-/** `npm test` must pass on a new machine. So its tests fail here, even if this machine has the program. */
+/** Throws if a test of `npm test` needs a program, even an installed one: these tests must pass on a new machine. */
 export const refuseInQuickTests = (program: string): void => {
   if (process.env["WEFT_ONLY_NODE"] === "1")
     throw new Error(
@@ -118,7 +118,7 @@ process.once("exit", () => {
 const lastLinesOf = ({ log }: Running): ReadonlyArray<string> =>
   fs.existsSync(log) ? fs.readFileSync(log, "utf8").split("\n").slice(-20) : []
 
-/** Waits until `look` returns something. Fails as soon as one of the `servers` has ended, and shows their logs. */
+/** Polls `look` until it returns a value. Fails as soon as one of the `servers` has ended, and shows their logs. */
 export const until = async <A>(
   what: string,
   look: () => Promise<A | undefined>,

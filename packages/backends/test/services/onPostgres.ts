@@ -56,7 +56,7 @@ export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || isFullScale
 
 /**
  * Registers a suite of laws on a server, and with `runsAllSuites` also behind PgBouncer. `address` names an empty store
- * at each call. All are in one schema, which is cheaper than one for each.
+ * at each call. All these stores share one PostgreSQL schema, which is cheaper than a schema per store.
  */
 export const onBothWays = (name: string, register: (address: () => string) => void): void => {
   let namespaces = 0

@@ -1,4 +1,6 @@
-/** The tests of `npm test` need only Node: they can't use a program that happens to be installed on this machine. */
+/**
+ * The quick tests (`npm test`) need only Node: they can't use a program that happens to be installed on this machine.
+ */
 import { spawnSync } from "node:child_process"
 import { expect, it } from "vitest"
 import { Running, withoutStrace } from "./kit.ts"

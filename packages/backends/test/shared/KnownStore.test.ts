@@ -1,6 +1,7 @@
 /**
  * `KnownStore.next` decides what a process does with the store that it finds when it reconnects: accept it, open it
- * again, begin a new epoch, or fail. `home` is the store that the process opened first. `test/identity` uses real
+ * again, begin a new epoch, or fail. `home` is the store that the process opened first. A version is written as
+ * epoch:counter. Each case lists what successive reconnects find, and the expected decision. `test/identity` uses real
  * servers.
  */
 import { maxEpoch, make as v } from "@weft/domain/core/commits/Version"
@@ -56,48 +57,48 @@ const diverged = (server: string, epoch: number) => ({
 })
 
 const cases: Record<string, ReadonlyArray<Exchange>> = {
-  "its store after a restart": [[{ server: "second" }, "accept same"]],
-  "a new epoch without lost commits": [[{ version: v(2, 0) }, "accept same"]],
-  "lost commits in its epoch": [
+  "its store after a restart: accepts it": [[{ server: "second" }, "accept same"]],
+  "a new epoch without lost commits: accepts it": [[{ version: v(2, 0) }, "accept same"]],
+  "lost commits in its epoch: begins a new epoch": [
     [{ version: v(1, 49) }, "new epoch at home"],
     [{ version: v(2, 0) }, "accept wentBack"]
   ],
-  "an earlier epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
-  "lost commits, after which another process has begun an epoch": [[diverged("second", 2), "accept wentBack"]],
-  "a copy that has committed its own version 1:50": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
-  "the server that has committed version 1:50": [[{ hasMadeSeen: true }, "accept same"]],
-  "another store that is older, and then its own": [
+  "an earlier epoch: begins a new epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
+  "lost commits, and another process's new epoch: notes the loss": [[diverged("second", 2), "accept wentBack"]],
+  "a copy with a different commit 1:50: begins a new epoch": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
+  "the server that has committed version 1:50: accepts it": [[{ hasMadeSeen: true }, "accept same"]],
+  "an older, different store: fails with Denied, but later accepts its own store": [
     [{ ...elsewhere, createdMillis: 999 }, "Denied"],
     [{}, "accept same"]
   ],
-  "another store, created at time 1000": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
-  "another store, created after time 1000": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
-  "no store, and later its own again": [
+  "another store, created at time 1000: begins an epoch there": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
+  "another store, created after time 1000: begins an epoch there": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
+  "no store, and later its own store again: begins a new epoch each time": [
     [{ ...elsewhere, isNew: true }, "new epoch at new"],
     [{ ...elsewhere, version: v(2, 0) }, "accept emptied"],
     [{}, "new epoch at home"],
     [{ version: v(3, 0) }, "accept wentBack"]
   ],
-  "a complete backup in a new location": [
+  "a complete backup in a new location: opens it without a loss": [
     [restored(v(1, 50)), "open new"],
     [restored(v(1, 50)), "accept same"]
   ],
-  "an older backup in a new location": [
+  "an older backup in a new location: opens it, and notes the loss": [
     [restored(v(1, 49)), "open new"],
     [restored(v(1, 49)), "accept wentBack"]
   ],
-  "two alternating servers that lack each other's commits": [
+  "two alternating servers that lack each other's commits: fails with Denied at the fourth switch": [
     [diverged("second", 2), "accept wentBack"],
     [diverged("first", 3), "accept wentBack"],
     [diverged("second", 4), "accept wentBack"],
     [diverged("first", 5), "Denied"],
     [diverged("second", 4), "accept wentBack"]
   ],
-  "two alternating servers that lack nothing, and then a loss on the present one": [
+  "two alternating servers with all commits, and then a loss on the current server: notes the loss": [
     ...["second", "first", "second", "first"].map((server): Exchange => [{ server }, "accept same"]),
     [diverged("first", 2), "accept wentBack"]
   ],
-  "a loss in the last epoch": [
+  "a loss in the last epoch: fails with LimitExceeded": [
     [{ version: v(maxEpoch, 50) }, "accept same"],
     [{ version: v(maxEpoch, 49) }, "LimitExceeded"]
   ]

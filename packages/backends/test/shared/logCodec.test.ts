@@ -73,7 +73,7 @@ it("the format of a row has not changed", () => {
   )
 })
 
-it("a value gives the same row as text or as bytes, and is read back", () => {
+it("a batch encodes to the same row whether its values are strings or bytes, and round-trips", () => {
   const random = Prng.make(seed)
   const writer = new LogWriter()
   const value = (): Value => {

@@ -43,7 +43,7 @@ it.effect("streams that begin together read the log once per start version, and 
   })
 )
 
-/** `calls` has the calls that were sent. The test answers them. */
+/** `start` forks a caller. `nextCall` returns the next read that was sent, and the test completes its `page`. */
 const setUp = Effect.gen(function* () {
   const calls = yield* Queue.unbounded<{
     interests: ReadonlyArray<string>

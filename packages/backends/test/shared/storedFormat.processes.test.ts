@@ -21,7 +21,10 @@ const openWith = async (from: string, to: string) => {
   }
 }
 
-/** What is replaced in Effect's source, and what the error must say. In the first, Effect still reads its own bytes. */
+/**
+ * What is replaced in Effect's source, and what the error must say. With the first replacement, values still
+ * round-trip, so only a comparison of bytes detects it.
+ */
 const alterations = [
   ["dateTimeZoned: 16,", "dateTimeZoned: 21,", "it writes unions"],
   ["Duration.nanos(r.zigzag())", "Duration.nanos(r.zigzag() * 1000n)", "it reads unions"],

@@ -95,7 +95,7 @@ const run = Effect.fnUntraced(function* (seed: number) {
   }
 }, Effect.scoped)
 
-it.effect("each stream gets each of its commits, in whatever order the calls run", () =>
+it.effect("each change stream gets all commits to its keys, however the store's messages are reordered", () =>
   Effect.forEach(
     Array.from({ length: isFullScale ? 5000 : 100 }, (_, seed) => seed),
     (seed) => run(seed),

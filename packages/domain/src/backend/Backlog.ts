@@ -33,8 +33,8 @@ const overloadFactor = 3
 const maxPeriodFactor = 1.25
 
 /**
- * A period without growth reduces `grown` by only this fraction of its length. Work may arrive in waves, and the gap
- * between two waves must not hide an overload.
+ * A period without growth reduces `growthTime` by only this fraction of its length. Work may arrive in waves, and the
+ * gap between two waves must not hide an overload.
  */
 const recovery = 0.25
 
@@ -49,7 +49,7 @@ export class Backlog {
   private periodStart = Number.NaN
   private arrived = 0
   private ended = 0
-  /** Work that has ended in the last period, for each millisecond. */
+  /** The throughput of the last period, in pieces of work per millisecond. */
   private rate = 0
   /** How long the queue has grown, in units of `maxQueueMillis`. */
   private grown = 0
@@ -75,7 +75,7 @@ export class Backlog {
     return this.grown >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
   }
 
-  /** How long work should take once it has left the queue: half of `maxQueueMillis` longer than without any load. */
+  /** How long work should take once it has left the queue: the latency without load, plus half of `maxQueueMillis`. */
   get targetMillis(): number {
     return this.maxQueueMillis / 2 + (this.unloadedMillis ?? 0)
   }

@@ -22,18 +22,18 @@ import type { CommitKeys, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf, prefixOf } from "../core/keys/Channels.ts"
 
-/** The credit that a channel begins with, and the most that it saves up, in keys. */
+/** The initial and the maximum credit of a channel, in keys. */
 const firstCredit = 128
 const maxCredit = 4096
 
 /**
- * What a lookup earns, in keys. The first one after a call saves a round trip. Each further one saves only the reading
- * of a cell.
+ * What a lookup earns, in keys. The first lookup after a call saves a round trip. Each further lookup saves only the
+ * read of a cell.
  */
 const roundTripCredit = 32
 const cellCredit = 4
 
-/** What it costs that the store searches the commits of others for one call, in keys. */
+/** The cost, in keys, of the store's search through foreign commits for one call. */
 const searchCost = 2
 
 /**
@@ -46,15 +46,15 @@ const trialCredit = 8
 const bytesPerKey = 128
 
 /**
- * The maximum number of tracked channels, and the maximum length of a name. Any other counts as the channel
- * `everything`.
+ * The maximum number of tracked channels, and the maximum length of a name. A channel beyond these limits counts as the
+ * channel `everything`.
  */
 const maxChannels = 128
 const maxChannelBytes = 256
 
 /**
  * An unused channel is evicted after this many calls. Calls also stop listing channels if the list has not paid off for
- * this many calls (`filtersUntil`).
+ * this many calls (`lastFilteredCall`).
  */
 const maxIdleCalls = 1024
 
@@ -84,8 +84,8 @@ interface Selection {
   /** The channels that have credit. */
   readonly heard: ReadonlyArray<TrackedChannel>
   /**
-   * The channels that a call lists, which leaves out those within another listed one. `unheard` are the channels that
-   * no listed one contains.
+   * The channels that a call lists: the heard channels, except those within a wider heard channel. `unheard` are the
+   * channels that no listed channel contains.
    */
   readonly named: ReadonlyArray<Channel>
   readonly unheard: ReadonlyArray<TrackedChannel>
@@ -152,7 +152,7 @@ export class CacheInterest {
     return [...this.used.values()].filter(({ within }) => !within.some((each) => named.has(each)))
   }
 
-  /** Notes that the cache has something of a channel. */
+  /** Notes that the cache holds or looks up data of a channel, and starts tracking the channel if it is new. */
   use(channel: Channel): TrackedChannel {
     let used = this.used.get(channel)
     if (used === undefined) {
@@ -268,7 +268,9 @@ export class CacheInterest {
     if (savedBytes > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + maxIdleCalls
   }
 
-  /** Charges each key to the heard channels that have it. Returns the bytes of the keys that none has. */
+  /**
+   * Charges each key to the heard channels that have it. Returns the bytes of the keys that are in no heard channel.
+   */
   private chargeKeys(heard: ReadonlyArray<TrackedChannel>, commits: ReadonlyArray<CommitKeys>): number {
     const channels = new Set(heard.map(({ channel }) => channel))
     let unwantedBytes = 0

@@ -18,7 +18,7 @@ const minUnreadShare = 1 / 16
 export interface CachedCell extends Cell {
   readonly cell: Cell
   readonly knownAt: Version
-  /** Whether a read has found the key absent, and the cache had nothing of it before. An insert begins with such a read. */
+  /** Whether a read has found the key absent, and the key was not cached before. An insert begins with such a read. */
   readonly isFirstMiss: boolean
   /**
    * Set if another process has changed the cell since a commit of this process has last read it. `true` if the store
@@ -28,7 +28,7 @@ export interface CachedCell extends Cell {
 }
 
 export class CachedCells {
-  /** A key is in at most one of the two. */
+  /** A key is in at most one of the two segments. */
   private readonly read: CellCache<CachedCell>
   private readonly unread: CellCache<CachedCell>
   private readonly maxBytes: number

@@ -13,7 +13,7 @@ import type { CommitRequest } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { SessionNames } from "./SessionNames.ts"
 
-/** Retries an idempotent call for 5 seconds, besides the time for which the store itself retries it. */
+/** Retries an idempotent call for 5 seconds, in addition to the store's own retries. */
 export const withRetries = <A>(call: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
   Effect.retry(Effect.suspend(call), { while: isOutage, schedule: Schedule.exponential("20 millis"), times: 8 })
 
@@ -38,7 +38,7 @@ export class DirectWriter {
 
   /**
    * Returns the version of the commit, or `undefined` after a conflict or in another epoch. Make one call at a time.
-   * With `Effect.gen`, V8 would keep the writes until a full collection.
+   * It avoids `Effect.gen`, with which V8 would keep the writes alive until a full garbage collection.
    */
   readonly commit: Commit = Effect.fnUntraced({ self: this }, function* (checked) {
     const id = { client: this.client, sequence: ++this.sequence }

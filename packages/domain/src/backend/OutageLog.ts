@@ -46,8 +46,8 @@ export interface Options {
  * - `suspect`: probes run, and nothing is logged yet.
  * - `failing`: the warning is logged.
  * - `down`: a probe has failed, too.
- * - `partial`: the store has responded to `steadyProbes` probes, and some calls still fail.
- * - `unwritten`: the warning is logged, and only a successful write is missing. No probes run.
+ * - `partial`: the store has responded to `probesUntilPartial` probes, and some calls still fail.
+ * - `unwritten`: the warning is logged, and reads work again, but no write has succeeded yet. No probes run.
  */
 type State = "calm" | "suspect" | "failing" | "down" | "partial" | "unwritten"
 
@@ -84,7 +84,7 @@ export class OutageLog {
 
   /**
    * Reports that an attempt has failed, and that the call will be sent again. This is logged if a probe fails, too, or
-   * if such failures continue for `steadyProbes` probes.
+   * if such failures continue for `probesUntilPartial` probes.
    */
   attemptFailed(why: string): void {
     this.hasFailedSinceProbe = this.state !== "calm"
@@ -137,8 +137,8 @@ export class OutageLog {
   }
 
   /**
-   * Counts the store as down if the probe has no response within `probeMillis`. It then never ends, so that the probe
-   * wins the race and is not interrupted: the link may only be slow.
+   * Counts the store as down if the probe has no response within `probeMillis`. This effect then never ends, so that
+   * the probe wins the race and is not interrupted: the link may only be slow.
    */
   private noteLateProbe(): Effect.Effect<never> {
     return Effect.gen({ self: this }, function* () {

@@ -82,7 +82,7 @@ export class Outages {
     })
   }
 
-  /** The same for a stream. `self` must know by itself where to continue. */
+  /** The same for a stream. `self` must resume from its own position when it runs again. */
   retryStream<A, E, R>(
     self: Stream.Stream<A, E, R>,
     retries: Retries<E> = isTransient

@@ -229,8 +229,8 @@ const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): voi
 }
 
 /**
- * Fails the reads that have waited too long for a call. Reads that keep a session or release a lock are never refused
- * (`core/sessions/keepAliveCalls.ts`).
+ * Fails the reads that have waited too long for a call. Reads that keep a session alive or release a lock are never
+ * refused (`core/sessions/keepAliveCalls.ts`).
  */
 const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
   const latest = now - backlog.maxWaitMillis
@@ -272,8 +272,8 @@ interface Joined {
 const alone = ({ keys, ranges }: ReadRequest): Joined => ({ joined: { keys, ranges } })
 
 /**
- * Returns one request for all reads. They often want the same, such as a hot key or the list of a map's indexes. The
- * request has that once, so the store looks it up and sends it once.
+ * Returns one request for all reads. Reads often ask for the same key or range, such as a hot key or the list of a
+ * map's indexes. The request lists it once, so the store looks it up and sends it once.
  */
 const join = (reads: ReadonlyArray<QueuedRead>): Joined => {
   const [keys, ranges] = [new Distinct<Key>(), new Distinct<Range>()]

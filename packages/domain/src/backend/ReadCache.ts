@@ -4,8 +4,8 @@
  *
  * Each call to the store names the version of the cache, and the channels that it subscribes to (hears, in
  * `CacheInterest.ts`). The response lists the keys of these channels that commits have changed since that version. So a
- * commit of another process removes or replaces only the cells that it has changed. What the cache has of other
- * channels is unusable after any such commit. A subscription costs traffic, so `CacheInterest.ts` keeps a *credit* for
+ * commit of another process removes or replaces only the cells that it has changed. Cached cells of unsubscribed
+ * channels are unusable after any such commit. A subscription costs traffic, so `CacheInterest.ts` keeps a *credit* for
  * each channel, which reads earn. Responses may arrive in any order.
  *
  * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
@@ -47,7 +47,7 @@ const entryBytes = 200
 /** Marks a cell that has changed since it was cached. */
 const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
 
-/** Stands for the value of a key that has no cell. The version of such an entry says since when that is known. */
+/** A sentinel value for a key that has no cell. Its version says since when the key is known to be absent. */
 const absent = new Value(new Uint8Array(3))
 
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
@@ -85,7 +85,7 @@ export const ReadCacheBytes = Context.Reference<number | undefined>("@weft/domai
 })
 
 export class ReadCache implements Backend.ReadCache {
-  /** Makes a cache of the size that the opener of the store needs. */
+  /** Makes a cache of the size `ReadCacheBytes`, or of the default size. */
   static readonly make: Effect.Effect<ReadCache> = Effect.map(ReadCacheBytes, (maxBytes) => new ReadCache(maxBytes))
 
   private readonly cells: CachedCells
@@ -103,7 +103,8 @@ export class ReadCache implements Backend.ReadCache {
   private readonly maxValueBytes: number
   private readonly maxRangeBytes: number
   /**
-   * Whether any cached cell was changed by another process, and so has `wasSent` set. If not, `judgeValues` is skipped.
+   * Whether any cached cell was changed by another process, and so has `wasSent` set. If not, `accountForSentValues` is
+   * skipped.
    */
   private hasForeignCells = false
 
@@ -127,7 +128,7 @@ export class ReadCache implements Backend.ReadCache {
     return this.currentRange(range)?.entries
   }
 
-  /** Returns what the next call must tell the store. `reads` are those of that call. */
+  /** Returns the cache's version and subscriptions, to send with the next call. `reads` is what that call reads. */
   ask(reads?: ReadRequest): CacheRequest {
     reads?.keys.forEach((key) => this.interest.use(this.channelOfKey(key)))
     reads?.ranges.forEach((range) => {
@@ -239,9 +240,9 @@ export class ReadCache implements Backend.ReadCache {
     const first = (update.recent?.missedUpTo ?? update.version) + 1
     for (let i = 0; i < replies.length; i++) {
       const reply = replies[i]!
-      // `own` gets the writes of each version that this call has made. Two kinds of replies must not count. A request
-      // that changes nothing has the version of the commit before it, hence `??=`. A request with a known id has the
-      // earlier version of its first copy, which may have had other writes.
+      // `ownWrites` gets the writes of each version that this call has made. Two kinds of replies must not count. A
+      // request that changes nothing has the version of the commit before it, hence `??=`. A request with a known id
+      // has the earlier version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version >= first)
         own[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
     }
@@ -279,7 +280,7 @@ export class ReadCache implements Backend.ReadCache {
     this.hasForeignCells = false
   }
 
-  /** Moves the cache to a newer version. `own` has the writes of each version after `missedUpTo`, if known. */
+  /** Moves the cache to a newer version. `ownWrites` has the writes of each version after `missedUpTo`, if known. */
   private advance(
     { recent, values, version }: CacheUpdate,
     asked: CacheRequest,
@@ -317,7 +318,7 @@ export class ReadCache implements Backend.ReadCache {
     this.log.push(keys)
   }
 
-  /** Applies a commit of the completed call itself. Without its `writes`, the keys become `outdated`. */
+  /** Applies a commit of the completed call itself. Without its `writes`, the keys are marked as stale. */
   private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
     this.log.skipTo(version - 1)
     const written = writes === undefined ? undefined : this.writtenBy(writes, version)
@@ -354,7 +355,7 @@ export class ReadCache implements Backend.ReadCache {
     return written
   }
 
-  /** Returns `outdated` unless the cache has the cell of a key at its version. */
+  /** Returns `staleCell` unless the cache has the cell of a key at its version. */
   private currentCell(key: Key): Cell {
     const cached = this.cells.get(key)
     if (cached === undefined || cached.cell === outdated) return outdated
@@ -420,7 +421,7 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   /**
-   * Returns the cell to keep for a key, or `outdated` if it is too large. For a cell that is kept, it notes that the
+   * Returns the cell to keep for a key, or `staleCell` if it is too large. For a cell that is kept, it notes that the
    * cache now needs the changes of its channel.
    */
   private admit(key: Key, cell: Cell): Cell {

@@ -12,29 +12,33 @@ export const maxSentValueBytes = 2048
 export interface CacheRequest {
   /** The version of the cache. -1 if it has none. */
   readonly since: Version
-  /** The cache needs the changed keys that begin with one of these. A store may send more. */
+  /** The cache needs the changed keys in these channels. A store may send more. */
   readonly channels: ReadonlyArray<Channel>
-  /** For those of the changed keys that begin with one of these, the cache also wants the cells. A store may leave out any. */
+  /**
+   * The cache also wants the new cells of the changed keys in these channels. A store may leave out any of these cells.
+   */
   readonly valueChannels?: ReadonlyArray<Channel> | undefined
 }
 
 /**
- * What a response of the store says about its commits. Those up to `missedUpTo` were made outside this call, and the
- * later ones by this call.
+ * The commits that a response of the store reports. Commits up to the version `missedUpTo` were made outside this call.
+ * Later commits were made by this call.
  */
 export interface CacheUpdate {
   readonly version: Version
   /**
-   * The commits after `from`, up to `version`. Those up to `missedUpTo` need have only the keys that the cache has asked for,
-   * and may be left out if there are none. The later ones have all their keys.
+   * The commits after `from`, up to `version`. A commit up to `missedUpTo` needs to list only the keys that the cache
+   * has asked for, and may be left out if it has none. A later commit lists all its keys.
    *
-   * If they don't reach back to the version of the cache, it drops all cells. So a store that does not know them, or has
-   * begun a new epoch, leaves this out.
+   * If `from` is later than the version of the cache, the cache drops all cells. So a store that does not know these
+   * commits, or has begun a new epoch, leaves this field out.
    */
   readonly recent?:
     | { readonly from: Version; readonly missedUpTo: Version; readonly commits: ReadonlyArray<CommitKeys> }
     | undefined
-  /** Cells that the commits up to `missedUpTo` have written. The cache ignores one whose commit is not in `recent`. */
+  /**
+   * Cells that the commits up to `missedUpTo` have written. The cache ignores a cell whose commit is not in `recent`.
+   */
   readonly values?: ReadonlyArray<Entry> | undefined
 }
 

@@ -4,8 +4,9 @@
  * A request should not wait for the round trip of another. But a call costs both sides much more than a request in it,
  * so a busy process must not send each request by itself. Hence two rules:
  * - While few requests are in flight, further ones are sent immediately.
- * - Beyond that, they go when they are at least as many as those in flight. Otherwise they wait for the next response,
- *   and share a call with the requests that follow it. So small calls merge, until at most two are left.
+ * - Beyond that, waiting requests are sent once they are at least as many as the requests in flight. Otherwise they
+ *   wait for the next response, and share a call with the requests that follow it. So small calls merge, until at most
+ *   two are left.
  */
 import type { Capabilities } from "./Backend.ts"
 

@@ -1,6 +1,7 @@
 /**
- * Compares decoded values by their *content*: all the data that they hold. The usual ways can both be wrong. A class
- * may be `Equal` by its id while its other fields differ. And a Schema that encrypts gives other bytes each time.
+ * Compares decoded values by their *content*: all the data that they hold. Neither `Equal` nor the encoded bytes are
+ * reliable for that. A class may be `Equal` by its id while its other fields differ. And a Schema that encrypts gives
+ * other bytes each time.
  *
  * Plain data, the classes of Schemas and the common types of JavaScript and Effect show their whole content. Any other
  * object is *opaque*, because it may have private fields.

@@ -72,8 +72,8 @@ export const removeSeriesOf = (context: Context.Context<never>, name: string): v
 
 /**
  * Removes the series of a collection if `self` fails because it was dropped. That error is the only way to learn of a
- * drop by another process. A worker does that once more at its end, because the handlers that it stops still update
- * their metrics.
+ * drop by another process. A worker removes the series once more when it ends, because the handlers that it stops still
+ * update their metrics.
  */
 export const removeSeriesIfDropped = <A, E, R>(
   self: Effect.Effect<A, E, R>,

@@ -1,5 +1,5 @@
 /**
- * Wraps the `read` and the `changes` of a store so that they outlive its outages: a read is retried, and a stream of
+ * Wraps the `read` and the `changes` of a store so that they survive its outages: a read is retried, and a stream of
  * changes continues after the last change that it has delivered. Streams and scans use these.
  */
 import * as Effect from "effect/Effect"
@@ -11,7 +11,10 @@ import type { StoreError } from "./StoreError.ts"
 
 export type Reads = Pick<Backend["Service"], "changes" | "read">
 
-/** `closed` fails when the process closes its store. The backend may live on, and would never end its streams. */
+/**
+ * `closed` is an effect that fails when the process closes its store. The backend may live on, and would never end its
+ * streams.
+ */
 export const retryingReads = (backend: Reads, outages: Outages, closed: Effect.Effect<never, StoreError>): Reads => ({
   read: (request) => outages.retry(Effect.suspend(() => backend.read(request))),
   changes: (request) =>

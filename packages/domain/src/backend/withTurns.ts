@@ -1,10 +1,10 @@
 /**
  * Grants turns, which are short exclusive leases on hot keys, to the clients of a store. The wait queue is in this
- * process's memory. A server uses it for all kinds of stores. The store below learns nothing of these turns.
+ * process's memory. A server uses it for all kinds of stores. The wrapped backend learns nothing of these turns.
  *
  * A client asks for a turn with a read (`ReadRequest.turn`), and the reply waits until the turn has come. The turn ends
- * with the client's last commit, or after `turnLeaseMillis`. Meanwhile, other clients' commits that obey turns are
- * rejected if they write one of its keys. docs/internals/TURNS.md has the whole picture.
+ * with a commit that is marked `turn: "ends"`, or after `turnLeaseMillis`. Meanwhile, other clients' commits that set
+ * the field `turn` are rejected if they write one of its keys. docs/internals/TURNS.md has the whole picture.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -76,7 +76,8 @@ class TurnGranter {
   }
 
   /**
-   * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier one of that number.
+   * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier request with the
+   * same `turnNumber`.
    */
   private take({ client, keys, turnNumber, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {

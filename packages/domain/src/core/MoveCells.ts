@@ -31,7 +31,7 @@ export const arrivals: Range = keysWithin(moves + encodePart("arrival"))
 export const objectionKey = (client: string): Key => objections.start + encodePart(client)
 export const arrivalKey = (mover: string): Key => arrivals.start + encodePart(mover)
 
-/** Random names. `move` stays when a move is resumed, and `mover` is new for each run. */
+/** Random ids. `move` stays the same when a move is resumed, and `mover` is new for each run. */
 export interface Ids {
   readonly move: string
   readonly mover: string

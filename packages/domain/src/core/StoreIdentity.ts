@@ -6,7 +6,8 @@
  * restore into an empty store, takes the identity to another location, in the cell `originKey`.
  *
  * `copyFrom` gives no partition the identity of a source, because partitions must not be taken for each other, or for
- * the whole store. Instead each has the sources as its *predecessors*, and a server lets their typed clients continue.
+ * the whole store. Instead each has the sources as its *predecessors*, and a server lets the typed clients of these
+ * sources continue with the partitions.
  */
 import type { Cell } from "./commits/Commit.ts"
 import { epochOf, type Version } from "./commits/Version.ts"
@@ -23,8 +24,8 @@ export const originKey: Key = moves + encodePart("origin")
 export const lossKey: Key = moves + encodePart("loss")
 
 /**
- * The cell that holds the predecessors of a partition. Backups and moves take it along, as they do the stored outcomes
- * of calls. Every user may read it.
+ * The cell that holds the predecessors of a partition. Backups and moves copy it, like the stored outcomes of calls.
+ * Every user may read it.
  */
 export const predecessorsKey: Key = partitionMarker + encodePart("predecessors")
 
@@ -52,14 +53,14 @@ export interface LostCommits {
   readonly kind: "wentBack" | "emptied"
 }
 
-/** From where a move or a restore has filled a location. */
+/** Describes the data that a move or a restore has put into a location. */
 export interface Origin {
   readonly identity: string
   /** The epoch in which the location opens with that data. */
   readonly epoch: number
   /** The data has the commits up to this version. */
   readonly upTo: Version
-  /** Whether it has replaced other data. */
+  /** Whether that data has replaced other data in the location. */
   readonly hasReplaced: boolean
   /** Only after a move: since this epoch, the store has done nothing but move. It was not restored, and has lost nothing. */
   readonly movedSince?: number | undefined

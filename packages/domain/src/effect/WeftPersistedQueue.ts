@@ -151,8 +151,8 @@ const offer = (queue: ItemQueue, { deduplicate, delay, element, id, isCustomId }
   })
 
 /**
- * Fails the finalizer of a take. The type of a finalizer can't have an error, so the cast hides it. The type of
- * `PersistedQueue`'s `take` has that error.
+ * Fails the finalizer of a take. A finalizer's type allows no error, so the cast hides it. `PersistedQueue`'s `take`
+ * does declare that error.
  */
 const failUnconfirmed = (queue: string, id: string) =>
   Effect.fail(
@@ -164,9 +164,9 @@ const failUnconfirmed = (queue: string, id: string) =>
 const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
 
 /**
- * Records that the handler of an item has begun, after a stop of its worker has interrupted it. The handler may have
- * had effects already. This saves a checkpoint of the job. Without it, the workflow would take the item for one that
- * has not begun, and remove it.
+ * Saves a checkpoint for a `DurableQueue` item whose handler was interrupted by the shutdown of its worker. The handler
+ * may have had effects already. Without the checkpoint, the workflow would assume that the item has not started, and
+ * remove it.
  */
 const noteBegun = ({ saveCheckpoint }: ItemRun) =>
   Effect.ignore(retryingInOutages(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
@@ -215,7 +215,7 @@ const take = (
       const handler = (element: unknown, run: ItemRun) => {
         const { attempts, complete, id } = run
         // If the lease of the first element was lost, `process` calls the handler again with the next element. This
-        // take has had its element, so the next one goes back.
+        // take has already delivered an element, so the next element is requeued.
         if (isTaken) return requeue
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
         isTaken = true

@@ -115,14 +115,14 @@ export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateL
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
       const taken = new TakenTokens()
-      // Tokens are taken outside the caller's transaction. If that fails, what it has done outside the store remains
-      // done, so its tokens must remain taken.
+      // Tokens are taken outside the caller's transaction. If that transaction fails, its external side effects remain,
+      // so its tokens must remain taken.
       const ownContext = memoize((context: Context.Context<never>) =>
         Context.add(outsideContext(context), Store, store)
       )
       /**
-       * Runs `self` outside the caller's transaction. Under `Tx.explain`, which must take no tokens, it runs `joining`
-       * without a commit instead. `joining` does the same as `self`, but can run inside a transaction.
+       * Runs `self` outside the caller's transaction. Under `Tx.explain`, which must take no tokens, it runs `joinable`
+       * without a commit instead. `joinable` does the same as `self`, but can run inside a transaction.
        */
       const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
         Effect.withFiber((fiber) => {

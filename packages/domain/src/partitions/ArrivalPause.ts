@@ -2,9 +2,9 @@
  * Pauses the delivery of jobs from other partitions to one partition, while a backup finishes its copies of all
  * partitions (`backUp.ts`).
  *
- * A pause is a cell with its expiry time, and each backup has its own. The transaction that adds arriving jobs waits
- * for these cells, and deletes those that have expired. So a killed backup holds up jobs only until then. A backup that
- * finds its cell unchanged at the end knows that no job has arrived, whatever the clocks say.
+ * Each backup writes its own pause cell, which contains an expiry time. The transaction that adds arriving jobs waits
+ * for these cells, and deletes those that have expired. So a killed backup delays jobs only until its pause expires. A
+ * backup that finds its cell unchanged at the end knows that no job has arrived, whatever the clocks say.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../backend/Backend.ts"

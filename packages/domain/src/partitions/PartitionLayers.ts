@@ -25,7 +25,10 @@ type Build<A, E, R> = (
   servicesAt: ServicesAt<A, E>
 ) => Effect.Effect<Context.Context<A | Store>, E, R>
 
-/** How long code inside a Layer waits for a Layer that is being built. Each of the two may be waiting for the other. */
+/**
+ * How long code inside a Layer waits for a Layer that is being built. The limit breaks deadlocks between two Layers
+ * that wait for each other.
+ */
 const maxWaitSeconds = 30
 /** Time before a Layer that has failed in the background is built again. */
 const interval = "30 seconds"
@@ -44,7 +47,8 @@ export const none =
     Effect.map(stores.at(index), (store) => Context.make(Store, store))
 
 /**
- * Builds the Layers of the partitions that respond, and fails if one does. The others follow when their stores open.
+ * Builds the Layers of the partitions that respond, and fails if any build fails. The other Layers are built when their
+ * stores open.
  */
 export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStores<E>, build: Build<A, E, R>) {
   // Closes all Layers at the same time, because each may wait for its running jobs.

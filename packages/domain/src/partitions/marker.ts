@@ -36,7 +36,7 @@ export interface Marker {
   readonly filledBy?: string
 }
 
-/** A store, and the partition that this process takes it for. */
+/** A store, and the partition that this process expects it to be. */
 export interface Partition extends Client.Partition {
   readonly store: StoreShape
 }
@@ -94,7 +94,7 @@ export const verify = (partition: Partition, set: string | undefined): Effect.Ef
   run(partition, (tx) => check(partition, markerIn(tx), set))
 
 /**
- * Makes each opening of a collection check the marker, once the store is in a later epoch than now.
+ * Makes the engine check the marker whenever it opens a collection in a later epoch than the current one.
  *
  * A store that was deleted comes back empty, in a new epoch. A running transaction may be the first to notice, and then
  * opens its collections again. Without this check it would continue in the empty store.

@@ -1,6 +1,7 @@
 /**
  * Gives each partition its own series of metrics, as `tenants/metricLabels.ts` does for tenants. All partitions have the
- * same queues, so one would overwrite the gauges of another. Their number is fixed, so their series can stay.
+ * same queues, so without labels they would overwrite each other's gauges. The number of partitions is fixed, so their
+ * series never need removing.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -10,7 +11,10 @@ import * as Metric from "effect/Metric"
 const metricLabels = (partitions: string, index: number): Effect.Effect<Metric.Metric.AttributeSet> =>
   Effect.map(Metric.CurrentMetricAttributes, (labels) => ({ ...labels, partitions, partition: String(index) }))
 
-/** Labels the metrics of a partition's store or Layer while `build` builds it, and so those of its fibers. */
+/**
+ * Labels the metrics of a partition's store or Layer while `build` builds it, including the metrics of the fibers that
+ * it forks.
+ */
 export const buildWithLabels = <A, E, R>(build: Effect.Effect<A, E, R>, partitions: string, index: number) =>
   Effect.provideServiceEffect(build, Metric.CurrentMetricAttributes, metricLabels(partitions, index))
 

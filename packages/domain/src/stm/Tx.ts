@@ -447,7 +447,7 @@ export const fn: {
       let call: unknown = run(make.apply(this, args), store, all)
       if (changes.length === 0) return call
       for (const change of changes) call = change(call, ...args)
-      // A change such as `Effect.orDie` makes a new failure.
+      // A transform such as `Effect.orDie` makes a new failure, which needs the function's stack frame, too.
       return Effect.isEffect(call) ? definition.around(call) : call
     }
     return Object.defineProperty(transactional, "length", { value: body.length })

@@ -16,7 +16,10 @@ import * as DJobs from "../work/jobs/DJobs.ts"
 import { withoutInbox } from "../work/jobs/inbox/handles.ts"
 import { backoff, WakeUps } from "./WakeUps.ts"
 
-/** `refused` is `creating` after a final error. Nothing is unfinished then, and the next call keeps the token. */
+/**
+ * An entry goes from `creating` back to `refused` if `create` or `adopt` fails with a non-retryable error. No work is
+ * pending then, and the next `create` or `adopt` reuses the entry's token.
+ */
 const states = ["refused", "creating", "ready", "removing", "removed"] as const
 
 /** A name is the id of its tenant's wake-up job (`WakeUps.ts`), so it must be short enough for that. */
@@ -38,7 +41,7 @@ export const Entry = Schema.Struct({
 })
 export type Entry = typeof Entry.Type
 
-/** What a tenant's store must have in its marker. */
+/** What a tenant's store must have in its marker, the cell that names its owner (`marker.ts`). */
 export interface Identity {
   readonly name: string
   readonly token: string
@@ -68,7 +71,7 @@ export class Directory<D> {
   /** A job for each entry that is `removing`. Its id and its value are the name. */
   readonly removals: DJobs.DJobs<string, unknown, D>
 
-  /** `id` is that of the class. */
+  /** `id` is the id of the `Tenants.Service` class. */
   constructor(id: string, store: StoreKey<D>) {
     this.id = id
     this.store = store
@@ -86,7 +89,10 @@ export class Directory<D> {
     )
   }
 
-  /** All entries, for a command. A stream would wait for the end of a restore that was killed, so a read comes first. */
+  /**
+   * All entries, for the command line. After a restore that was killed, a stream would wait forever, while a single
+   * read fails. So a read comes first.
+   */
   get all(): Effect.Effect<ReadonlyArray<readonly [string, Entry]>, StoreError, D> {
     return Effect.andThen(this.entries.has(""), Stream.runCollect(this.entries.stream()))
   }
@@ -104,7 +110,7 @@ export class Directory<D> {
     )
   }
 
-  /** Returns the entry of a name, which is `creating` if it is new. */
+  /** Returns the entry of a name. If there is none, adds one in the state `creating`. */
   reserve(name: string): Effect.Effect<Entry, StoreError, D> {
     if (name.length > maxTenantNameCharacters) return Effect.fail(nameTooLong(name))
     return Effect.flatMap(Effect.flatten(SessionNames), (token) =>
@@ -112,15 +118,15 @@ export class Directory<D> {
     )
   }
 
-  /** Notes that a `create` or `adopt` was refused, unless another call has gone further. */
+  /** Sets an entry to `refused`, unless a concurrent call has advanced it past `creating`. */
   giveUp(name: string): Effect.Effect<void, StoreError, D> {
     const refused = (entry: Entry): Entry => (entry.state === "creating" ? { ...entry, state: "refused" } : entry)
     return Effect.asVoid(this.entries.modify(name, refused))
   }
 
   /**
-   * Brings an entry to a state, unless it is in a later one. The same commit adds or removes the job that finishes a
-   * removal.
+   * Sets an entry's state, unless the entry is in a later state already. The same commit adds or removes the job that
+   * finishes a removal.
    */
   advance(name: string, state: Entry["state"]): Effect.Effect<void, StoreError, D> {
     const later = (entry: Entry) => (states.indexOf(entry.state) < states.indexOf(state) ? { ...entry, state } : entry)

@@ -1,6 +1,6 @@
 /**
  * The state of one open tenant in this process. Callers of `get` and wake-up jobs (`WakeUps.ts`) hold references to it.
- * After they have released these, it stays open for as long as it has work.
+ * After the last reference is released, the tenant stays open for as long as it has work.
  */
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -15,20 +15,26 @@ import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
 export const pollMillis = 1_000
 
 export class OpenTenant<A, E> {
-  /** The outcome of the opening. Workers may run jobs before that, while the rest of the Layer is built. */
+  /**
+   * The tenant's services once it has opened, or the error. Workers may run jobs before that, while the rest of the
+   * Layer is built.
+   */
   readonly context = Deferred.makeUnsafe<Context.Context<A>, E>()
   readonly work = new LocalWork()
-  /** Above 0 while a caller is inside `get`, or the idle time after that lasts. */
+  /** Above 0 while a caller uses the tenant through `get`, and during the `idleTimeToLive` afterwards. */
   uses = 0
-  /** Set by a wake-up. The tenant then also stays open for work that is due. */
+  /**
+   * Checks whether work is due. A wake-up sets this, and the tenant then stays open for due work, not only for running
+   * jobs.
+   */
   hasDueWork: Effect.Effect<boolean> | undefined
-  /** Holds a reference to the tenant until its work is done. */
+  /** The fiber that keeps the tenant open, by holding a reference until the tenant's work is done. */
   keeper: Fiber.Fiber<void> | undefined
   private isInvalid = false
 
   /**
-   * Gives the tenant's services to callers until the scope closes. The tenant can't close meanwhile, so it stops
-   * draining, and takes new jobs again.
+   * Gives the tenant's services to callers until the scope closes. The tenant can't close meanwhile, so if it was
+   * draining (`waking.ts`), it takes new jobs again.
    */
   readonly use = Effect.gen({ self: this }, function* () {
     yield* Effect.addFinalizer(() => Effect.sync(() => this.uses--))
@@ -37,10 +43,13 @@ export class OpenTenant<A, E> {
     return yield* Deferred.await(this.context)
   })
 
-  /** Closes the scope of a reference to this tenant. If there is work, a fiber in `scope` does so afterwards. */
+  /**
+   * Releases a reference to this tenant. If the tenant has work, forks the `keeper` in `scope`, which releases the
+   * reference when the work is done.
+   */
   release(reference: Scope.Closeable, scope: Scope.Scope): Effect.Effect<void> {
     const close = Scope.close(reference, Exit.void)
-    // No job may start between the decision to close, and the first finalizer of the tenant.
+    // `withoutYield`, because no job may start between the decision to close and the first finalizer of the tenant.
     return Effect.gen({ self: this }, function* () {
       // The close waits for the running jobs, and one of them may be the caller.
       if (this.isInvalid && this.work.isRunning)
@@ -64,7 +73,10 @@ export class OpenTenant<A, E> {
     }
   })
 
-  /** From now on, only callers keep the tenant open. Without any, the result waits until it has closed. */
+  /**
+   * Stops the `keeper`, so that from now on only callers keep the tenant open. If there is no caller, the returned
+   * effect waits until the tenant has closed.
+   */
   invalidate(): Effect.Effect<unknown> {
     const { keeper } = this
     this.isInvalid = true

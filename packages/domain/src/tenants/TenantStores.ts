@@ -38,12 +38,15 @@ export class TenantStores<E, R, D> {
     this.options = options
   }
 
-  /** Opens the store of a tenant that the directory has, and checks its marker. */
+  /**
+   * Opens the store of a tenant that is in the directory, and checks its marker: the cell that names its owner
+   * (`marker.ts`).
+   */
   open(tenant: Identity, scope: Scope.Scope, given?: StoreOptions): Effect.Effect<Opened, E | StoreError, R> {
     return Effect.tap(this.unchecked(tenant.name, false, scope, given), ({ store }) => marker.guard(store, tenant))
   }
 
-  /** The store for a script, which writes no reports. */
+  /** A tenant's store for a script. It writes no reports. */
   layer(name: string): Layer.Layer<Store, E | StoreError, R | D> {
     return Layer.effect(
       Store,
@@ -84,8 +87,8 @@ export class TenantStores<E, R, D> {
       const tenant = { name, token: entry.token }
       yield* this.use(name, entry.state === "creating", (store) =>
         Effect.gen({ self: this }, function* () {
-          // A `create` may still run, so its store must be closed, too. An empty store also stands for one that was
-          // lost in the middle of a removal.
+          // A `create` may still be running, so its store must be marked and erased, too. The store may also be empty
+          // because it was lost in the middle of an earlier removal.
           if (entry.state !== "ready")
             yield* Effect.catchIf(marker.markEmpty(store, tenant, this.directory.id), isNoSuchTenant, () => Effect.void)
           const { erase } = yield* marker.prepareErase(store, tenant)
@@ -125,7 +128,7 @@ export class TenantStores<E, R, D> {
     return Effect.andThen(Effect.tapError(mark, giveUpIfFinal), this.directory.advance(name, "ready"))
   }
 
-  /** Opens a store for `run`, whatever it contains. */
+  /** Opens a tenant's store while `run` runs, without checking its marker. */
   use<A, E2, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, E2, R2>) {
     return Effect.scopedWith((scope) =>
       Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), ({ store }) => run(store))

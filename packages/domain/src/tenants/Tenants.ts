@@ -61,15 +61,15 @@ export interface DirectoryOptions<D, E, R, S = never, E2 = never, R2 = never> ex
   readonly directory: StoreKey<D>
   /**
    * A closed tenant wakes when it has a job or a workflow due, and closes when that is done, without `idleTimeToLive`.
-   * This is the maximum number of tenants that this process wakes at a time. Each counts for at most 5 seconds after it
-   * has opened. Give 0 to a process whose `layer` lacks some workers, so that other processes run its jobs. Default:
-   * 20, or 0 without `layer`.
+   * This is the maximum number of tenants that this process wakes at a time. A tenant counts towards it for at most 5
+   * seconds after it has opened. Give 0 to a process whose `layer` lacks some workers, so that other processes run its
+   * jobs. Default: 20, or 0 without `layer`.
    */
   readonly maxWoken?: number | undefined
   /**
-   * This process wakes no further tenant while this many are open only for their running jobs. The oldest then takes no
-   * new job, and closes. Too low a value delays jobs, and too high a value overloads the process with heartbeats.
-   * Default: 10 times `maxWoken`, but at least 200.
+   * This process wakes no further tenant while this many are open only for their running jobs. The oldest of these
+   * tenants then takes no new job, and closes. Too low a value delays jobs, and too high a value overloads the process
+   * with heartbeats. Default: 10 times `maxWoken`, but at least 200.
    */
   readonly maxBusy?: number | undefined
 }
@@ -192,7 +192,7 @@ const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOp
  *
  * - Errors: `get` fails as the tenant's backend or Layer does when it opens. Nothing stays open then, and the next
  *   `get` tries again. With a directory, it also fails as `Tenants` says, and tries a tenant again only after a
- *   backoff of 250 ms to 10 seconds. `invalidate` ends that.
+ *   backoff of 250 ms to 10 seconds. `invalidate` ends the backoff.
  * - Conflicts: none between tenants. No transaction spans two of them.
  * - Cost: each open tenant is a store with its own caches.
  */

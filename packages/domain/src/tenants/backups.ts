@@ -1,7 +1,7 @@
 /**
  * Backs up and restores all tenants and their directory, for the command line. A backup is a folder with an ordinary
- * backup of each store. Its *manifest* lists the tenants and their files. That is written last, so it also says that the
- * backup is complete. No transaction spans two tenants, so each is copied at a moment of its own.
+ * backup of each store. Its *manifest* lists the tenants and their files. The manifest is written last, so it also
+ * marks the backup as complete. No transaction spans two tenants, so each tenant is copied at a different moment.
  */
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
@@ -32,7 +32,7 @@ const Manifest = Schema.fromJsonString(Schema.Struct({ directory: Copy, tenants:
 
 const manifestFile = "tenants.json"
 
-/** The stores that are open at the same time. Each needs a few megabytes. */
+/** How many stores are open at the same time. Each needs a few megabytes. */
 const inParallel = { concurrency: 8 }
 
 const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
@@ -62,7 +62,7 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
       summaries.push({ ...summary, file, tenant })
       return { file, checksum: summary.checksum }
     })
-  // The directory comes first, so that the list has every tenant that its copy has.
+  // The directory is backed up first, so that the manifest lists every tenant that is in the directory's backup.
   const directory = yield* save("directory.backup", undefined, { store })
   const failures: Array<string> = []
   const copyTenant = ([tenant, entry]: readonly [string, Entry], index: number) =>
@@ -121,7 +121,8 @@ export const restore = Effect.fnUntraced(function* <R, D>(
     prepare(yield* directory.store, manifest.directory),
     naming("The directory")
   )
-  // After a restore that was killed, the directory is unreadable. The stores of removed tenants then still refuse.
+  // After a restore that was killed, the directory is unreadable. It then counts as empty. Removed tenants still stay
+  // removed, because their own stores refuse the restore.
   const readEntries = directory.all.pipe(
     Effect.catchIf(isRestoreNotComplete, () => Effect.succeed([])),
     Effect.map((all) => new Map(all))
@@ -155,8 +156,8 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
     }
-    // The wake-ups were backed up at another moment than the tenants' jobs, so each tenant wakes once. `advance` gives
-    // an unfinished removal its job.
+    // The wake-ups were backed up at another moment than the tenants' jobs, so each tenant wakes once. For an
+    // unfinished removal, `advance` adds the job that finishes it.
     yield* Effect.forEach(
       entries,
       ([tenant, entry]) =>

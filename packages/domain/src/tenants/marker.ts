@@ -1,6 +1,6 @@
 /**
  * Writes and checks the marker: a cell that says which tenant owns a store. With a wrong URL, a tenant would see no
- * data, or that of another tenant. So a store without the right marker is refused.
+ * data, or another tenant's data. So a store without the right marker is refused.
  */
 import * as Effect from "effect/Effect"
 import { raiseEpoch } from "../admin/backup/Backup.ts"
@@ -52,7 +52,7 @@ const refusal = ({ name }: Identity, problem: string, advice = "If the store is 
     `The store for the tenant ${JSON.stringify(name)} ${problem}. Its data was not used. Check its URL. ${advice}`
   )
 
-/** Throws if others depend on the store, so that a tenant's removal would destroy their data. */
+/** Throws if the store is a directory of tenants or a partition. Removing the tenant would destroy that data. */
 const refuseShared = (tx: TxView, tenant: Identity): void => {
   const advice = "A tenant needs a store of its own"
   tx.prefetch([partitionMarker], [directorySchemas])
@@ -90,7 +90,8 @@ export const guard = (store: StoreShape, tenant: Identity): Effect.Effect<void, 
   })
 
 /**
- * Waits until the store is refused permanently, and returns why. It reads only after a new epoch, and needs no timer.
+ * Waits until the check of the marker fails permanently, as after a removal or a takeover, and returns that error. It
+ * reads only after a new epoch, and needs no timer.
  */
 export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect<StoreError> => {
   const { engine } = store
@@ -123,7 +124,10 @@ export const markEmpty = (store: StoreShape, tenant: Identity, directory: string
     tx.set(tenantMarker, jsonValue(tenant))
   })
 
-/** Marks a store, whatever data it has. If another tenant had it, a new epoch makes that tenant's processes notice. */
+/**
+ * Marks a store, whatever data it has. If the store belonged to another tenant, this raises the epoch, so that the
+ * processes of that tenant check the marker again.
+ */
 export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity, directory: string) {
   const isTaken = yield* run(store, (tx) => {
     const marker = markerIn(tx)

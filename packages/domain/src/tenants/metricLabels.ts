@@ -1,6 +1,7 @@
 /**
- * Gives each tenant its own series of metrics. All tenants have the same queues and gauges, so one would overwrite the
- * values of another. A registry never drops a series by itself, so this removes them when the tenant closes.
+ * Gives each tenant its own series of metrics. All tenants have the same queues and gauges, so without labels they
+ * would overwrite each other's values. A registry never drops a series by itself, so this removes them when the tenant
+ * closes.
  */
 import * as Effect from "effect/Effect"
 import * as Formatter from "effect/Formatter"
@@ -12,7 +13,7 @@ import { sharedByCopies } from "../backend/copies.ts"
 /** How many scopes use the labels of each tenant, by registry. A tenant may open again while it is still closing. */
 const usersIn = sharedByCopies("tenantMetrics", () => new WeakMap<object, Map<string, number>>())
 
-/** Returns the caller's attributes with those of a tenant. `tenants` is the id of its class. */
+/** Returns the caller's attributes with those of a tenant. `tenants` is the id of the `Tenants.Service` class. */
 export const metricLabels = Effect.fnUntraced(function* (
   tenants: string,
   name: unknown

@@ -1,10 +1,10 @@
 /**
- * Finds out when each job queue of a store next needs a worker. It reads the store, so it also covers the queues
- * of workflows, and those that this process has no worker for.
+ * Finds out when each job queue of a tenant next needs a worker, which is when the tenant must wake (`waking.ts`). It
+ * reads the store, so it also covers the queues of workflows, and queues for which this process has no worker.
  *
  * Due jobs are *stuck* if the workers don't run them: their queue has no worker, or no process can read them. So a cell
- * of the queue notes when to try these jobs again, and until then they are not due. That note is valid only while the
- * same jobs are first, and the queue's controls stay the same.
+ * of the queue notes when to try these jobs again, and until then they are not due. That cell is valid only while the
+ * same jobs are at the head of the queue, and the queue's controls (pause, hold, limits) stay the same.
  */
 import * as Effect from "effect/Effect"
 import { kinds } from "../admin/inspect/collections.ts"
@@ -34,18 +34,21 @@ const minStuckMillis = 60_000
 /** Jobs that have been stuck for 40 days are not tried again. */
 const maxStuckMillis = 40 * 86_400_000
 
-/** A workflow that waits for a signal is a job that is delayed forever. Any time beyond 100 years counts as that. */
+/**
+ * A workflow that waits for a signal is a job that is delayed forever. A delay of more than 100 years counts as
+ * forever.
+ */
 const neverMillis = 100 * 365 * 86_400_000
 
 /**
- * The maximum number of unreadable jobs that are skipped to find the next delayed one. A job behind more than this
- * waits until they are tried again.
+ * The maximum number of unreadable jobs that are skipped to find the next delayed one. A job behind more unreadable
+ * jobs than this waits until they are tried again.
  */
 const maxSkippedJobs = 1_000
 
 /**
- * The maximum number of schedules of a paused or held queue that wake its tenant. The others miss times, as during an
- * outage.
+ * The maximum number of schedules of a paused or held queue that wake its tenant. Further schedules miss their times,
+ * as during an outage.
  */
 const maxPausedSchedules = 100
 
@@ -99,8 +102,9 @@ const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
 }
 
 /**
- * Schedules add jobs during a pause, too. Returns the next times, except those that would be skipped. A job with a
- * deadline may have expired by then, and skips nothing.
+ * Returns the next time of each schedule, because schedules add jobs during a pause, too. Leaves out a schedule that
+ * would skip that time because its previous job is unfinished. A schedule with `startWithin` always counts, since its
+ * previous job may have expired by then.
  */
 const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
   storedSchedules(tx, cells, maxPausedSchedules)
@@ -108,8 +112,9 @@ const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
     .map(({ id, metadata: { ready } }) => [id + ready, Math.floor(ready)])
 
 /**
- * The process that runs a job sets a wake-up when it closes the tenant, or dies. But its worker may run without `get`,
- * so the tenant also wakes to check on the job, less and less often.
+ * Returns when to check on an active job. Normally the tenant gets a wake-up when the job's process closes it, or dies.
+ * But a worker may run on the store without `Tenants.get`, and then sets no wake-up. So the tenant also wakes to check
+ * on the job, at growing intervals.
  */
 const nextCheckAt = (tx: TxView, { session, started }: JobMetadata): number => {
   recoverAbandoned(tx, Store)
@@ -150,7 +155,10 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
   })
 })
 
-/** Notes that the due jobs of a queue are stuck. Returns whether that is new, and the queue has no worker. */
+/**
+ * Notes that the due jobs of a queue are stuck. Returns `true` if they were not stuck before and the queue has no
+ * worker.
+ */
 export const markStuck = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "tenant.putOff", (tx) => {
     const [before, now] = [stuckIn(tx, queue, state), tx.nowMillis()]

@@ -1,6 +1,6 @@
 /**
- * Opens a tenant at its first `get` or wake-up, and shares it. It closes after the idle time of its callers, once its
- * work is done (`OpenTenant.ts`).
+ * Opens a tenant at its first `get` or wake-up, and shares it. The tenant closes when no caller has used it for
+ * `idleTimeToLive`, and its work is done (`OpenTenant.ts`).
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -24,7 +24,7 @@ import { type LocalWork, localWork } from "../work/jobs/worker/LocalWork.ts"
 import { metricLabels } from "./metricLabels.ts"
 import { OpenTenant } from "./OpenTenant.ts"
 
-/** Set in the fibers of a tenant's Layer, to the work of that tenant. */
+/** In the fibers of a tenant's Layer: the tracker of that tenant's running jobs (`LocalWork.ts`). */
 const OwnWork = Context.Reference<LocalWork | undefined>("@weft/domain/OwnWork", { defaultValue: () => undefined })
 
 /** Builds the option `layer` on a tenant's store. Returns its services and the store. */
@@ -45,7 +45,7 @@ export const buildLayer = <K, S, E, R>(
 export interface OpenTenants<K, A, E> {
   /** The map for callers. Each of its entries is one reference to an open tenant. */
   readonly map: LayerMap.LayerMap<K, Store | A, E>
-  /** In the order in which they have begun to open. */
+  /** The open tenants, in the order in which they have begun to open. */
   readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A, E>>
   /**
    * A latch that opens whenever a tenant stays open for its work. The fiber that waits for the latch closes it again.
@@ -55,7 +55,10 @@ export interface OpenTenants<K, A, E> {
   readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A, E>, never, Scope.Scope>
 }
 
-/** Keeps the open tenants of the class `id`. `open` opens one by `buildLayer`, until its scope closes. */
+/**
+ * Manages the open tenants of the `Tenants.Service` class with this `id`. `open` must call `buildLayer`, and keep the
+ * tenant open until its scope closes.
+ */
 export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   id: string,
   open: (name: K, scope: Scope.Closeable, memoMap: Layer.MemoMap) => Effect.Effect<Context.Context<Store | A>, E, R>,
@@ -72,7 +75,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
     const labels = yield* Scope.provide(metricLabels(id, name), scope)
     const tenant = new OpenTenant<Store | A, E>()
-    // The workers of a Layer may stop one after the other. None must start a job meanwhile.
+    // The workers of a Layer may stop one after the other. No worker may start a job once the close has begun.
     const beginClosing = Effect.sync(() => {
       tenant.work.enter("closing")
       if (current(name) === tenant) MutableHashMap.remove(byName, name)
@@ -92,7 +95,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     )
     return yield* Effect.as(Scope.addFinalizer(entry, beginClosing), tenant)
   }, Effect.uninterruptible)
-  // All namespaces have the same queues and functions, so only the annotation tells their logs apart. The context is
+  // All tenants have the same queues and functions, so only the annotation tells their logs apart. The context is
   // replaced, because an `RcMap` would add the services of a caller, such as its request, its locks or its transaction.
   const forTenant = <B, E2>(name: K, self: Effect.Effect<B, E2, R>) =>
     Effect.setContext(Effect.annotateLogs(self, "namespace", name), context)
@@ -112,7 +115,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     const tenant = current(name)
     yield* Effect.andThen(RcMap.invalidate(tenants, name), used.invalidate(name))
     const closed = tenant?.invalidate() ?? Effect.void
-    // The close waits for the fibers of the Layer, so these must not wait for it.
+    // The close waits for the fibers of the tenant's Layer. So such a fiber would deadlock if it waited for the close.
     if ((yield* OwnWork) === undefined) yield* Effect.interruptible(closed)
   }, Effect.uninterruptible)
   const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))

@@ -39,14 +39,16 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
-    // A name that the directory lacks gets no backoff. Visitors choose such names, and a `create` must take effect
-    // immediately.
+    // A name that the directory lacks gets no backoff. Any visitor can send such a name, and a later `create` must take
+    // effect immediately.
     const tenant = yield* Effect.tapError(untraced(stores.directory.find(name)), () => endBackoff(name))
     const opening = Effect.gen(function* () {
       const { closeWith, store } = yield* untraced(stores.open(tenant, scope))
-      // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
+      // Once invalidated, the tenant closes as soon as its callers have left. The close interrupts this fiber, so
+      // another fiber invalidates it.
       const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
-      // A caller may stay for long. The store may be deleted meanwhile, and any call would then create it anew.
+      // Closes the store of a removed tenant without waiting for its callers, who may stay for long. The store may be
+      // deleted meanwhile, and any call would then create it anew.
       const stopIfRemoved = (error: StoreError) =>
         isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
       const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(forget, stopIfRemoved(error)))
@@ -58,7 +60,8 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   })
   const tenants = yield* openTenants(id, open, options.idleTimeToLive)
   const map: Tenants = tenants.map
-  // `untraced` would leave the span of each job. A tenant's Layer does not inherit the context of these workers.
+  // With `untraced`, each wake-up job would still get a span, so the tracer is disabled instead. This does not affect a
+  // tenant's Layer, which does not inherit the context of these workers.
   const withoutSpans = Effect.withTracerEnabled(false)
   if (hasWorkers) yield* withoutSpans(takeWakeUps(wakeUps, tenants, { maxWoken, maxBusy }))
   yield* Effect.forkScoped(despiteErrors(wakeUps.store, "Removals of tenants", withoutSpans(stores.finishRemovals)))

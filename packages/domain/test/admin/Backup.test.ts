@@ -115,7 +115,10 @@ it.live("a restore that can't begin an epoch above the backup's fails, and leave
 
 const seed = chooseSeed()
 
-/** Backs up a store that keeps 4 commits, and calls `write` after each page. The backup must equal a version of it. */
+/**
+ * Backs up a store that keeps 4 commits, and calls `write` after each page. The backup must equal the store's contents
+ * at the backup's version.
+ */
 const checkBackupWhile = (write: Effect.Effect<unknown, StoreError, Store>, count: number) =>
   Effect.gen(function* () {
     yield* fill(count)
@@ -174,7 +177,7 @@ it.live("a backup finishes although a large batch is committed in each round tri
   })
 )
 
-it.live("a backup fails, and does not verify, if the log is truncated under it or an epoch begins", () =>
+it.live("a backup fails, and does not verify, if the log drops commits that it needs or an epoch begins", () =>
   Effect.gen(function* () {
     const queue = DQueue.make("burst", { value: Schema.Int })
     const burst = Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8], queue.offer, { discard: true })
@@ -217,7 +220,7 @@ for (const [name, layer] of [
   ["with", MemoryBackend.layer()],
   ["without", withoutSyncMethods(MemoryBackend.layer())]
 ] as const) {
-  it.live(`a transaction that outlasts a restore does not keep its schema number, ${name} synchronous methods`, () =>
+  it.live(`a transaction that spans a restore gets a new schema number, ${name} synchronous methods`, () =>
     Effect.gen(function* () {
       const older = DRef.make("limit", { value: Schema.String, initial: "" })
       const options = { value: Schema.Int, initial: -1, migrations: [Migrations.migration(Schema.String, Number)] }
@@ -307,7 +310,7 @@ it.live("no process finds the cleanup actions of a killed restore, and the next 
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it("a backup has exactly the commits up to its version, whichever of its reads they race with", () =>
+it("a backup has exactly the commits up to its version, even if writes race with any of its reads", () =>
   beforeEachCall("read", ({ fast, overtaken }) =>
     Effect.gen(function* () {
       const versions: Array<number> = []
@@ -327,7 +330,7 @@ it("a backup has exactly the commits up to its version, whichever of its reads t
     })
   ).pipe((test) => new Sim().run(test)))
 
-it.live("a page from a replica that is behind the change stream is read again", () =>
+it.live("a backup reads a page again if it came from a replica that is behind the change stream", () =>
   Effect.gen(function* () {
     const [behind, ahead] = [MemoryBackend.make(), MemoryBackend.make({ version: 5 })]
     const replicas = [ahead, behind]

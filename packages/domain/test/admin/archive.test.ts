@@ -74,16 +74,16 @@ describe("an export", () => {
 
 describe("an import refuses", () => {
   const wrong: ReadonlyArray<readonly [string, (text: string) => string, number, string]> = [
-    ["an empty text", () => "", 0, "incomplete. Nothing was imported"],
-    ["a text without its last line", (all) => all.replace('{"end":true}\n', ""), 6, "Lines 1 to 6 are imported"],
-    ["a text that was cut within a line", (all) => all.slice(0, -20), 6, "is not JSON"],
+    ["empty input", () => "", 0, "incomplete. Nothing was imported"],
+    ["input without its last line", (all) => all.replace('{"end":true}\n', ""), 6, "Lines 1 to 6 are imported"],
+    ["input that is truncated within a line", (all) => all.slice(0, -20), 6, "is not JSON"],
     ["a value of another type", (all) => all.replace('"Ada"', "5"), 5, "does not match its Schema"],
     ["a field that its Schema does not have", (all) => all.replace('"age":36', '"aeg":36'), 5, "aeg"],
     ["a misspelt option", (all) => all.replace('{"value":"hello"', '{"dueMilis":5,"value":"hello"'), 3, "dueMilis"],
-    ["a line of no collection", (all) => all.replace('{"collection":"inbox"}\n', ""), 2, "belongs to no collection"],
+    ["a record before any collection header", (all) => all.replace('{"collection":"inbox"}\n', ""), 2, "belongs to no collection"],
     ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4, "does not name"],
     ["a collection twice", (all) => all.replace('{"key":"bob"', '{"collection":"users"}\n$&'), 6, "appeared earlier"],
-    ["another format", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
+    ["another format version", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
     ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1, "has a DList"],
     ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
     ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6, "has a key that does not match"],
@@ -175,7 +175,7 @@ describe("an import refuses", () => {
     expect([error.message, keys]).toEqual([expect.stringContaining("has different keys in the store"), [1]])
   })
 
-  it("a collection that was not given", async () => {
+  it("a collection whose handle was not passed", async () => {
     const content = await run(text)
     expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toContain("which you did not pass")
   })
@@ -252,7 +252,7 @@ it("a subscription keeps its position after an import, even if an unread message
     }).pipe(Effect.provide(TestClock.layer()))
   ))
 
-it("after an import, migrate finds the results that a parent in another queue keeps", () =>
+it("after an import, migrate converts the child results that a parent job in another queue keeps", () =>
   run(
     Effect.gen(function* () {
       const options = { value: Schema.Int, keepCompleted: 0 }

@@ -65,7 +65,7 @@ it.effect("check warns of a dropped field that no entry has yet, and its advice 
   }).pipe(inMemory)
 )
 
-it.effect("a migration that only lacks a storedVersion is not reported as unused", () =>
+it.effect("if a Schema needs a new storedVersion, check does not also report its migration as unused", () =>
   Effect.gen(function* () {
     yield* mapOf(Named).set(0, { name: "Bob" })
     yield* mapOf(Noted).set(1, noted)
@@ -75,7 +75,7 @@ it.effect("a migration that only lacks a storedVersion is not reported as unused
   }).pipe(inMemory)
 )
 
-it.effect("check reports a dropped field in each kind, except where no update loses it", () =>
+it.effect("check reports a dropped field in each kind of collection where an update would lose it", () =>
   Effect.gen(function* () {
     yield* DRef.make("ref", { value: Noted, initial: noted }).set(noted)
     yield* DQueue.make("queue", { value: Noted }).offer(noted)
@@ -108,7 +108,7 @@ it.effect("check reports a value that a reverse migration can't update, or that 
   }).pipe(inMemory)
 )
 
-it.effect("layerCheck fails for an unreadable entry, even after many that only can't be updated", () =>
+it.effect("layerCheck fails for an unreadable entry, even after many entries that are readable but not updatable", () =>
   Effect.gen(function* () {
     const Short = text.check(Schema.makeFilter((name) => name.length < 4))
     const Any = text.check(Schema.makeFilter(() => true))
@@ -170,7 +170,7 @@ for (const [name, fallback] of Object.entries(defaults)) {
   )
 }
 
-it.effect("an index notices a changed default, also without a check", () =>
+it.effect("an index read fails with SchemaMismatch after a default has changed, even if check never ran", () =>
   Effect.gen(function* () {
     const usersWith = (fallback: string, version = 1) =>
       DMap.indexed("map", {
@@ -189,7 +189,7 @@ it.effect("an index notices a changed default, also without a check", () =>
   }).pipe(inMemory)
 )
 
-it.effect("check reports a field that a document has dropped from an object that an update can remove", () =>
+it.effect("check reports a dropped field in a DDoc if an update can remove the object that has the field", () =>
   Effect.gen(function* () {
     const [Before, value] = [Schema.Record(text, Noted), Schema.Record(text, Named)]
     yield* DDoc.make("doc", { value: Before, initial: {} }).set({ ada: noted })

@@ -1,7 +1,7 @@
 /**
- * `migrate` and `drop` fence off other processes, and `reset` does not, for every kind of collection. `inOld` and
- * `inNew` run effects in two processes, in simulated time. A successor is a new collection with the name of a dropped
- * one.
+ * `migrate` and `drop` fence off other processes, and `reset` does not, for every kind of collection. The fence is the
+ * collection's revision, which each commit checks. `inOld` and `inNew` run effects in an old and a new process, in
+ * simulated time. A successor is a new collection with the name of a dropped one.
  */
 import { Deferred, Effect, Fiber, Option, Schedule, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -28,7 +28,10 @@ const newer = { key, ...newerValues }
 
 type Write = Effect.Effect<unknown, StoreError, Weft.Store>
 
-/** A handle of an old process, its writes, and the handle that migrates it. The first write stores something. */
+/**
+ * A test case for one kind of collection: an old process's handle, its writes, and the handle that migrates it. The
+ * first write stores something.
+ */
 const kindOf = <C extends { readonly name: string }>(
   old: C,
   writes: (old: C) => Array<Write>,
@@ -162,7 +165,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   simulate(
     "after migrate, no write of an old process takes effect",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
-      // Each write is the first after a migration once, so none relies on another to notice the fence.
+      // Each round starts with a different write, so no write relies on an earlier one to notice the fence.
       for (const first of [0, 1]) {
         for (const { next, old, writes } of kinds()) {
           if (next === undefined) continue
@@ -178,7 +181,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "after drop, an old process can't change the successor, even one with its own Schema",
+    "after drop, an old process can't change the successor, even if the Schema is the same",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const successors = kinds()
       for (const [i, { old, writes }] of kinds().entries()) {
@@ -204,7 +207,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       const [counter, bytes] = [() => DCounter.make("name"), () => DBytes.make("name")]
       const [list, queue] = [() => DList.make("name", olderValues), () => DQueue.make("name", olderValues)]
       const jobs = () => DJobs.make("name", { value: Old })
-      /** For each kind a write, and then reads. Each has a handle of its own. */
+      /** For each kind of collection: a write, and then reads. Each operation has its own handle. */
       const uses = (): ReadonlyArray<readonly [Write, ...ReadonlyArray<Write>]> => [
         [
           set().add("b"),
@@ -224,7 +227,8 @@ describe.each(["in memory", "far away"])("%s", (where) => {
         [jobs().add(one), jobs().counts]
       ]
       const successor = DMap.make("name", { key, value: New })
-      // A process that has opened a free name notices the successor's Schema. Otherwise only the revision tells it.
+      // A process that has opened an unused name notices the successor's Schema. Otherwise it notices only the
+      // revision.
       for (const isFree of [true, false])
         for (const [write, ...reads] of uses())
           for (const read of reads) {
@@ -242,7 +246,8 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   simulate(
     "a handle opened on an unused name fails once a collection of another kind has that name",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
-      // The name is new in the first round. Later the other collection has a dropped Schema, or a new one.
+      // The name is new in the first round. In the second, the other collection reuses a dropped Schema. In the third,
+      // it has a new Schema.
       for (const value of [New, New, key] as const) {
         const [writer, reader] = [DMap.make("name", older), DMap.make("name", older)]
         const other = DQueue.make("name", { value: value as Schema.Codec<unknown> })
@@ -268,7 +273,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "the successor of a collection evicts its items in a process that has used both",
+    "expired items of a successor are evicted by a process that has also used the dropped collection",
     Effect.fnUntraced(function* ({ inOld }) {
       const next = DQueue.make("name", { value: New, timeToLive: "1 second" })
       yield* inOld(DMap.make("name", { ...older, timeToLive: "1 hour" }).set("a", one))
@@ -278,7 +283,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a process that only reads stores its migration, even if the first old value is written after its start",
+    "a read-only process records its migration in the store, even if it started before any old value existed",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const value = Schema.Struct({ n: Schema.Number, unit: Schema.optionalKey(key) })
       const toCents = Migrations.migration(Old, ({ n }) => ({ n: n * 100, unit: "cent" }))
@@ -360,7 +365,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "a Schema that has never written is fenced off, too, and one that needs no migration is not",
+    "migrate fences off an old Schema that has only read, but not a Schema that needs no migration",
     Effect.fnUntraced(function* ({ inNew, inOld, start }) {
       const Wider = Schema.Struct({ ...Old.fields, note: Schema.optionalKey(Schema.String) })
       const Widest = Schema.Struct({ ...New.fields, note: Schema.optionalKey(Schema.String) })
@@ -409,7 +414,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 })
 
-it("the fence costs a blind write no read, and one short key in its commit", () =>
+it("the fence adds no read to a blind write, and only one short key to its commit", () =>
   new Sim({ seed: 1 }).run(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
@@ -433,7 +438,7 @@ it("the fence costs a blind write no read, and one short key in its commit", () 
     }).pipe(Effect.scoped, Effect.orDie)
   ))
 
-it("the fence costs a read of keys no further round trip, and a read of a value nothing", () =>
+it("the fence adds no round trip to `has` or `keys`, and no key to `get`", () =>
   new Sim({ seed: 1 }).run(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())

@@ -1,4 +1,7 @@
-/** Follows the guide "Changing your data" for each change that needs a migration, and the advice of errors on the way. */
+/**
+ * Tests that the steps of the guide "Changing your data" work for each Schema change that needs a migration, and that
+ * the advice in error messages works. `step1` is the old release with a reverse migration, and `step2` the new release.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger, Schema } from "effect"
 import { DMap, Migrations, Store } from "../../src/index.ts"
@@ -24,7 +27,7 @@ const release = (fields: Fields, ...migrations: Array<Migrations.Migration<any, 
 /** A Schema, and the value that all entries have under it. */
 type Side = readonly [Fields, object]
 
-/** Each change has the side before, the side after, and the Schemas that have written earlier. */
+/** Each change lists the Schema and value before it and after it, and then any Schemas of still earlier releases. */
 const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
   "add a required field": [
     [{}, {}],
@@ -131,7 +134,7 @@ it.effect("following the advice of each error completes the rollback of a requir
   }).pipe(inMemory)
 )
 
-it.effect("the check refuses a migration that the values of an equal, earlier Schema would bypass", () =>
+it.effect("layerCheck rejects a migration to a Schema used before, whose old values would skip the migration", () =>
   Effect.gen(function* () {
     const running = { n: int, note }
     const inCents = (field: string) =>

@@ -114,7 +114,7 @@ it.live("an older version reads every value with a new optional field, and write
 
 const inMemory = Effect.provide(Store.layerMemory)
 const Euros = Schema.Struct({ price: Schema.Int.check(Schema.isLessThan(1e9)) })
-/** Accepts every value of `Euros`, which however means something else. */
+/** Accepts every value of `Euros`, but would misread it as cents. */
 const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(key) })
 const toCents = Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))
 
@@ -141,7 +141,7 @@ for (const isFencedByAnother of [false, true])
       }).pipe(inMemory)
   )
 
-it.live("migrate of the old release does not forget that its values need a migration", () =>
+it.live("migrate in the old release preserves the record that a newer Schema needs a migration", () =>
   Effect.gen(function* () {
     yield* prices(Euros).set("tea", { price: 3 })
     yield* gives(prices(Cents, toCents).values(), [{ price: 300 }])
@@ -168,7 +168,7 @@ it.live("migrate does not mistake a map for empty if its entries follow more tha
   }).pipe(inMemory)
 )
 
-it("migrate retires no Schema under which a value is written meanwhile, or imported", () =>
+it("migrate does not retire a Schema if a concurrent write or import stores a value under it", () =>
   Effect.forEach(["write", "import"], (how) =>
     beforeEachCall("commit", ({ fast, overtaken }) =>
       Effect.gen(function* () {

@@ -43,7 +43,7 @@ const schemaOf = ({ fields, storedVersion }: Version): Schema.Codec<any, any> =>
     storedVersion
   })
 
-/** Drops the fields that a version lacks, and gives 0 to those that it needs. Each migration does that. */
+/** The body of every migration: drops the fields that a version lacks, and sets missing fields that it needs to 0. */
 const conformed = (row: Row, { fields }: Version): Row =>
   Object.fromEntries(
     Object.entries(fields).flatMap(([name, kind]) =>
@@ -61,7 +61,10 @@ const mapOf = (release: Release) =>
 const asNewProcess = ({ backend }: Pick<Tenant, "backend">) =>
   Effect.provide(Store.layer(Layer.succeed(Backend, backend)), { local: true })
 
-/** Adds a field, or drops one. It is often the latest, which reverts a release. No name is used twice. */
+/**
+ * Generates a release that adds or drops a field. It often drops the latest field, which reverts a release. No name is
+ * used twice.
+ */
 const drawRelease = (random: Prng, last: Version, number: number): Release => {
   const { fields, storedVersion } = last
   const names = Object.keys(fields).slice(1)

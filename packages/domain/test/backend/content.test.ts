@@ -37,7 +37,7 @@ it.each(
     Stamp: (n) => new Stamp(1, n),
     error: (n) => invalidInput(String(n))
   })
-)("a copy is the same, and a change is not: %s", (_, make) => {
+)("isSameValue and contentText match a copy, but not a changed value: %s", (_, make) => {
   for (const mode of ["exact", "asStored"] as const)
     for (const n of [0, 1]) {
       expect(isSameValue(make(0), make(n), mode)).toBe(n === 0)

@@ -1,4 +1,4 @@
-/** Runs the contract's suite on the reference store, so that the laws and the reference agree. */
+/** Runs the conformance suite of stores on the reference store (`ModelBackend`), to check that the two agree. */
 import * as Version from "../../src/core/commits/Version.ts"
 import { smallLimits, suite } from "../../testing/BackendSuite.ts"
 import * as ModelBackend from "../support/backend/ModelBackend.ts"

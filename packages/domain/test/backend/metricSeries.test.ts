@@ -45,7 +45,7 @@ const engine = () => {
   return { context, lose, metrics }
 }
 
-it("a conflict counts for its collection after any number of keys, and a hot key keeps its series", () => {
+it("with 1,000 conflicting keys, counts per collection stay exact, and a hot key keeps its series", () => {
   const { context, lose } = engine()
   for (let i = 0; i < 1_000; i++) {
     lose("carts", `cart ${i}`)
@@ -125,7 +125,7 @@ it("a dropped queue leaves no series, and other tenants keep theirs", () => {
   }).pipe(Effect.provide(Shops.layer), run)
 })
 
-it("a queue that one partition drops keeps its series in the others, also of another set", () => {
+it("dropping a queue in one partition preserves its series in all other partitions and partition sets", () => {
   class Bank extends Partitions.Service<Bank>()("Bank", { count: 2, backend }) {}
   class Shop extends Partitions.Service<Shop>()("Shop", { count: 1, backend }) {}
   return Effect.gen(function* () {

@@ -53,7 +53,7 @@ it("a key that is overwritten again and again counts once, and evicts no other",
 /** A cell with such a key counts about 1,240 bytes, so about 150 fit. */
 const longKeys = keys.slice(0, 1000).map((key) => key.padEnd(1037))
 
-/** A cache, and the calls of a process that has the store to itself. */
+/** Makes a cache for the only process of a store. `fetch` and `write` simulate its calls, and `cached` filters keys. */
 const soleProcess = (cache = new ReadCache(maxBytes), valueBytes = 3) => {
   const value = new Value(new Uint8Array(valueBytes))
   let version = 0
@@ -80,7 +80,7 @@ const soleProcess = (cache = new ReadCache(maxBytes), valueBytes = 3) => {
 it.each([
   ["blindly", false],
   ["after a check that their keys are free", true]
-])("cells that are only written %s evict none that was read", (_, checks) => {
+])("cells that are written %s, and never read, evict no cell that was read", (_, checks) => {
   const { cached, fetch, write } = soleProcess()
   const [fetched, promoted] = [longKeys.slice(0, 30), longKeys.slice(30, 60)]
   for (const key of fetched) fetch(key)
@@ -114,7 +114,7 @@ it("a process that fills a map with 16 MB finds all of it in a cache of the defa
   expect(cached(keys)).toEqual(keys)
 })
 
-it("a cache that is full of read cells keeps the last that were written, and both stay within the limit", () => {
+it("a full cache keeps the most recently read and written cells, and stays within its limit", () => {
   const { cached, fetch, write } = soleProcess()
   longKeys.forEach((key, i) => (i % 2 === 0 ? fetch(key) : write(key)))
   const found = cached(longKeys.toReversed())
@@ -147,7 +147,7 @@ it("a range is dropped if the log was truncated past its last use", () => {
   expect(cache.range(ranges[1]!)).toBeUndefined()
 })
 
-it("ranges that have changed don't evict one that has not", () => {
+it("ranges that a commit has invalidated don't evict a valid range", () => {
   const cache = new ReadCache()
   const add = (key: string, version: number) =>
     cache.addRead({ keys: [], ranges: [rangeAt(key)] }, { version, cells: [], ranges: [[]] }, cache.ask())
@@ -231,7 +231,7 @@ const history = (random: Prng, checked: { cells: number; logs: number; filtered:
     expect(hasKey(logged)).toEqual(hasKey(store.recent.recentKeys(from, at)))
     checked.logs++
   }
-  // Many keys on one channel use up its credit.
+  // Changes so many keys on one channel that the cache's budget for tracking that channel is used up.
   const flood = (prefix: string) =>
     Array.from({ length: 200 }, (_, i): Write => ({ _tag: "Add", key: prefix + encode([9, i]), delta: 1 }))
   for (let step = 0; step < 150; step++) {

@@ -1,6 +1,8 @@
 /**
  * `compare` decides whether a store still has the commits that a process has seen. It does ("same"), has lost some
- * ("wentBack"), has lost all ("emptied"), or is a different store ("other"). `test/identity` uses real stores.
+ * ("wentBack"), has lost all ("emptied"), or is a different store ("other"). Each table row has what the process finds,
+ * and the expected verdict. A version is written as epoch:counter. `epochBounds` lists the first and last version of
+ * each past epoch, and the first of the current one. `test/identity` uses real stores.
  */
 import { describe, expect, it } from "vitest"
 import { make as v, type Version } from "../../src/core/commits/Version.ts"
@@ -35,7 +37,7 @@ const bounded = (...epochBounds: ReadonlyArray<Version>) => atHome(epochBounds.a
 const checked = (version: Version, atMillis: number) => atHome(v(1, 90), { checkpoint: { version, atMillis } })
 const shortEpoch = { epochBounds: [v(1, 0), v(1, 49), v(2, 0)] }
 
-describe("a process has seen version 1:50, and finds", () => {
+describe("the verdict of compare if a process has seen version 1:50, and finds", () => {
   it.for<[string, Found, Verdict]>([
     ["that version", atHome(v(1, 50)), "same"],
     ["the next version", atHome(v(1, 51)), "same"],
@@ -74,7 +76,7 @@ describe("a process has seen version 1:50, and finds", () => {
     ["another store with that version", atHome(v(1, 50), { name: "new" })],
     ["another store that is empty", atHome(0, { name: "new" })],
     ["the backup of another store", filled("new", { identity: "foreign" })]
-  ])("%s, which counts as emptied only if it is the successor", ([, found]) => {
+  ])("%s: emptied if it is known to succeed the old store, else other", ([, found]) => {
     expect([compare(seen, found, false), compare(seen, found, true)]).toEqual(["other", "emptied"])
   })
 })

@@ -5,7 +5,10 @@ import { TurnQueue, turnUseOf } from "../../src/core/commits/Turns.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
-/** "A:xy" lets client A ask for the keys x and y, and "A" lets it leave. `begun` has the turns that each step begins. */
+/**
+ * Runs a script. In the step "A:xy", client A asks for the keys x and y. In "A", it leaves. For each step, `begun` has
+ * the clients that are granted a turn, or "-".
+ */
 const play = (steps: string) => {
   const queue = new TurnQueue<string>()
   const begun = steps.split(" ").map((step) => {
@@ -84,19 +87,19 @@ const request = (changes: Partial<CommitRequest>): CommitRequest => ({
 })
 
 it.for<[string, string, Partial<CommitRequest>, string | undefined]>([
-  ["a turn stops a set", "A:x", {}, "x"],
-  ["a turn stops a delete", "A:x", { writes: [{ _tag: "Delete", key: "x" }] }, "x"],
-  ["a turn stops an addition", "A:x", { writes: [{ _tag: "Add", key: "x", delta: 1 }] }, "x"],
-  ["a turn stops a request that ends another turn", "A:x B:y", { turn: "ends" }, "x"],
-  ["the first taken key is reported", "A:xy", { writes: [append, set("z"), set("y"), set("x")] }, "y"],
-  ["a turn stops no append", "A:x", { writes: [append] }, undefined],
-  ["a turn does not stop its holder", "B:x A:x", {}, undefined],
-  ["a turn stops no request that ignores turns", "A:x", { turn: undefined }, undefined],
-  ["a turn stops no request without an id", "A:x", { id: undefined }, undefined],
+  ["a turn blocks a set", "A:x", {}, "x"],
+  ["a turn blocks a delete", "A:x", { writes: [{ _tag: "Delete", key: "x" }] }, "x"],
+  ["a turn blocks an addition", "A:x", { writes: [{ _tag: "Add", key: "x", delta: 1 }] }, "x"],
+  ["a turn blocks a request that ends another turn", "A:x B:y", { turn: "ends" }, "x"],
+  ["the first blocked key is reported", "A:xy", { writes: [append, set("z"), set("y"), set("x")] }, "y"],
+  ["a turn blocks no append", "A:x", { writes: [append] }, undefined],
+  ["a turn does not block its holder", "B:x A:x", {}, undefined],
+  ["a turn blocks no request that ignores turns", "A:x", { turn: undefined }, undefined],
+  ["a turn blocks no request without an id", "A:x", { id: undefined }, undefined],
   ["a key that is only waited for is free", "A:y C:xy", {}, undefined],
   ["all keys are free after a turn", "A:yx A", {}, undefined],
-  ["a key stays taken when a waiter leaves", "A:x C:x C", {}, "x"],
-  ["the next turn stops the last holder", "B:x A:x B", {}, "x"]
+  ["a key stays blocked when a waiter leaves", "A:x C:x C", {}, "x"],
+  ["the next turn blocks the previous holder", "B:x A:x B", {}, "x"]
 ])("%s", ([, steps, changes, taken]) => expect(play(steps).queue.takenKeyOf(request(changes))).toBe(taken))
 
 it.for<[ReadonlyArray<CommitRequest["turn"]>, ReturnType<typeof turnUseOf>]>([
@@ -104,6 +107,6 @@ it.for<[ReadonlyArray<CommitRequest["turn"]>, ReturnType<typeof turnUseOf>]>([
   [["obeys", undefined], { client: "B", endedTurns: [] }],
   [["obeys", "ends"], { client: "B", endedTurns: [0] }],
   [["ends", "obeys"], { client: "B", endedTurns: [0] }]
-])("a batch of %j uses turns as %j", ([turns, use]) =>
+])("for a batch whose requests have the turn flags %j, the client and ended turns are %j", ([turns, use]) =>
   expect(turnUseOf(turns.map((turn) => request({ turn })))).toEqual(use)
 )

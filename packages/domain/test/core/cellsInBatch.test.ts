@@ -41,7 +41,7 @@ it("a search in an empty range does not scan the changed keys outside it", () =>
   const cells = new CellsInBatch({ cell: () => undefined, entries: () => [] })
   let looks = 0
   for (const { key } of queue) {
-    // Each comparison with a string turns this key into one.
+    // Each comparison with a string calls this key's `toString`, which counts the comparisons.
     cells.set(
       {
         toString: () => {

@@ -89,7 +89,7 @@ cases["date"] = [
   Schema.decodeUnknownSync(Schema.DateTimeUtcFromMillis)(1_700_000_000_000)
 ]
 
-// Each leaf of the generator as a whole value, in a field, in an array, and in a union.
+// Each leaf type of the Schema generator as a whole value, in a field, in an array, and in a union.
 for (const [name, { schema, values }] of Object.entries(leaves)) {
   const last = values.at(-1)
   const everywhere = Schema.Struct({ field: schema, all: Schema.Array(schema), member: Schema.NullOr(schema) })
@@ -102,7 +102,7 @@ const golden = JSON.parse(readFileSync(new URL("values.golden.json", import.meta
   string
 >
 const hexOf = (value: Value): string => Buffer.from(value.bytes).toString("hex")
-/** As another process sees it: the bytes alone. */
+/** Returns the value as another process would see it: only its bytes, without a cached decoded form. */
 const stored = (value: Value): Value => new Value(value.bytes)
 
 const reasonOf = (f: () => unknown): { readonly _tag: string; readonly message: string } => {
@@ -234,7 +234,7 @@ describe("value codec", () => {
     expect(codec.decode(codec.encode(1.4, 1, key), key)).toBe(1)
   })
 
-  it("refuses a value that would read back as another, and says which part", () => {
+  it("rejects a value that would not round-trip, and says which part would change", () => {
     const nested = (depth: number): Tree => ({ label: "", children: depth === 0 ? [] : [nested(depth - 1)] })
     const Named = Schema.TaggedStruct("Named", { id: Schema.Int, name: Schema.String })
     class Employee extends Person.extend<Employee>("Employee")({ desk: Schema.Int }) {}
@@ -278,7 +278,7 @@ describe("value codec", () => {
     }
   })
 
-  it("fails for an entry of a record whose key fails a custom check that has become stricter", () => {
+  it("decoding fails with Undecodable if a record's key fails a custom check that has become stricter", () => {
     const shorterThan = (length: number) => Schema.makeFilter((each: string | number) => String(each).length < length)
     const text = (length: number) => Schema.String.check(shorterThan(length))
     const record = (key: Schema.Record.Key) => Schema.Record(key, Schema.Int)
@@ -307,7 +307,7 @@ describe("value codec", () => {
     }
   })
 
-  it("refuses a key that would read back as another, because both would be one entry", () => {
+  it("rejects a key that would not round-trip, because it would collide with another key", () => {
     const keys = new KeyOf(Schema.Union([Schema.Int, Schema.Date]), "users")
     expect(keys.decode(keys.encodeOwn(key, 7), key.length, Context.empty())).toBe(7)
     expect(reasonOf(() => keys.encodeOwn(key, new Date(7)))).toMatchObject({
@@ -374,7 +374,7 @@ describe("value codec", () => {
     }
   })
 
-  it("returns an effect if the Schema needs one", async () => {
+  it("throws NeedsEffect, with the effect to run, if the Schema is asynchronous", async () => {
     const Later = Schema.String.pipe(
       Schema.decodeTo(Schema.String, {
         decode: SchemaGetter.transformEffect((s: string) => Effect.as(Effect.yieldNow, `${s}!`)),
@@ -405,7 +405,7 @@ describe("value codec", () => {
 })
 
 describe("envelope", () => {
-  it("removing it does not change the stored bytes, even of a Buffer, whose slices share memory", () => {
+  it("withoutMetadata does not mutate the stored bytes, even of a Buffer, whose slices share memory", () => {
     const { bytes } = Envelope.withDeliveries(stored(new Codec(Schema.String).encode("x", 1, key)), 2)
     const buffer = Buffer.from(bytes)
     expect(Envelope.withoutMetadata(buffer)).toEqual(Envelope.withoutMetadata(bytes))

@@ -1,4 +1,4 @@
-/** Draws Schemas that the fast codec supports, with valid and invalid values for them. */
+/** Generates ("draws") random Schemas that the fast codec supports, with valid and invalid values for them. */
 import * as DateTime from "effect/DateTime"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import * as Option from "effect/Option"

@@ -37,7 +37,7 @@ it("`overlapFinder` finds an overlap if there is one, and looks at each range on
   expect(looks).toBeLessThan(20 * ranges.length)
 })
 
-it("the last write of a key decides whether a long request leaves it present", () => {
+it("`leavesPresent` follows the last write of each key in a long request", () => {
   const value = fromCounter(1)
   const writes = Array.from({ length: 600 }, (_, index) =>
     random.pick<Write>([

@@ -205,7 +205,7 @@ describe("keys", () => {
     }
   })
 
-  it("report the name of a limit that they exceed", () => {
+  it("that exceed a limit throw a KeyError that names the limit", () => {
     const limit = (f: () => unknown) => {
       try {
         f()

@@ -1,6 +1,6 @@
 /**
- * Compares `KnownRows` with the store that it caches. Replay with `WEFT_SEED=<seed> npx vitest run
- * packages/domain/test/core/knownRows.test.ts`.
+ * Compares `KnownRows`, a cache of key ranges and their rows, with the store that it caches, and checks its memory
+ * limit. Replay with `WEFT_SEED=<seed> npx vitest run packages/domain/test/core/knownRows.test.ts`.
  */
 import { describe, expect, it } from "vitest"
 import type { Entry, Range } from "../../src/core/commits/Commit.ts"
@@ -49,7 +49,7 @@ it("returns what the store has in the cached ranges", () => {
           told++
           expect(found, `${replay} (${round}, ${step})`).toEqual(read(range))
         }
-        // As often as there are unknown parts in it.
+        // Loads each uncached part of the range.
         const since = known.overflows
         for (let i = 0; known.range(range) === undefined; i++) {
           expect(i, `${replay} (${round}, ${step})`).toBeLessThan(50)

@@ -1,6 +1,6 @@
 /**
- * Compares `Machine` with the reference store on random histories. Replay one with `WEFT_SEED=<seed> npx vitest run
- * packages/domain/test/core/machine.simulation.test.ts`.
+ * Compares `Machine`, the in-memory state machine of a store, with the reference store (`Model`) on random histories.
+ * Replay one with `WEFT_SEED=<seed> npx vitest run packages/domain/test/core/machine.simulation.test.ts`.
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
@@ -144,7 +144,9 @@ const compareAt = (snapshot: MachineSnapshot, cells: Kept, draw: Prng.Prng): voi
   )
 }
 
-/** A view that knows what `needs` named and dies when it is asked for more. */
+/**
+ * A view of only the keys, ranges and clients that `Apply.needs` lists for the batch. Any other read fails the test.
+ */
 const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View => {
   const { keys, ranges, clients } = Apply.needs(batch)
   const isAppended = (key: Key): boolean =>
@@ -184,7 +186,7 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
 }
 
 describe("Machine", () => {
-  it("refuses to delete too many keys without reading all of them", () => {
+  it("rejects a range deletion over deleteRangeKeys, and stops reading at the limit", () => {
     const machine = new Machine({ limits: { deleteRangeKeys: 10 } })
     const request = (sequence: number, writes: CommitRequest["writes"]): CommitRequest => ({
       id: { client: "one", sequence },

@@ -1,6 +1,7 @@
 /**
- * The parts of `Machine`, compared with plain JavaScript, and their limits. Replay a random failure with
- * `WEFT_SEED=<seed> npx vitest run packages/domain/test/core/machineParts.test.ts`.
+ * Tests `Machine`, the in-memory state machine of a store, and its data structures against simple models, and checks
+ * their memory limits. `Outcomes` records the result of each commit request, to deduplicate retries. Replay a random
+ * failure with `WEFT_SEED=<seed> npx vitest run packages/domain/test/core/machineParts.test.ts`.
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
@@ -28,7 +29,7 @@ const random = (name: string, run: (draw: Prng.Prng) => void): void => {
   })
 }
 
-/** Commits writes as one request each. */
+/** Returns a function that commits its arguments as one request, and returns the version. */
 const writer = (machine: Machine) => {
   let sequence = 0
   return (...writes: ReadonlyArray<Write>): number => {
@@ -52,7 +53,7 @@ const set = (key: string, value = "v"): Write => ({ _tag: "Set", key, value: tex
 const del = (key: string): Write => ({ _tag: "Delete", key })
 
 describe("KeyRanges", () => {
-  random("hold the keys that were added and not cut, whatever ranges touch or overlap", (draw) => {
+  random("find and findBefore agree with a model after random adds and cuts of overlapping ranges", (draw) => {
     for (let round = 0; round < 200; round++) {
       const ranges = new KeyRanges()
       const span = 30
@@ -150,7 +151,7 @@ describe("OrderedKeys", () => {
 })
 
 describe("Outcomes", () => {
-  random("remember a window per client and the most recent clients, and never more", (draw) => {
+  random("keeps only the last outcomesPerClient outcomes of each of the most recent clients", (draw) => {
     for (const window of [1, 5, 20, 64]) rememberWindow(draw, window)
   })
 
@@ -216,7 +217,7 @@ describe("Outcomes", () => {
 })
 
 describe("Machine", () => {
-  it("does not grow with keys that come and go", () => {
+  it("does not grow with keys that are set and then deleted", () => {
     const machine = new Machine({ limits: { recentCommits: 10 } })
     const write = writer(machine)
     for (let i = 0; i < 20_000; i++) {
@@ -247,7 +248,7 @@ describe("Machine", () => {
     assert.deepEqual(heard, versions)
   })
 
-  it("keeps what a listener commits until all listeners are notified of it", () => {
+  it("keeps a listener's own commits in the log until all listeners are notified of them", () => {
     const machine = new Machine({ recentBytes: 1_000 })
     const write = writer(machine)
     const heard: Array<string> = []
@@ -295,7 +296,7 @@ describe("Machine", () => {
     }
   })
 
-  it("continues in a new epoch with its cells, and ignores the old one", () => {
+  it("after raiseEpoch, commits continue in the new epoch, and a stream from the old one gets a Gap", () => {
     const machine = new Machine()
     const write = writer(machine)
     const heard: Array<number> = []

@@ -63,7 +63,7 @@ const rememberCommits = (random: Prng): void => {
   const recent = new RecentCommits(0, 300, 10, 20_000)
   const all: Array<CommitRecord> = []
   const randomKey = () => `k${10 + random.below(40)}`
-  // After large commits, the first one that is kept is somewhere in the ring. Then the ring has to grow.
+  // Large commits first move the start of the log into the middle of its ring buffer. Small ones then make it grow.
   const large = random.between(0, 300)
   for (let version = 1; version <= large + 900; version++) {
     const text = version < large ? "x".repeat(300) : "x"

@@ -1,6 +1,6 @@
 /**
  * The rule that decides whether values of an old Schema can be read with a new one (`ShapeDifference.ts`), checked
- * against the real codec in both directions. Replay with `WEFT_SEED=<seed>`.
+ * against the real codec in both directions. A `Plan` describes a generated Schema. Replay with `WEFT_SEED=<seed>`.
  */
 import * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
@@ -167,7 +167,7 @@ describe("changes that look harmless", () => {
     "a literal of another type": [inField(S.Literals([10, 100])), inField(S.Literals([10, 100, "all"])), { field: 10 }],
     "optionalKey to optional": [inField(S.Int), S.Struct({ field: S.optional(S.Int) }), { field: 1 }],
     "a 31st field in an array": [S.Array(wide(30)), S.Array(wide(31)), [{ f0: 1 }, { f0: 2 }]],
-    "a second literal in the field of a member": [
+    "a second literal in a field of a union member": [
       stateOf(S.Literal("on")),
       stateOf(S.Literals(["on", "off"])),
       { field: { state: "on" } }
@@ -178,8 +178,8 @@ describe("changes that look harmless", () => {
       { field: { state: "on" } }
     ],
     "a tagged struct to a union": [inField(Open), inField(S.Union([Open])), { field: { _tag: "Open", x: 1 } }],
-    "a new member that takes old values": [S.NullOr(Open), S.Union([Point, Open, S.Null]), { _tag: "Open", x: 1 }],
-    "a check anywhere, if a member takes another's values": [
+    "a new union member that matches old values": [S.NullOr(Open), S.Union([Point, Open, S.Null]), { _tag: "Open", x: 1 }],
+    "a check anywhere, if two union members overlap": [
       S.Struct({ u: S.Union([S.Struct({ x: S.Number }), S.TaggedStruct("T", { x: S.Number })]) }),
       S.Struct({
         u: S.Union([S.Struct({ x: S.Number }), S.TaggedStruct("T", { x: S.Number })]),

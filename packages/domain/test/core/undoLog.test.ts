@@ -82,7 +82,7 @@ describe("UndoLog", () => {
     assert.ok(evicted.length > 0, "no snapshot has reached the limit")
   })
 
-  it("keeps a key once however often it changes, and nothing of keys that come and go", () => {
+  it("keeps a key once however often it changes, and nothing of keys that are added and then deleted", () => {
     const { commit, log, machine } = storeWithLog()
     commit(set("hot"))
     const snapshot = { version: machine.version }
@@ -108,7 +108,7 @@ describe("UndoLog", () => {
     assert.deepEqual([evicted, log.bytes <= 10_000], [[], true])
   })
 
-  it("at its limit, the log looks at each cell equally often for 1 snapshot and for 30", () => {
+  it("evicting 30 snapshots at the limit costs no more checks per cell than evicting 1", () => {
     const looksFor = (count: number) => {
       const { commit, evicted, log, machine } = storeWithLog(100_000)
       commit(...Array.from({ length: 1000 }, (_, i) => set(`k${i}`)))

@@ -57,7 +57,7 @@ it("with 8 processes on one key, a token costs one round trip, a refusal writes 
     expect(ranges[0]!.filter(({ key }) => key.includes("api"))).toEqual([])
   }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program)))
 
-it("a token from a known window is one commit of one addition, even without a read cache", () =>
+it("a token from a window that the process has seen costs one commit with one addition, even without a cache", () =>
   Effect.gen(function* () {
     const { calls, store } = yield* openWatched(MemoryBackend.make())
     const take = yield* limiterOf(store, 10)
@@ -68,7 +68,7 @@ it("a token from a known window is one commit of one addition, even without a re
     expect(calls).toEqual(["Add", "Add"])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
-it("a process notices that another one has replaced the window that it knows", () =>
+it("counts stay correct after another process has replaced the window that a process last saw", () =>
   Effect.gen(function* () {
     const open = farStore()
     const take = yield* limiterOf((yield* open()).store, 10)

@@ -151,7 +151,7 @@ for (const how of ["a move", "a restore", "an import"])
   })
 
 simulate(
-  "a request that is reopened between two pages of a read is delivered before its acknowledgement",
+  "if a stream's chunk is acknowledged between two pages of a read, the request precedes the acknowledgement",
   function* () {
     const { afterNextRead, server, storage } = yield* start()
     const { storage: sender } = yield* start(server)
@@ -166,7 +166,7 @@ simulate(
   }
 )
 
-simulate("a process whose clock is ahead makes no message due for others", function* () {
+simulate("a process whose clock is ahead does not make a scheduled message due for other processes", function* () {
   const { server, storage } = yield* start()
   const clock = yield* Clock.Clock
   const later = clock.currentTimeMillisUnsafe() + 9_000
@@ -179,7 +179,7 @@ simulate("a process whose clock is ahead makes no message due for others", funct
   expect(yield* read(storage, 1)).toEqual(idsOf([plain]))
 })
 
-simulate("a read of 300 shards takes two ranges, and messages that are not due cost it nothing", function* () {
+simulate("reading 300 shards costs two range reads, and messages that are not due add no cost", function* () {
   const { costOf, locks, storage } = yield* start()
   yield* locks.acquire(runner, shards)
   const costOfOne = () => Effect.andThen(storage.saveRequest(Make.plain(1)), costOf(read(storage)))

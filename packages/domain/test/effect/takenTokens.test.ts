@@ -89,7 +89,7 @@ describe.each(["fixed-window", "token-bucket"] as const)("%s", (algorithm) => {
       expect(yield* used()).toBe(2)
     }).pipe(run))
 
-  it("does not reuse a rejection in the next attempt", () =>
+  it("asks the limiter again in the next attempt after a rejection", () =>
     Effect.gen(function* () {
       yield* consume("a", limit)
       const body = Effect.tap(Effect.isSuccess(consume()), () =>

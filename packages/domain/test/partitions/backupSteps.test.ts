@@ -1,6 +1,8 @@
 /**
  * The backup and the restore of all partitions, while one partition stalls or fails at a chosen step. Near its end, a
- * backup pauses the arrival of jobs from other partitions, so that its copies are consistent. In simulated time.
+ * backup pauses the arrival of jobs from other partitions, so that its copies are consistent. Its steps in each
+ * partition: copy the data, commit the pause, confirm it by a second commit, end the copy, resume arrivals, and save
+ * the file. In simulated time.
  */
 import { assert, describe, it } from "vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
@@ -39,7 +41,7 @@ const test = (body: (servers: Servers, Shards: Shards) => Effect.fn.Return<void,
 const steps = ["copy", "pause", "confirm", "end", "resume", "save"] as const
 type Step = (typeof steps)[number]
 
-/** Starts a backup, and waits until it has stalled before a step in the store `late`. */
+/** Starts a backup that stalls before `step` in the store named `late`. `taken` lists each store's steps so far. */
 const stallAt = Effect.fnUntraced(function* (servers: Servers, late: string, step: Step) {
   const taken: Record<string, Array<Step>> = { 0: [], 1: [] }
   const proceed = Latch.makeUnsafe()
@@ -83,7 +85,7 @@ describe("a backup", () => {
         }
       }))
 
-  it("contains the sender's commit of each arrived job, even if the target pauses late", () =>
+  it("that contains an arrived job also contains the commit that sent it, even if the target pauses late", () =>
     test(function* (servers, Shards) {
       const { finish } = yield* stallAt(servers, "1", "pause")
       const send = Effect.andThen(note.set("sent"), Shards.send(jobs, { index: 1 }, 1))
@@ -93,7 +95,7 @@ describe("a backup", () => {
       assert.strictEqual(yield* servers.in("0", note.get), "sent")
     }))
 
-  it("ends no copy before its last commit in the pause, although a replica lags", () =>
+  it("copies a partition at least up to the commit that confirms the pause, even if a replica lags", () =>
     test(function* (servers) {
       const versions: Array<number> = []
       let isBehind = true
@@ -119,7 +121,7 @@ describe("a backup", () => {
       assert.isAtLeast(summary!.version, versions[1]!)
     }))
 
-  it("uses the stores that its caller has open", () =>
+  it("reuses the stores that its caller has already opened", () =>
     test(function* (servers) {
       let opened = 0
       const view = servers.through(() => {
@@ -153,7 +155,7 @@ describe("a backup", () => {
       assert.include(yield* messageOf(finish), "No backup was made")
     }))
 
-  it("can be interrupted while a partition that it has paused is silent", () =>
+  it("can be interrupted while a partition that it has paused does not respond", () =>
     test(function* (servers) {
       const { backup } = yield* stallAt(servers, "1", "end")
       servers.silent.add("0")
@@ -198,7 +200,7 @@ describe("a backup", () => {
       assert.strictEqual(attempts, 3)
     }))
 
-  it("refuses a bad maxPause, a transaction, and stores in another order or of another set", () =>
+  it("rejects a bad maxPause, a call inside a transaction, and stores in the wrong order or of another set", () =>
     test(function* (servers, Shards) {
       for (const maxPause of [0, Infinity])
         assert.include(yield* messageOf(Shards["~wholeSet"].backupTo(Stream.runCollect, { maxPause })), "maxPause must")
@@ -221,7 +223,7 @@ describe("a restore", () => {
       })
     ))
 
-  it("refuses a transaction", () =>
+  it("can't run inside a transaction", () =>
     test(function* (servers, Shards) {
       const inside = Tx.transact(restore(Shards, yield* backUp(Shards)) as Effect.Effect<unknown>)
       assert.include(String(yield* servers.in("0", Effect.exit(inside))), "A restore")

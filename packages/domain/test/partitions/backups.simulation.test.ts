@@ -27,10 +27,13 @@ const between = (min: number, max: number) => Random.nextIntBetween(min, max)
 
 const pause = (maxMillis: number) => Effect.flatMap(between(0, maxMillis), Effect.sleep)
 
-/** A copy ends with a read of the inbox. Slowing these reads makes the copies end at different moments. */
+/**
+ * The backup of a partition (a copy) ends with a read of the inbox. Slowing these reads makes the copies end at
+ * different moments.
+ */
 const endsCopy = ({ ranges }: ReadRequest) => ranges[0]?.start === InboxCells.all.start
 
-/** A view of the partitions whose calls take up to 10 ms more. One in `stalls` takes up to a second. */
+/** A view of the partitions whose calls take up to 10 ms more. One call out of every `stalls` takes up to a second. */
 const slowly = (servers: Servers, stalls: number) => {
   const delay = Effect.flatMap(between(1, stalls), (n) => pause(n === 1 ? 1_000 : 10))
   const slow = Effect.map(Backend, (store) => ({
@@ -93,7 +96,7 @@ const play = Effect.gen(function* () {
     isSending = false
     const isSettled = Effect.zipWith(idsOf(sent), idsOf(arrived), (a, b) => String(a) === String(b))
     yield* Effect.exit(until(isSettled, { pause: Effect.sleep(1_000), maxPauses: 60 }))
-    // Time for a sweep to bring a second copy.
+    // Leaves time for a worker's scan of the outboxes to deliver a duplicate.
     yield* Effect.sleep("7 seconds")
     assert.deepStrictEqual(yield* idsOf(arrived), yield* idsOf(sent))
     isSending = true

@@ -1,4 +1,7 @@
-/** In a partition, `Migrations.check` refuses what calls would refuse, and finds entries in the wrong partition. */
+/**
+ * In a partition, `Migrations.check` reports the declarations that operations would reject at run time, and finds
+ * misplaced entries: those in the wrong partition.
+ */
 import { assert, it } from "vitest"
 import { Effect, Layer, Logger, Option, References, Schema, Stream } from "effect"
 import { DCounter, DJobs, DMap, DSet, Migrations, Partitions, Store, Tx } from "../../src/index.ts"
@@ -49,7 +52,7 @@ it("check and layerCheck reject a missing partitionBy or a global unique index, 
     })
   ))
 
-it("names misplaced keys of maps, sets and counters, unless they have expired", () =>
+it("check reports misplaced keys of maps, sets and counters, unless they have expired", () =>
   simulate(
     Effect.gen(function* () {
       // Each step is a process of its own, so none is left to evict the entries.
@@ -75,7 +78,7 @@ it("names misplaced keys of maps, sets and counters, unless they have expired", 
     })
   ))
 
-it("names a misplaced counter that never expires", () =>
+it("check reports a misplaced counter that never expires", () =>
   inPartition(() =>
     Effect.gen(function* () {
       yield* DCounter.byKey("counts", { key: Int, partitionBy: "local" }).add(foreign, 1)
@@ -83,7 +86,7 @@ it("names a misplaced counter that never expires", () =>
     })
   ))
 
-it("names ten keys at most, and those for which partitionBy fails", () =>
+it("check lists at most ten misplaced keys, and reports keys for which partitionBy fails", () =>
   inPartition(() =>
     Effect.gen(function* () {
       yield* local.setMany(Array.from({ length: 40 }, (_, key) => [key, { code: key }] as const))

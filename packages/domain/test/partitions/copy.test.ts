@@ -55,7 +55,7 @@ const setUp = (count: number, accounts: number) =>
 const spread = (end: number, count: number) =>
   numbers(count).map((index) => numbers(end).filter((n) => Partitions.indexOf(n, count) === index))
 
-it("copies a store into 3 partitions, and these into 5", () =>
+it("copies one store into 3 partitions, and then these 3 into 5 partitions", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old, servers } = yield* setUp(3, 40)
@@ -100,7 +100,7 @@ it("copies a store into 3 partitions, and these into 5", () =>
     })
   ))
 
-it("a whole collection arrives as it was, with values of an earlier Schema", () =>
+it("copies whole collections unchanged, including values of an earlier Schema", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inAll, inOld, old } = yield* setUp(1, 1)
@@ -146,14 +146,14 @@ it("fails without writing and lists the collections that have no partition, unle
       assert.include(yield* messageOf(wrong), "`partitionBy`")
       assert.include(yield* messageOf(Bank.copyFrom(old, { leave, at: { balances: 2 } })), "no partition for")
       assert.include(yield* messageOf(Bank.copyFrom(servers.layer("typo"), {})), "is empty")
-      // A start that has written nothing does not spoil the partitions.
+      // These failed calls have written nothing, so the partitions are still usable.
       assert.deepStrictEqual(yield* inAll(balances.size), [0, 0])
       assert.deepStrictEqual((yield* Bank.copyFrom(old, { collections, leave })).left, leave)
       assert.include(yield* messageOf(Bank.copyFrom(old, { collections, leave })), "has collections")
     })
   ))
 
-it("never lets one partition's data replace another's, and lists the jobs that `send` has not delivered", () =>
+it("fails if two source partitions have the same key or DRef, or if `send` has undelivered jobs", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()
@@ -246,7 +246,7 @@ it("copies a collection without keys to the partition of its `partitionBy`, and 
     })
   ))
 
-it("copies small collections into each partition, if all sources agree on them", () =>
+it("`everywhere` copies collections into each partition, and fails if the source partitions differ in them", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inAll, inOld, old, servers } = yield* setUp(3, 1)

@@ -53,7 +53,7 @@ it("the source refuses writes once the copy starts, serves reads and backups, an
     })
   ))
 
-it("closes all partitions of a source, also for their own process, and can still back them up", () =>
+it("closes all source partitions for writes, even for the copying process, and they can still be backed up", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, Other, servers } = yield* setUp
@@ -68,7 +68,7 @@ it("closes all partitions of a source, also for their own process, and can still
     })
   ))
 
-it("notices a collection that is created during the check, and leaves the source as it was if it fails", () =>
+it("detects a collection created in the check phase, and a failed copy leaves the source open or closed as before", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, isClosed, old, Other, write } = yield* setUp
@@ -86,7 +86,7 @@ it("notices a collection that is created during the check, and leaves the source
     })
   ))
 
-it("fails if the source was reopened meanwhile, and does not reopen one that a later copy has closed", () =>
+it("fails if the source is reopened during the copy, and does not reopen a source that a later copy has closed", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, isClosed, old, Other } = yield* setUp
@@ -99,7 +99,7 @@ it("fails if the source was reopened meanwhile, and does not reopen one that a l
     })
   ))
 
-it("fails if the source begins a new epoch meanwhile, and keeps it closed in later ones", () =>
+it("fails if the source fails over during the copy, and a failover after the copy leaves the source closed", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, isClosed, old, write } = yield* setUp
@@ -141,7 +141,7 @@ it("a closed source stays closed, and Move refuses it as source and as target", 
     })
   ))
 
-it("fails if a source in memory is written, but ignores reports, expiry and the collections in `leave`", () =>
+it("fails if an in-memory source is written during the copy, except by reports, expiry or in `leave` collections", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, servers } = yield* setUp
@@ -183,7 +183,7 @@ it("if sources have outcomes for the same key, each partition gets the latest, w
     })
   ))
 
-it("takes the outcome of the last call among three sources, although an earlier one expires later", () =>
+it("of three sources, copies the latest call's outcome, although an earlier call's outcome expires later", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, Other } = yield* setUp

@@ -96,7 +96,7 @@ const entriesIn = (servers: Servers) =>
   )
 
 describe("the targets", () => {
-  test("stay untouched if one has data, another count or another set", function* (servers) {
+  test("are left unchanged if any target has data, has another partition count, or belongs to another set", function* (servers) {
     const mark = (names: string) =>
       Effect.provide(Effect.void, servers.partitions(names.length, (i) => names[i]!).layer)
     yield* Effect.all([servers.in("x", visits.add(1)), mark("abc"), mark("pq")])
@@ -110,13 +110,13 @@ describe("the targets", () => {
     }
   })
 
-  test("may have an audit log", function* (servers) {
+  test("are accepted if they contain only an audit log", function* (servers) {
     const Shards = servers.partitions(2)
     yield* Effect.provide(Shards.all(localMap(auditLog).set("a", "")), Shards.layer)
     yield* copy(servers)
   })
 
-  test("are refused if an application has written between the check and their closing", function* (servers) {
+  test("are refused if an application writes to a target after the check, but before it is closed", function* (servers) {
     yield* Effect.provide(Effect.void, servers.partitions(2).layer)
     const { proceed, hasStalled, view } = servers.holding((request, name) => name === "1" && marks("closed", request))
     const refusal = yield* Effect.forkChild(messageOf(copy(view)))
@@ -143,13 +143,13 @@ describe("the targets", () => {
     assert.isEmpty(yield* servers.cells("0", (tx) => tx.range(checkpoints)))
   })
 
-  test("leave the source closed if only some open, and a second run opens the rest", function* (servers) {
+  test("may fail to open partway: the source stays closed, and a second run opens the remaining targets", function* (servers) {
     assert.isTrue(yield* failing(servers, (request, name) => name === "0" && marks("open", request)))
     assert.include(yield* messageOf(servers.in("old", visits.add(1))), "closed for writes")
     yield* copy(servers)
   })
 
-  test("are complete even if deleting the checkpoints fails, and refuse a second copy", function* (servers) {
+  test("count as complete even if deleting the checkpoints fails, and refuse a second copy", function* (servers) {
     const forgets = ({ writes }: CommitRequest) =>
       writes.some((each) => each._tag === "DeleteRange" && each.start === checkpoints.start)
     assert.isFalse(yield* failing(servers, forgets))
@@ -207,7 +207,7 @@ describe("a second run", () => {
     assert.deepStrictEqual(yield* entriesIn(servers), { 0: 0, 1: 1, 2: 2, 3: 3 })
   })
 
-  test("resumes after the last commit of a copy that had to use small commits", function* (servers) {
+  test("resumes after the last commit of a first run that LimitExceeded had forced to use small commits", function* (servers) {
     let steps = 0
     const tooLarge = limitExceeded("Too large", { limit: "commitBytes", max: 1, actual: 2 })
     const entriesOf = ({ writes }: CommitRequest) =>
@@ -252,13 +252,13 @@ describe("the source", () => {
     assert.include(yield* messageOf(copied), '"visits"')
   })
 
-  test("loses no collection that is created during the check", function* (servers) {
+  test("is copied with a collection that was created during the check", function* (servers) {
     const write = Effect.ignore(servers.in("old", visits.set(7)))
     yield* copy(servers, { at: { visits: 1 }, onProgress: () => write })
     assert.strictEqual(yield* servers.in("1", visits.get), 7)
   })
 
-  test("is not recorded as a predecessor if `leave` names the outcomes of calls", function* (servers) {
+  test("is not recorded as the targets' predecessor if `leave` skips the stored outcomes of server calls", function* (servers) {
     const calls = localMap("weft.calls")
     yield* servers.in("old", calls.set("a", "1 done"))
     yield* copy(servers, { leave: ["weft.calls"] })
@@ -266,7 +266,7 @@ describe("the source", () => {
     assert.isEmpty(yield* servers.in("1", calls.values()))
   })
 
-  test("fails the copy with its own error if it denies being closed", function* (servers) {
+  test("may deny the commit that closes it, and the copy then fails with that error", function* (servers) {
     const view = servers.through((store) => ({
       commit: (requests) =>
         requests.some((each) => writesTo(fence, each)) ? denied("Read only") : store.commit(requests)
@@ -291,12 +291,12 @@ describe("the source", () => {
       tx.set(InboxCells.rowKey(queue, "waiting", encodePart("1")), InboxCells.rowValue("{}"))
     )
 
-  test("is refused for jobs in its inbox, even after a queue that is in `leave`", function* (servers) {
+  test("is refused if its inbox has jobs, even if they sort after those of a queue in `leave`", function* (servers) {
     yield* Effect.all([addBySql(servers, "bills"), addBySql(servers, "mails")])
     assert.include(yield* messageOf(copy(servers, { leave: ["bills"] })), 'SQL has added jobs to "mails"')
   })
 
-  test("closes its inbox, waits for SQL before it reads the inbox, and reopens it after a failure", function* (servers) {
+  test("has its inbox closed, read once SQL transactions end, and reopened if the copy fails", function* (servers) {
     const events: Array<string> = []
     const view = servers.through((store, name) => {
       const awaitOpen = Effect.sync(() => void events.push("wait"))
@@ -318,7 +318,7 @@ describe("the source", () => {
     assert.include(yield* messageOf(copy(served, {}, "ab")), "Name the database itself")
   })
 
-  test("counts as written if it is in memory and has truncated its commit log", function* (servers) {
+  test("in memory fails the copy as modified if its change stream has a gap", function* (servers) {
     yield* servers.in("memory", balances.set(1, 1))
     const view = servers.through((store) => ({
       changes: (request) =>
@@ -330,14 +330,14 @@ describe("the source", () => {
     assert.include(yield* messageOf(copy(view, options, "01", "memory")), "has written to the source")
   })
 
-  test("in memory counts as written if a later commit changes both copied and skipped collections", function* (servers) {
+  test("in memory fails the copy if one commit changes both copied and skipped collections", function* (servers) {
     yield* servers.in("memory", balances.set(1, 1))
     const writes = Effect.andThen(visits.add(1), Tx.transact(Effect.all([visits.add(1), balances.set(1, 2)])))
     const options = { ...during(servers.in("memory", writes)), leave: ["visits"] }
     assert.include(yield* messageOf(copy(servers, options, "01", "memory")), "has written to the source")
   })
 
-  test("in memory counts as written even if the copying process is the writer", function* (servers) {
+  test("in memory fails the copy as modified even if the copying process is the writer", function* (servers) {
     const Old = servers.partitions(1, () => "memory")
     const inOld = Effect.provide(yield* Layer.build(Layer.provideMerge(Old.at(0), Old.layer)))
     yield* inOld(balances.set(1, 1))
@@ -346,7 +346,7 @@ describe("the source", () => {
     assert.include(yield* messageOf(inOld(copied)), "has written to the source")
   })
 
-  test("is copied through a handle that declares an index which it lacks", function* (servers) {
+  test("can be copied with a handle that declares an index which the source lacks", function* (servers) {
     const shape = { key: Int, value: Schema.Struct({ n: Int }), partitionBy: (key: number) => key }
     yield* servers.in("old", DMap.make("orders", shape).set(1, { n: 1 }))
     yield* copy(servers, { collections: [balances, DMap.make("orders", shape)] })
@@ -361,7 +361,7 @@ describe("the survey", () => {
       [...message.matchAll(/^- "([^"]+)": (\w+)/gm)].map((each) => `${each[1]} ${each[2]}`)
     )
 
-  test("ignores a handle from `byName` that has another name", function* (servers) {
+  test("ignores a handle from `byName` whose name differs from the requested name", function* (servers) {
     const byName = () => DList.make("cart", { value: Int, partitionBy: () => "ada" })
     assert.deepStrictEqual(yield* listed(copy(servers, { collections: [], byName })), ["balances a"])
   })
@@ -373,7 +373,7 @@ describe("the survey", () => {
     assert.notInclude(yield* Effect.provide(Effect.forEach(accounts, has), Shards.layer), false)
   })
 
-  test("lists latches and barriers, in any partition of the source", function* (servers) {
+  test("fails and lists the latches and barriers that any source partition has", function* (servers) {
     yield* copy(servers, {}, "ab")
     yield* servers.cells("b", (tx) => {
       for (const prefix of [shared.latches, shared.barriers]) tx.set(prefix + encodePart("a"), jsonValue({}))
@@ -427,7 +427,7 @@ describe("the survey", () => {
     assert.deepStrictEqual(yield* servers.in("1", history.values()), yield* servers.in("1", balances.keys()))
   })
 
-  test("compares `everywhere` collections by value, and copies an outcome that only one source has", function* (servers) {
+  test("compares `everywhere` collections by value, and copies a call outcome that one source has", function* (servers) {
     const Old = servers.partitions(2, (index) => `old ${index}`)
     const migrations = [Migrations.migration(Int, String)]
     const prices = DMap.make("prices", { key: Text, value: Text, migrations, partitionBy: "local" })
@@ -455,7 +455,7 @@ describe("the survey", () => {
   })
 })
 
-test("values that expire keep their Schema, which each source knows by another number", function* (servers) {
+test("expiring values keep their Schema, although its number differs between the sources", function* (servers) {
   const Old = servers.partitions(2, (index) => `old ${index}`)
   const migrations = [Migrations.migration(Int, String)]
   const prices = DMap.make("prices", { key: Text, value: Text, migrations, partitionBy: "local" })

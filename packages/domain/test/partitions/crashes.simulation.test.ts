@@ -11,8 +11,8 @@ import { Servers, simulate } from "./support.ts"
 const { Int, String: Text } = Schema
 
 /**
- * Runs a program in two partitions. The stores apply its first `commits` commits, and then never answer it again.
- * Returns whether that has happened.
+ * Runs a program in two partitions. The stores apply its first `commits` commits, and then stop responding, as if it
+ * had crashed. Returns whether the program reached that crash.
  */
 const crashing = Effect.fnUntraced(function* <E>(
   servers: Servers,
@@ -101,7 +101,7 @@ it("a crashed copy resumes for `everywhere` collections, even if they have chang
 })
 
 /** The recipe of "Unique across partitions" in docs/guide/partitions.md. */
-it("a crash leaves no address taken twice, and none blocked", async () => {
+it("after a crash while claiming an email address, no address has two owners or stays claimed but unused", async () => {
   const owners = DMap.make("owners", { key: Text, value: Text, partitionBy: (email) => email })
   const emails = DMap.make("emails", { key: Text, value: Text, partitionBy: (customer) => customer })
   const claims = DJobs.make("claims", { value: Schema.Struct({ customer: Text, email: Text }) })

@@ -89,7 +89,7 @@ describe("the Layer of a partition", () => {
     )
   })
 
-  it("is built without a call when its partition comes back, and again if it fails then", () =>
+  it("is built in the background when its partition recovers, and is retried if that build fails", () =>
     simulate(
       Effect.gen(function* () {
         const servers = new Servers()
@@ -114,7 +114,7 @@ describe("the Layer of a partition", () => {
       })
     ))
 
-  it("leaves nothing open if it fails at the start", () => {
+  it("releases all resources if its build fails at startup", () => {
     let open = 0
     const resource = Layer.effectDiscard(
       Effect.acquireRelease(

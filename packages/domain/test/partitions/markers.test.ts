@@ -1,7 +1,7 @@
 /**
- * The first start writes a marker into each store: its set of partitions, their count, and its index. A process refuses
- * a store with the wrong marker, at its start or later. A store that is down fails immediately, and a silent one never
- * responds. In simulated time.
+ * A start is the build of the `layer` of a `Partitions.Service`. The first start writes a marker into each store: its
+ * set of partitions, their count, and its index. A process refuses a store with the wrong marker, at its start or
+ * later. A store that is down fails immediately, and a silent one never responds. In simulated time.
  */
 import { assert, describe, it } from "vitest"
 import { Clock, Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
@@ -21,7 +21,7 @@ const startOn = (servers: Servers, names: string) =>
   Effect.provide(Effect.void, servers.partitions(names.length, (index) => names[index]!).layer)
 
 describe("a start", () => {
-  test("refuses later partitions in another order, and one that is being restored", function* (servers) {
+  test("refuses swapped stores even if partition 0 is right, and a store that is being restored", function* (servers) {
     yield* startOn(servers, "012")
     assert.include(yield* messageOf(startOn(servers, "021")), "Check the order")
     yield* servers.cells("1", (tx) => tx.set(restoreMarker, fromCounter(1)))
@@ -30,13 +30,13 @@ describe("a start", () => {
     assert.include(yield* messageOf(open), "being restored")
   })
 
-  test("marks nothing if a later store has data", function* (servers) {
+  test("writes no marker if the store of a later partition has data", function* (servers) {
     yield* servers.in("x", visits.add(1))
     assert.include(yield* messageOf(startOn(servers, "01x")), "has data")
     yield* startOn(servers, "01")
   })
 
-  test("checks the others while a partition is down, and needs one that answers", function* (servers) {
+  test("validates the other stores while one partition is down, and fails if all are down", function* (servers) {
     yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "abc"))
     servers.down.add("0")
     assert.include(yield* messageOf(startOn(servers, "01c")), "a different set")
@@ -45,7 +45,7 @@ describe("a start", () => {
     assert.include(yield* messageOf(startOn(servers, "012")), "is down")
   })
 
-  test("fails for a wrong store, although it tolerates one that is down", function* (servers) {
+  test("fails for a store whose marker has another partition count", function* (servers) {
     yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "ab"))
     assert.include(yield* messageOf(startOn(servers, "0b2")), "is one of 2 partitions")
   })
@@ -74,7 +74,7 @@ describe("a start", () => {
     yield* Fiber.join(start)
   })
 
-  test("waits as long as slow partitions keep answering, and so refuses a wrong one", function* (servers) {
+  test("keeps waiting while slow partitions respond in turn, and so refuses a slow store of another set", function* (servers) {
     yield* Effect.andThen(startOn(servers, "01234"), startOn(servers, "abcde"))
     const backend = (index: number) =>
       Layer.unwrap(Effect.as(Effect.sleep([0, 0, 0, 1500, 2300][index]!), servers.layer("0123e"[index]!)))
@@ -105,7 +105,7 @@ describe.each(["all were up", "another was down", "it was down"])("a partition, 
     return { store: Effect.provideContext(Layer.build(Shards.at(1)), process), swap }
   })
 
-  test("fails the calls of a running process once its store belongs to another set", function* (servers) {
+  test("fails a running process's calls once its marker names another set", function* (servers) {
     const { store, swap } = yield* open(servers)
     const add = Effect.provideContext(visits.add(1), yield* store)
     yield* Effect.andThen(add, swap)
@@ -117,7 +117,7 @@ describe.each(["all were up", "another was down", "it was down"])("a partition, 
 describe("a partition that was down at the start", () => {
   class Request extends Context.Service<Request, string>()("Request") {}
 
-  test("is refused if a store of another set answers", function* (servers) {
+  test("is refused if the store that comes up belongs to another set", function* (servers) {
     yield* Effect.andThen(startOn(servers, "01"), startOn(servers, "ab"))
     servers.down.add("b")
     const Shards = servers.partitions(2, (index) => "0b"[index]!)
@@ -170,7 +170,7 @@ describe("a partition that was down at the start", () => {
     assert.deepStrictEqual([yield* Fiber.join(merged), ran], [[0, 0], [1]])
   })
 
-  test("is awaited by `listen` of a merged stream, which then has its changes", function* (servers) {
+  test("is awaited by `listen` on a merged stream, which then emits the partition's changes", function* (servers) {
     yield* startOn(servers, "01")
     servers.down.add("1")
     const Shards = servers.partitions(2)
@@ -185,7 +185,7 @@ describe("a partition that was down at the start", () => {
   })
 })
 
-test("all Layers close at the same time, and then all stores", function* (servers) {
+test("at shutdown, the Layers of all partitions close concurrently, and then all stores do", function* (servers) {
   const slow = () => Layer.effectDiscard(Effect.addFinalizer(() => Effect.sleep("1 minute")))
   const backend = (index: number) => Layer.provide(servers.layer(`${index}`), slow())
   class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend, layer: slow }) {}

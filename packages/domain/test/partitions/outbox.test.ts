@@ -47,7 +47,7 @@ it("migrate rewrites a job in an outbox, so that the next release needs no migra
     })
   ))
 
-it("a job that can't be read fails check and migrate, holds up no other, and can be removed", () =>
+it("an undecodable job in an outbox fails check and migrate, blocks no other job, and can be removed", () =>
   simulate(
     Effect.gen(function* () {
       const { inSource, leave, outbox, work } = setUp()

@@ -1,5 +1,6 @@
 /**
- * `Partitions`: how keys map to partitions, which stores a start refuses, and what a transaction and a read may span.
+ * `Partitions`: how keys map to partitions, which stores a process refuses at its start, and what a transaction and a
+ * read may span.
  */
 import { assert, it } from "vitest"
 import { Cause, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
@@ -31,7 +32,7 @@ it("the hash is MurmurHash3, and the partitions of keys never change", () => {
   for (const key of [undefined, 0.5, {}]) assert.throws(() => Partitions.indexOf(key as never, 16), /must be a string/)
 })
 
-it("a process with another count, another order or a wrong store is refused, and marks nothing", () =>
+it("a process with the wrong partition count, order or store fails to start, and writes no partition marker", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()
@@ -112,7 +113,7 @@ it("a process starts while a partition is down, and uses it when it is back", ()
     })
   ))
 
-it("a start does not wait for a silent partition, which it opens once, and checks at its first use", () =>
+it("startup does not wait for an unresponsive partition, which is opened once and validated at its first use", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()
@@ -133,7 +134,7 @@ it("a start does not wait for a silent partition, which it opens once, and check
     })
   ))
 
-it("a start waits for silent partitions if it is the first, or if only half have answered", () =>
+it("startup waits for unresponsive partitions if the set is new, or if only half have responded", () =>
   simulate(
     Effect.gen(function* () {
       const servers = new Servers()
@@ -148,7 +149,7 @@ it("a start waits for silent partitions if it is the first, or if only half have
     })
   ))
 
-it("a transaction stays in one partition, and reads cover all", () => {
+it("a transaction that uses two partitions fails with StoreMismatch, while `all` and `merge` read them all", () => {
   const Shards = new Servers().partitions(4)
   const keys = keysOf(4)
   const set = (key: number) => Effect.provide(balances.set(key, 1), Shards.get(key))

@@ -49,7 +49,10 @@ const callsOf = (map: DMap.DMap<number, number>, set: DSet.DSet<number>, key: nu
 
 const refusalOf = (call: Call) => Effect.map(Effect.flip(call), String)
 
-/** Runs a test in partition 0 of two. `unchecked` uses the same store as the command line does. */
+/**
+ * Runs a test in partition 0 of two. `unchecked` opens the same store directly, as the command line does, so keys are
+ * not checked.
+ */
 const inPartition = (
   test: (unchecked: <A, E>(self: Effect.Effect<A, E, Store>) => Effect.Effect<A, E | StoreError>) => Call,
   isInMemory = false
@@ -75,7 +78,7 @@ for (const isInMemory of [false, true])
       isInMemory
     ))
 
-it("a map or set must say where its entries live, but not in a single store", async () => {
+it("a map or set needs partitionBy in a partition, but not in a single store", async () => {
   const callsWith = (partitionBy?: "local") =>
     callsOf(
       DMap.make("map", { key: Int, value: Int, partitionBy }),
@@ -167,7 +170,7 @@ it("an import refuses the keys of another partition, also in a dry run", () =>
     })
   ))
 
-it("a unique index is refused, unless it says that it holds within a partition", () =>
+it("a unique index is refused in a partition, unless it is declared as perPartition", () =>
   inPartition(() =>
     Effect.gen(function* () {
       const options = { key: Int, value: Schema.Struct({ email: Schema.String }), partitionBy: "local" } as const
@@ -308,7 +311,7 @@ it("check and migrate succeed in all partitions for a collection that has data o
   return simulate(Effect.provide(test, Shards.layer))
 })
 
-it("a check names a collection that has data outside its home, until that is emptied or dropped", () =>
+it("Migrations.check reports a collection that has data outside its home, until it is emptied or dropped", () =>
   inPartition(() =>
     Effect.gen(function* () {
       const [local, all] = [keylessOf("local"), Object.values(keylessOf(() => foreign))]
@@ -336,7 +339,7 @@ it("layerCheck fails for a collection that has no home", () =>
     })
   ))
 
-it("Tx.explain checks keys as the partition does, and can send", () => {
+it("Tx.explain refuses a key of another partition, and allows `send` without delivering the job", () => {
   const Shards = new Servers().partitions(2)
   const jobs = DJobs.make("jobs", { value: Int })
   const test = Effect.gen(function* () {

@@ -42,7 +42,7 @@ const test = (name: string, body: (servers: Servers) => Effect.fn.Return<void, u
   it(name, () => simulate(Effect.gen(() => body(new Servers()))))
 
 test("a job arrives, at whichever step of a running relay it is sent", function* (servers) {
-  // The relay's reads are slow to return, so that a whole send fits into its last one.
+  // The relay's reads are slow to return, so that a whole `send` can happen during its last read.
   const view = servers.through((store) => ({
     read: (request) =>
       Effect.tap(store.read(request), () => Effect.sleep(request.ranges[0]?.start.startsWith(cells.jobs) ? 10 : 0))
@@ -55,7 +55,7 @@ test("a job arrives, at whichever step of a running relay it is sent", function*
   assert.deepStrictEqual(yield* servers.cells("0", (tx) => cells.oldest(tx)), [])
 })
 
-test("relays of other sources, targets and queues run concurrently", function* (servers) {
+test("concurrent sends with different sources, targets and queues all arrive", function* (servers) {
   const { at, Shards } = yield* start(servers)
   const others = DJobs.make("others", { value: Schema.String })
   const ways = [
@@ -72,7 +72,7 @@ test("relays of other sources, targets and queues run concurrently", function* (
   for (const name of "02") assert.deepStrictEqual(yield* servers.cells(name, (tx) => cells.oldest(tx)), [])
 })
 
-test("the jobs of two new processes in one millisecond both arrive", function* (servers) {
+test("jobs that two new processes send in the same millisecond both arrive", function* (servers) {
   yield* (yield* start(servers)).send("first")
   const both = yield* Effect.replicateEffect(start(servers), 2)
   yield* Effect.forEach(both, ({ send }) => send(""), { concurrency: 2 })
@@ -104,7 +104,7 @@ describe("a relay that stalls before it delivers its batch", () => {
   const older = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int }) })
   const newer = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) }) })
 
-  /** Sends a job, whose relay stalls before the commit in the target. Returns an effect that resumes it. */
+  /** Sends a job, whose relay stalls before the commit in the target. `proceed` resumes the relay. */
   const sendLate = Effect.fnUntraced(function* <A>(servers: Servers, queue: DJobs.DJobs<A>, value: A) {
     const { proceed, hasStalled, view } = servers.holding(isArrival)
     const { at, Shards } = yield* start(view)
@@ -118,7 +118,7 @@ describe("a relay that stalls before it delivers its batch", () => {
     assert.strictEqual(yield* waitingIn(servers), 2)
   })
 
-  test("delivers no job twice, although a third source has sent since", function* (servers) {
+  test("delivers no job twice, although a third partition has sent to the same target meanwhile", function* (servers) {
     const { at, send, Shards } = yield* start(servers)
     const fromThird = Effect.delay(at(2, Shards.send(jobs, { index: 1 }, "third")), 100)
     const { proceed, hasStalled, view } = servers.holding(

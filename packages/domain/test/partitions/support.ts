@@ -17,7 +17,9 @@ export class Servers {
   /** The stores that fail immediately, and those that never respond. */
   readonly down = new Set<string>()
   readonly silent = new Set<string>()
-  /** The stores that don't say that they are in memory, so that a copy can close them. Add one before its first use. */
+  /**
+   * The stores that pretend to be durable, so that `copyFrom` can close them. Add a name before its store's first use.
+   */
   readonly lasting = new Set<string>()
   /** The commits that all stores have accepted. */
   commits = 0

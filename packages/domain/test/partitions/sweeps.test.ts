@@ -41,8 +41,8 @@ const workers: Record<string, Effect.Effect<unknown, unknown, Store>> = {
   worker: jobs.worker(idle),
   batchWorker: jobs.batchWorker((batch) => Effect.succeed(batch.map(() => Exit.void)), { size: 10 }),
   process: jobs.process(idle),
-  "a process that never waits": Effect.forever(Effect.andThen(jobs.add(0), jobs.process(idle))),
-  "a client's process": forClients.take(undefined),
+  "a busy loop of `process`": Effect.forever(Effect.andThen(jobs.add(0), jobs.process(idle))),
+  "a client's `process`": forClients.take(undefined),
   "a client's worker": forClients.schedule,
   "a client's parked worker": forClients.park(true)
 }
@@ -79,7 +79,7 @@ describe("a job that its sender has left undelivered arrives", () => {
       })
     ))
 
-  it("with the Schema of the newest worker, which starts right after an older one", () => {
+  it("although a worker with an older Schema ran first, since the sweep uses the newest worker's Schema", () => {
     const { leave, Shards, waitingIn } = setUp()
     const older = DJobs.make("jobs", { value: Schema.String })
     const test = Effect.gen(function* () {
@@ -94,7 +94,7 @@ describe("a job that its sender has left undelivered arrives", () => {
   })
 })
 
-it("each queue has a sweep of its own, in all partitions, which survives denied reads in a source", () => {
+it("each queue's sweep covers all partitions, and continues after a source partition has denied its reads", () => {
   const { servers, waitingIn } = setUp()
   let [isDenied, denials] = [false, 0]
   const view = servers.through((store, name) => ({
@@ -186,7 +186,7 @@ describe("a process that ends", () => {
       Effect.map(Clock.currentTimeMillis, (end) => end - begin)
     )
 
-  it("first relays what it has sent", () =>
+  it("first delivers the jobs that it has sent", () =>
     simulate(
       Effect.gen(function* () {
         const { send, Shards, waitingIn } = setUp()
@@ -196,7 +196,7 @@ describe("a process that ends", () => {
     ))
 
   for (const fault of ["down", "silent"] as const) {
-    it(`waits for a target that is ${fault} only for its grace period, and serves the others`, () =>
+    it(`waits for a target that is ${fault} only for its grace period, and delivers to other targets`, () =>
       simulate(
         Effect.gen(function* () {
           const { send, servers, Shards, waitingIn } = setUp()
@@ -214,7 +214,7 @@ describe("a process that ends", () => {
         })
       ))
 
-    it(`relays to a target that is ${fault} for a second`, () =>
+    it(`still delivers to a target that is ${fault} for a second`, () =>
       simulate(
         Effect.gen(function* () {
           const { send, servers, Shards, waitingIn } = setUp()
@@ -257,7 +257,7 @@ describe("a process that ends", () => {
       })
     ))
 
-  it("does not wait for a TestClock", () => {
+  it("does not hang under a TestClock while its relay sleeps before a retry", () => {
     const backend = () => MemoryBackend.layer()
     class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend }) {}
     const other = DJobs.make("jobs", { value: Schema.String })

@@ -44,7 +44,7 @@ const node = Effect.fnUntraced(
     }
     const count = Effect.delay(Effect.map(Shards.all(Effect.eventually(arrived.size)), sum), 1000)
     yield* Effect.repeat(count, { until: (n) => n >= transfers })
-    // Time for a second copy to arrive.
+    // Leaves time for a duplicate to arrive.
     yield* Effect.sleep("6 seconds")
   },
   Effect.scoped,

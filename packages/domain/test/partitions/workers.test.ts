@@ -15,7 +15,7 @@ describe.each([
   ["a queue", jobs],
   ["a queue with maxActive", DJobs.make("limited", { value: Schema.Int, maxActive: 100 })]
 ])("%s", (_, queue) => {
-  it("has one limit of concurrency for all partitions, which it serves round-robin, and takes no job that it can't start", () => {
+  it("is served round-robin by a worker with one concurrency limit for all partitions, which takes no job early", () => {
     const Shards = new Servers().partitions(8)
     const test = Effect.gen(function* () {
       for (let index = 0; index < 8; index++) yield* Effect.provide(queue.addMany(many(15, index)), Shards.at(index))
@@ -40,7 +40,7 @@ describe.each([
   })
 })
 
-it("a process without a free permit leaves a job to another process immediately", () =>
+it("a worker at its concurrency limit leaves a new job to another process immediately", () =>
   simulate(
     Effect.gen(function* () {
       const Shards = new Servers().partitions(4)

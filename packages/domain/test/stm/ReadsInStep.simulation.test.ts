@@ -46,7 +46,7 @@ const simulate = (test: (sim: Sim) => Effect.Effect<void, unknown, Scope.Scope>)
 }
 
 it(
-  "four writers share each read and each commit",
+  "four staggered writers come to share their read and commit round trips",
   simulate(
     Effect.fnUntraced(function* (sim) {
       const { counts, seen } = yield* withFourWriters(sim, () => 1)
@@ -58,7 +58,7 @@ it(
 )
 
 it(
-  "a reader does not wait for the sync of the writers",
+  "a read-only transaction does not wait for the writers' slow commit",
   simulate(
     Effect.fnUntraced(function* (sim) {
       const { run, timedRead } = yield* withFourWriters(sim, () => 5)
@@ -118,7 +118,7 @@ const makeWriter = () => {
 }
 
 it(
-  "interrupted reads don't make a later lone read wait",
+  "after interrupted reads, a later writer that runs alone does not wait",
   simulate(
     Effect.fnUntraced(function* (sim) {
       const [{ run }, write] = [yield* farStore()({ hasCache: true }), makeWriter()]

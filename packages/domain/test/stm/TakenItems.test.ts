@@ -167,7 +167,7 @@ it("an entry whose key was set again is skipped, and the other items are requeue
     expect(yield* Effect.all([map.entries(), map.size, queue.values()])).toEqual([[[1, 9]], 1, [1, 2]])
   }))
 
-it.each([1, 2, 3, 4])("a queue that a requeue has overfilled accepts no offer until it has room: %i", (capacity) =>
+it.each([1, 2, 3, 4])("a queue that a requeue has overfilled accepts no offer until it has room (capacity %i)", (capacity) =>
   play(function* (interrupt) {
     const bounded = DQueue.make("bounded", { value: Schema.Int, capacity })
     yield* bounded.offerAll(Array.range(1, capacity))

@@ -1,6 +1,6 @@
 /**
- * Which aborts of an attempt count as conflicts for the retry Schedule, which only restart it, and which hooks of a
- * participant run. In simulated time.
+ * An aborted attempt is either a conflict, which consults the retry Schedule, or a restart, which does not. Tests which
+ * aborts are which, and which hooks of a participant run. In simulated time.
  */
 import { Effect, Fiber, Option, Schedule, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
@@ -23,7 +23,10 @@ const never = { retry: Schedule.recurs(0) }
 const simulate = <A>(program: () => Generator<Effect.Effect<any, unknown, Scope.Scope>, A>) =>
   new Sim({}).run(Effect.scoped(Effect.gen(program)))
 
-/** Opens two processes. The first has the account in its cache. `note` adds why an attempt has begun to `reasons`. */
+/**
+ * Opens two processes. The first has the account in its cache. `note` appends the reason for the current attempt to
+ * `reasons`.
+ */
 const twoProcesses = Effect.gen(function* () {
   const server = MemoryBackend.make()
   const open = farStore(server)
@@ -38,7 +41,7 @@ const twoProcesses = Effect.gen(function* () {
 it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
   ["a write", deposit],
   ["a read", accounts.get("ada")]
-])("an outdated cache costs %s an attempt, but no conflict", (_, body) =>
+])("a stale cache restarts %s, and does not count as a conflict", (_, body) =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     yield* other.run(deposit)
@@ -58,7 +61,7 @@ it("an outdated cache is not a conflict while the process commits other keys", (
     expect(own.stats).toMatchObject({ localConflicts: 0, foreignConflicts: 0 })
   }))
 
-it("an outdated view is not a conflict", () =>
+it("a stale View restarts the attempt, and does not count as a conflict", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     const view = yield* own.run(View.make(accounts.get("ada")))
@@ -82,7 +85,7 @@ it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
   })
 )
 
-it("a new epoch and a new index are not conflicts", () =>
+it("a new epoch, or an index that another process has added, uses up no retry", () =>
   simulate(function* () {
     const { other, own, server } = yield* twoProcesses
     yield* server.raiseEpoch!(server.sync!.version)
@@ -112,7 +115,7 @@ it("building an index is not a conflict for the other fibers of the transaction 
     expect(found).toHaveLength(1)
   }))
 
-it("only the first conflict counts as a stale read, and the Schedule counts the others from 1", () =>
+it("only the first abort on cached data counts as a stale read, and later aborts count as conflicts from 1", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     const body = Effect.all([note, deposit, Tx.outside(other.run(deposit))])
@@ -129,7 +132,7 @@ it("a conflict with the same process counts immediately, although the read came 
     expect(reasons).toEqual(["first"])
   }))
 
-it("restarts end at maxRestarts with a typed error, and earn no priority", () =>
+it("a transaction that keeps restarting gets no priority, and fails with Contended at maxRestarts", () =>
   simulate(function* () {
     const { note, own, reasons } = yield* twoProcesses
     const restart = Operation.make(Store, "restart", (tx) => {

@@ -39,7 +39,7 @@ const opener = () => {
 
 const numbers = (length: number) => Array.from({ length }, (_, i) => i)
 
-it("sets read nothing, alone, together and in nested transactions", () =>
+it("`set` and `setMany` read no key from the store, also in nested transactions", () =>
   simulate(
     Effect.fnUntraced(function* (open) {
       const { keysRead, run } = yield* open

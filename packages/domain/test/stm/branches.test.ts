@@ -40,7 +40,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a branch that read what a sibling has changed since runs again, alone", () =>
+    it("a branch whose reads a sibling has changed runs again, without a retry of the whole transaction", () =>
       run(
         Effect.gen(function* () {
           let runs = 0
@@ -99,7 +99,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a branch takes an item that its parent appended meanwhile before its own item", () =>
+    it("a branch that takes the first item gets its parent's concurrent append before its own append", () =>
       run(
         Effect.gen(function* () {
           const append = (item: string) => raw.run((tx) => tx.append("q", tx.nextIndex(), "", text(item)))
@@ -114,7 +114,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a race continues with the side that need not wait", () =>
+    it("Effect.race of two takes is won by the side that does not block", () =>
       run(
         Effect.gen(function* () {
           const take = (key: string) =>
@@ -128,7 +128,7 @@ for (const setup of setups) {
           expect(yield* raw.keys("a", "c")).toEqual([])
           yield* raw.set("b", 1)
           expect(yield* Tx.transact(Effect.race(Tx.transact(take("a")), Tx.transact(take("b"))))).toBe("b")
-          // Where both have to wait, either wakes.
+          // If both sides block, a write for either side wakes the transaction.
           const fiber = yield* Effect.forkChild(Tx.transact(Effect.race(take("a"), take("b"))), {
             startImmediately: true
           })
@@ -178,12 +178,12 @@ for (const setup of setups) {
         })
       ))
 
-    it("no loser of a race merges, although the interruption of one ends the read that another waits for", () =>
+    it("only the winner of a race keeps its writes, even if interrupting one loser unblocks another", () =>
       run(
         Effect.gen(function* () {
           const contestant = (name: string, first: Effect.Effect<unknown, unknown, Store>) =>
             Tx.transact(Effect.as(Effect.andThen(first, raw.set(`won/${name}`, 1)), name))
-          // After the write of "b", the second needs no store any more.
+          // Once "writer" has set "b", "waiter" no longer needs to read from the store.
           const race = Effect.raceAll([
             contestant("sender", raw.get("a")),
             contestant("waiter", raw.get("b")),
@@ -194,7 +194,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("a key that a branch has set without a read is counted, although others have cleared and filled its map", () =>
+    it("a map's size counts a branch's blind write, although other branches clear and refill the map", () =>
       run(
         Effect.gen(function* () {
           const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })

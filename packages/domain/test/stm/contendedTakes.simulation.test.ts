@@ -1,6 +1,7 @@
 /**
- * Consumers in several processes take from one queue. Under contention they switch to two-phase takes, and each item
- * must still arrive once. The store is 1 ms away, in simulated time.
+ * Consumers in several processes take from one queue. Under contention they switch to two-phase takes, in which the
+ * store picks the items without a read, and each item must still arrive once. The store is 1 ms away, in simulated
+ * time.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -40,7 +41,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     const stores = yield* Effect.forEach(got, (_, i) => open(i < (options.dying ?? 0)))
     const inLast = Effect.provideService(Store, stores.at(-1)!)
     yield* inLast(options.fill ?? queue.offerAll(items))
-    // A process opens its session once. That is no cost of an item.
+    // A process opens its session once. This must not count towards the cost per item.
     for (const store of stores) yield* Effect.provideService(Sessions.current(Store), Store, store)
     const before = { calls: counts.calls, millis: sim.elapsedMillis }
     for (const [i, store] of stores.entries()) {
@@ -75,7 +76,7 @@ it.each([
   ["take", take, 5],
   ["process", process, 8]
 ])(
-  "%s: one consumer needs no two-phase take, and 16 hardly conflict and take in order",
+  "%s: a single consumer uses no two-phase take, and 16 consumers rarely conflict and get items in order",
   async (_, consume, maxCalls) => {
     const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
     expect(one.twoPhaseTakes).toBe(0)
@@ -120,7 +121,7 @@ it.each([
   expect((await drain(4, consume, { fill })).twoPhaseTakes).toBeGreaterThan(100)
   const ends = takes.filter(({ item }) => delayed.includes(item)).map(({ ended }) => ended)
   expect(Math.min(...ends)).toBeGreaterThanOrEqual(dueMillis)
-  // A take that began after they were due got another item only when all of them were gone.
+  // A take that began after the delayed items were due gets another item only once all delayed items are gone.
   const later = takes.filter(({ item, began }) => began > dueMillis + 5 && !delayed.includes(item))
   expect(later.length).toBeGreaterThan(50)
   expect(Math.min(...later.map(({ ended }) => ended))).toBeGreaterThanOrEqual(Math.max(...ends))

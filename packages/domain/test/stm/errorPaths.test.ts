@@ -55,7 +55,7 @@ for (const [what, reply] of [
   })
 }
 
-test("a transaction does not use the copy of a view that is older than its other reads", function* () {
+test("a transaction does not use a View's cached value if it is older than the transaction's other reads", function* () {
   const server = MemoryBackend.make()
   const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
   const writer = yield* openProcess(server)
@@ -109,7 +109,7 @@ test("a long transaction sees one state, although it loses the version that it h
   assert.deepStrictEqual(Array.dedupe(seen), [2])
 })
 
-test("a transaction with priority that hangs loses it, and interrupted waiters never get it", function* () {
+test("a hanging transaction loses its priority, and interrupted transactions that waited for priority never get it", function* () {
   const { maxPriorityMillis } = (yield* Store).engine.options
   const hang = Effect.forkChild(Store.runLocked(Effect.never), { startImmediately: true })
   const waiting = (yield* Effect.replicateEffect(hang, 5)).slice(1)

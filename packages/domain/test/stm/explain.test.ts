@@ -30,7 +30,7 @@ const transfer = Tx.fn("transfer")(function* (cents: number) {
 
 const inMemory = Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), MemoryBackend.layer())
 
-it.effect("names reads, writes, round trips and conflicts, and commits nothing", () =>
+it.effect("Tx.explain lists reads, writes, round trips and conflicts, and commits nothing", () =>
   Effect.gen(function* () {
     yield* fill
     const version = Effect.flatMap(Backend, ({ read }) => read({ keys: [], ranges: [] }))
@@ -92,7 +92,7 @@ it.effect("counts the round trips that a remote store gets from a real run", () 
   }).pipe(Effect.provide(inMemory))
 )
 
-it.effect("a conflict during the run hides no round trip", () =>
+it.effect("Tx.explain lists all round trips even if a conflict makes the body run again", () =>
   Effect.gen(function* () {
     const store = yield* Effect.tap(Store, () => fill)
     const other = Effect.provideService(
@@ -131,7 +131,7 @@ it.effect("a conflict during the run hides no round trip", () =>
   }).pipe(Effect.provide(inMemory))
 )
 
-it.effect("a body that would wait returns immediately, and one that fails gives its error", () =>
+it.effect("Tx.explain returns immediately for a body that would block, and fails with the body's error", () =>
   Effect.gen(function* () {
     yield* fill
     const waiting = yield* Tx.explain(Effect.flatMap(visits.addAndGet(1), (count) => Tx.check(count > 5)))
@@ -171,7 +171,7 @@ it.effect.each(["fixed-window", "token-bucket"] as const)(
     )
 )
 
-it.effect("refuses what would commit on its own", () =>
+it.effect("Tx.explain refuses operations that commit on their own, such as a restore", () =>
   Effect.gen(function* () {
     const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
     yield* fill

@@ -63,7 +63,7 @@ describe("an outage in which a process uses more commit ids than the store retai
     expect(yield* run(Effect.timeout(items.take, "1 minute"))).toBe(7)
   })
 
-  test("leaves the outcome of its first commit known", function* () {
+  test("still lets Store.outcome resolve the commit whose reply was lost when the outage began", function* () {
     const { outage, run } = yield* setUp
     const { reason } = yield* Effect.flip(run(visits.add(10)))
     if (reason._tag !== "CommitUnknown") throw reason

@@ -1,4 +1,7 @@
-/** An operation runs again after each fetch, and must then generate the same keys. */
+/**
+ * An operation runs again after each fetch, and must then generate the same keys, or it would fetch forever. `tx.draw`
+ * keeps a generated value across these reruns.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
@@ -9,7 +12,7 @@ import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import * as FarStore from "../support/FarStore.ts"
 
-/** The time limit allows 50 round trips. */
+/** Runs `work` on a remote store, with a time limit of 50 round trips. */
 const farAway = <A>(work: Effect.Effect<A, unknown, Store>) =>
   FarStore.openProcess(FarStore.remote(MemoryBackend.make())).pipe(
     Effect.flatMap(({ run }) => run(Effect.timeout(work, 100))),
@@ -23,7 +26,7 @@ const waiting = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: late
 describe.each([
   ["a plain Schema", DJobs.make("jobs", { value: Schema.String })],
   ["a codec that waits", DJobs.make("jobs", { value: waiting })]
-])("addMany with %s ends, although it reads under ids that it has generated", (_, jobs) => {
+])("addMany with %s terminates, although it reads keys made from ids that it has generated", (_, jobs) => {
   it("in a group", async () => {
     const reindex = { id: "reindex", group: "ada" }
     const batch = jobs.addMany([
@@ -58,7 +61,7 @@ it("concurrent operations of one transaction each keep their own values of tx.dr
   expect(drawn.flat().toSorted()).toEqual([0, 1, 2, 3])
 })
 
-it("a fetch uses up no append index", async () => {
+it("tx.nextIndex returns the same index when an operation runs again after a fetch", async () => {
   const indexBeforeFetch = Operation.make(Store, "index", (tx) => {
     const index = tx.nextIndex()
     tx.get("a")

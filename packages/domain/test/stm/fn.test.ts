@@ -1,4 +1,4 @@
-/** `Tx.fn` takes what `Effect.fn` takes, and failures name the user's functions. */
+/** `Tx.fn` accepts the same arguments as `Effect.fn`, and the stack trace of a failure names the user's functions. */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -79,7 +79,7 @@ describe("the forms of Tx.fn", () => {
     await expect(run(untyped("f")(async () => {})())).rejects.toThrow("returned a promise")
   })
 
-  it("Tx.transact refuses options, but not the data that Effect.fn passes on", async () => {
+  it("Tx.transact rejects options, but accepts similar call arguments as a pipe step of Effect.fn", async () => {
     for (const options of [{ retry: Schedule.recurs(1) }, { store: Store }]) {
       expect(() => Reflect.apply(Tx.transact, undefined, [Effect.void, options])).toThrow("Use Tx.transactWith")
       expect(await run(Tx.transactWith(seats.has(1), options))).toBe(false)

@@ -67,12 +67,12 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     )
   })
 
-  it("a body that outlasts a turn stops the others for twice its length at most", async () => {
+  it("a body that outlasts a turn blocks other requests for at most twice its duration", async () => {
     const bodyMillis = 800
     const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
     const work = (id: number) => Tx.transact(id === 40 ? slow : add(0))
     const requests = await requestsOf({ work, perSecond: 60, millis: 7_000 })
-    // The time in which some other request has been open for long.
+    // Sums the time during which any other request that took over 100 ms was pending.
     const stopped = requests.filter(({ id, millis }) => id !== 40 && millis > 100)
     const end = (before: ReadonlyArray<(typeof stopped)[number]>) => Math.max(0, ...before.map((r) => r.at + r.millis))
     const added = stopped.map(({ at, millis }, i) => Math.max(at + millis - Math.max(at, end(stopped.slice(0, i))), 0))
@@ -81,7 +81,7 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     expect(total).toBeLessThan(2 * bodyMillis + 100)
   })
 
-  it("a burst of buyers of the first free seat shares the fetches of a turn", async () => {
+  it("a burst of buyers of the first free seat stays fast, because a turn's members share fetches", async () => {
     const work = Tx.fn("buy")(function* () {
       const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
       yield* seats.set(seat!, { isFree: false })
@@ -96,7 +96,7 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     expect(longestOf(await lastRequestsOf({ work, perSecond: 100, millis: 2_000, burst: 300 }))).toBeLessThan(250)
   })
 
-  it("external transactions that use a key at the end of a slow body overlap", async () => {
+  it("SQL-style transactions that use a hot key only at the end of a slow body are not serialized", async () => {
     const external = { contextOfBranch: identity, contextAfterCommit: identity, isAfterCommit: () => false }
     const attempt = Effect.fnUntraced(function* (commit: ExternalCommit) {
       yield* Effect.delay(add(0), 100)

@@ -10,7 +10,7 @@ import * as Tx from "../../src/stm/Tx.ts"
 import { atEveryMoment } from "../support/internal/Interruptions.ts"
 
 describe("a transaction that is interrupted at any of its operations", () => {
-  it("a finalizer does not write to its attempt", async () => {
+  it("does not roll back the writes of its caller's finalizer", async () => {
     const done = DCounter.make("done")
     const ended = DCounter.make("ended")
     let victims = 0

@@ -1,6 +1,7 @@
 /**
  * Interrupts a transaction at every point where it or the store is suspended, one point per run. Afterwards all of its
- * writes are there or none, and the caller knows which.
+ * writes are there or none, and the caller knows which. A verdict names the point and the result: "whole" (committed),
+ * "none", or also "unknown" (`CommitUnknown`). "told" means that `Tx.onCommit` ran.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -36,7 +37,7 @@ class Points {
     })
 }
 
-/** A store each of whose answers is suspended before and after it is worked out. */
+/** A store with a suspension point before and after each read and commit. */
 const suspended = (inner: Backend["Service"], points: () => Points, hang: () => boolean): Backend["Service"] => ({
   capabilities: inner.capabilities,
   read: (request) =>
@@ -149,7 +150,7 @@ const courses = [
     verdicts: ["body begun: none", "between: none", "told: whole", "queued: whole"]
   },
   {
-    name: "answering later",
+    name: "on an asynchronous backend",
     sync: false,
     hangs: false,
     verdicts: [

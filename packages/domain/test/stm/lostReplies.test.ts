@@ -47,7 +47,9 @@ it("a transaction that got no reply to its request for priority has written noth
     )
   ))
 
-/** A store that answers no commit before `answer`. `sent` is done when it has made the first one. */
+/**
+ * A store that replies to no commit until `answer` is completed. `sent` completes once it has applied the first commit.
+ */
 const respondingLate = Effect.gen(function* () {
   const inner = later(MemoryBackend.make())
   const answer = yield* Deferred.make<void>()
@@ -60,7 +62,7 @@ const respondingLate = Effect.gen(function* () {
   return { answer, inner, sent, slow }
 })
 
-it("the outcome of a commit that was answered too late is known as long as its caller may ask", () =>
+it("Store.outcome still resolves a commit whose reply came after the grace period, despite later commits", () =>
   new Sim().run(
     Effect.gen(function* () {
       const { answer, sent, slow } = yield* respondingLate
@@ -73,7 +75,7 @@ it("the outcome of a commit that was answered too late is known as long as its c
         const error = Exit.isFailure(exit) ? exit.cause.reasons.find(Cause.isFailReason)?.error : undefined
         if (error?.reason._tag !== "CommitUnknown") return expect.fail(String(exit))
         for (let i = 0; i < 6; i++) {
-          // The store may evict an outcome once a later one says that its outcome is known.
+          // The store may evict an outcome once a later commit reports that the client has resolved it.
           yield* raw.set("b", i)
           expect((yield* Store.outcome(error.reason))._tag).toBe("Committed")
         }
@@ -83,7 +85,7 @@ it("the outcome of a commit that was answered too late is known as long as its c
     })
   ))
 
-it("a commit that is sent again, alone, keeps its id, because its interrupted caller may ask for the outcome", () =>
+it("a commit that is resent after its batch was refused keeps its id, so its interrupted caller can get the outcome", () =>
   new Sim().run(
     Effect.gen(function* () {
       const inner = later(MemoryBackend.make())

@@ -11,7 +11,7 @@ import * as Tx from "../../src/stm/Tx.ts"
 import { later, raw, text } from "./support.ts"
 
 describe("many operations in one transaction", () => {
-  it("see their own writes in a part of a range that was empty before", async () => {
+  it("see their own writes in a part of a range that an earlier read found empty", async () => {
     const program = Effect.gen(function* () {
       for (let i = 0; i < 12; i++) yield* raw.set(`m${100 + i}`, 1)
       const before = [yield* raw.keys("a", "z", 1), yield* raw.keys("a", "z", 1, true)]

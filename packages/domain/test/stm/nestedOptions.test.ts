@@ -94,7 +94,7 @@ describe.each(storeKinds)("options %s", (storeKind) => {
       expect(yield* Tx.transact(Effect.all([next, orders.take]))).toEqual([Option.some("jam"), "bun"])
     }))
 
-  it("`escalate: false` holds for the whole transaction", () =>
+  it("a nested `escalate: false` keeps the whole transaction from blocking other processes", () =>
     runOn(storeKind, function* (elsewhere) {
       const stopsOthers = Effect.withFiber((fiber) => {
         const { priority, turn } = contenderIn(attemptOf(fiber)!.transaction) ?? {}

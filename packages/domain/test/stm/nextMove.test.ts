@@ -1,6 +1,9 @@
 /**
  * The pure rules of contention, as tables of cases: the strategy that `nextMove` picks for the next attempt, the
- * backoff, how waiters are grouped into turns, and how long a key stays hot.
+ * backoff, how waiters are grouped into turns, and how long a key stays hot. A row of the first table has a label, the
+ * current strategy, the `Facts` that differ from the defaults, and the expected move (see `contention/nextMove.ts`). In
+ * the table for `groupsOf`, a letter is a key and a word is a waiter. A row has the waiters, the busy keys, the number
+ * of available turns, and the expected groups.
  */
 import { expect, it } from "vitest"
 import { rangeOf } from "../../src/core/commits/Reads.ts"
@@ -65,13 +68,13 @@ it("the backoff doubles up to a limit, and begins later on a remote store", () =
 })
 
 it.for([
-  ["unrelated waiters get a turn each", "a b a", "", 9, "a b"],
-  ["a waiter links two groups", "a b c ab", "", 9, "c ab"],
+  ["waiters for different keys get separate turns", "a b a", "", 9, "a b"],
+  ["a waiter for two keys merges their groups into one turn", "a b c ab", "", 9, "c ab"],
   ["a busy key delays only its waiters", "a b", "a", 9, "b"],
   ["no waiter overtakes an older one", "ab b c", "a", 9, "c"],
   ["an older waiter does not wait for a later one", "b ab", "a", 9, "b"],
-  ["the last free turn takes all the rest", "a b c d", "", 2, "a bcd"],
-  ["no turn is free", "a", "", 0, ""]
+  ["the last available turn takes all remaining waiters", "a b c d", "", 2, "a bcd"],
+  ["no group is formed if no turn is available", "a", "", 0, ""]
 ] as const)("%s", ([, waiters, busy, max, groups]) => {
   const wanted = waiters.split(" ").map((ranges) => ranges.split(""))
   expect(
@@ -86,15 +89,15 @@ it("a turn has at most maxTurnKeys keys", () => {
   expect(groupsOf(wanted, [], 9).map(({ size }) => size)).toEqual([maxTurnKeys])
 })
 
-/** Each sign is a turn of 10 ms. Before one with "+", another process has changed the key. */
+/** Each character is a turn of 10 ms. "+" means that another process changed the key before that turn. */
 it.for([
-  ["a key stays hot for a moment", "", 0, 50, true],
+  ["a hot key stays hot for 50 ms without turns", "", 0, 50, true],
   ["a hot key cools without turns", "", 0, 200, false],
   ["a key stays hot while it has waiters", "", 1, 60_000, true],
   ["turns after foreign changes keep a key hot", "++++", 0, 500, true],
   ["occasional foreign changes keep a key hot", "+--+--+--+--", 0, 500, true],
   ["a series of turns without foreign changes cools a key", "++++------", 0, 10, false],
-  ["a key cools even after a long series of needed turns", "+".repeat(999), 0, 6_000, false]
+  ["a key eventually cools even after many turns with foreign changes", "+".repeat(999), 0, 6_000, false]
 ] as const)("%s", ([, turns, users, laterMillis, isStillHot]) => {
   const hotRanges = new HotRanges()
   const range = Object.assign(hotRanges.heat(rangeOf("a"), 0), { users })

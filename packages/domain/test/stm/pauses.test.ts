@@ -42,7 +42,9 @@ const withPause = <A, E, R>(self: Effect.Effect<A, E, R>, operations: number, on
     Effect.provideService(Scheduler.Scheduler, new PausingScheduler(onPause))
   )
 
-/** A transaction with priority ends while a commit that it held back is paused after this number of operations. */
+/**
+ * Ends a transaction with priority while the fiber of a commit that it blocks is preempted, after `operations` steps.
+ */
 const endPriority = (operations: number) =>
   Effect.gen(function* () {
     const gate = yield* Deferred.make<void>()
@@ -71,7 +73,7 @@ const withLimit = <A, E>(body: Effect.Effect<A, E, Store | Tx.Transaction>, limi
     )
   )
 
-/** The time limit of a transaction ends while it is paused. Its body has this number of operations. */
+/** Fires the timeout of a transaction while its fiber is preempted. Its body has `operations` steps. */
 const endTime = (operations: number) =>
   Effect.gen(function* () {
     const limit = yield* Deferred.make<void>()
@@ -96,7 +98,7 @@ for (const { layer, name } of setups) {
       it(title, () => Effect.runPromise(Effect.provide(body, layer())))
 
     test(
-      "a commit blocked by a priority continues when that ends",
+      "resumes a commit blocked by a priority when the priority ends, wherever the commit was preempted",
       Effect.forEach(range(2, 62), endPriority, { discard: true })
     )
 

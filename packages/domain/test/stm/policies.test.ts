@@ -1,4 +1,6 @@
-/** Retry policies, time limits, and stores that fail. */
+/**
+ * How a transaction ends under a retry policy, a timeout, a limit or a store that is down, and which error it reports.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
@@ -90,7 +92,7 @@ describe("retry policies", () => {
     expect(await Effect.runPromise(Effect.provide(program, Store.layer(Layer.succeed(Backend, inner))))).toBe(6)
   })
 
-  it("the store's background work ignores the policy of a Layer", async () => {
+  it("the store's background transactions ignore the policy that RetryPolicy.layer provides", async () => {
     const inner = MemoryBackend.make()
     const conflictsOnce = Effect.gen(function* () {
       const n = yield* raw.get("k")
@@ -110,7 +112,7 @@ describe("retry policies", () => {
     await expect(Effect.runPromise(Effect.provide(program, layer))).resolves.toBeUndefined()
   })
 
-  it("a timeout never ends a commit in flight, whose outcome counts", async () => {
+  it("a timeout that fires while the commit is in flight does not fail the transaction", async () => {
     const slow = later(MemoryBackend.make())
     // The timeout fires while the commit is in flight.
     const commit: typeof slow.commit = (requests) =>

@@ -1,6 +1,8 @@
 /**
  * A transaction with priority (such as `Store.runLocked`) does not block the work that it waits for: opening a
- * collection, building an index, or `Tx.outside`. That work inherits its priority. All times are simulated.
+ * collection, building an index, or `Tx.outside`. That work inherits its priority. An old release is a process that
+ * writes the map without knowing its index, so a reader of the index must first index these entries. All times are
+ * simulated.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -55,18 +57,18 @@ test("opening a collection bypasses the queued priority of another process", fun
   expect(yield* Effect.all([one(locked), other(locked)], { concurrency: 2 })).toEqual([3, 3])
 })
 
-test("runLocked records a new migration", function* (one, other) {
+test("runLocked can open a map whose new migration must first be stored", function* (one, other) {
   yield* other(oldPrices.set(1, { price: 1 }))
   expect(yield* one(Store.runLocked(prices.values()))).toEqual([{ price: 100 }])
 })
 
-test("runLocked opens a collection again between two attempts", function* (one, other) {
+test("runLocked reopens a map after another process has written it with an older Schema", function* (one, other) {
   yield* one(prices.size)
   yield* other(oldPrices.set(1, { price: 1 }))
   expect(yield* one(Store.runLocked(prices.values()))).toEqual([{ price: 100 }])
 })
 
-test("Tx.outside writes under the runLocked of its caller, but not under another one", function* (one) {
+test("a write in Tx.outside bypasses its own caller's runLocked, but waits for any other runLocked", function* (one) {
   const write = Tx.outside(visits.increment)
   yield* Effect.forkChild(one(Effect.delay(Tx.transact(write), 20)))
   expect(yield* one(Store.runLocked(Effect.andThen(write, Effect.delay(Tx.outside(visits.get), 100))))).toBe(1)
@@ -84,14 +86,14 @@ test("other writers continue while runLocked waits for an index build, and then 
   expect(atEnd).toBe(afterBuild)
 })
 
-test("runLocked catches up with an old release that keeps writing batches", function* (one, other) {
+test("runLocked can read an index while an old release keeps writing unindexed batches", function* (one, other) {
   yield* one(count)
   yield* other(writeOrders(600))
   yield* Effect.forkChild(other(keepDoing(writeOrders(600))))
   expect(yield* one(Store.runLocked(Effect.delay(count, 20)))).toBe(600)
 })
 
-test("a transaction that has earned priority catches up with a batch of an old release", function* (one, other) {
+test("a transaction with priority from conflicts can index a large batch of an old release", function* (one, other) {
   yield* one(count)
   let attempts = 0
   const body = Effect.gen(function* () {
@@ -115,7 +117,7 @@ for (const [what, read, write] of [
   ["a key", visits.get, visits.increment],
   ["a range", oldOrders.values(), writeOrders(1)]
 ] as const)
-  test(`a forked Tx.outside waits with a write of ${what} that runLocked has read`, function* (one) {
+  test(`a forked Tx.outside that writes ${what} which runLocked has read waits for it`, function* (one) {
     const fork = Effect.forkDetach(Tx.outside<unknown, unknown, Store>(write))
     const body = Effect.all({
       read,

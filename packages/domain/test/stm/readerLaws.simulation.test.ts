@@ -1,6 +1,7 @@
 /**
  * `ReaderSuite` checks that a long read-only transaction sees one consistent state. Here it runs in simulated time on
- * distant stores, and through a move, a restore, a gap in the change stream, and `maxSnapshotBytes`.
+ * distant stores, and through a move, a restore, a gap in the change stream, and `maxSnapshotBytes`. `throughFault` and
+ * `throughLoss` return the kinds of readers that have failed.
  */
 import { Effect, Latch, Layer, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -59,7 +60,7 @@ test("readers stay consistent through a move, and after it", function* () {
   yield* Effect.provideService(moveTwice, Move.Locations, layerOf)
 })
 
-// A restore waits for the host, so simulated time would run away.
+// Runs in real time: a restore waits for real promises, during which simulated time would race ahead.
 it.for([
   ["in memory", MemoryBackend.make],
   ["with a read cache", makeLocation]

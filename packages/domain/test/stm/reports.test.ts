@@ -51,7 +51,7 @@ const buy = Tx.fn("buy")(function* (item: string, between: Effect.Effect<unknown
   return yield* stock.set(item, Number(isThere))
 })
 
-/** Lets time pass until an effect has ended. */
+/** Advances the `TestClock` until an effect has ended. */
 const inTime = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.flatMap(Effect.forkChild(self), (fiber) =>
     Effect.andThen(
@@ -68,7 +68,7 @@ const reported = (server: Service, span: Cells.Span = "hour") =>
 const isReport = ({ writes: [first] }: CommitRequest) =>
   first?._tag === "Append" && first.prefix.startsWith(shared.reports)
 
-/** A store 1 ms away. `batches` has a word for each commit. */
+/** A store 1 ms away. `batches` lists the commits of each batch as "report" or "other". */
 const watched = (server: Service) => {
   const batches: Array<string> = []
   const commit: Service["commit"] = (requests) => {
@@ -115,7 +115,7 @@ describe("a report", () => {
     })
   )
 
-  it.effect("has a timeout as an error, and no call that was interrupted", () =>
+  it.effect("counts a timeout as an error, and does not count an interrupted call", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const { run } = yield* open(server)
@@ -145,7 +145,7 @@ describe("a report", () => {
     })
   )
 
-  it.effect("is not sent for a session and its lock", () =>
+  it.effect("is not sent by a process that only keeps a session and holds a lock", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       yield* (yield* open(server)).run(Lock.write("/archive").scoped)
@@ -217,7 +217,7 @@ describe("a report", () => {
 })
 
 describe("the history", () => {
-  it.effect("counts each report once, although processes roll up at the same time, and few are left", () =>
+  it.effect("counts each report once although processes roll up concurrently, and few reports stay unmerged", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const processes = yield* Effect.replicateEffect(open(remote(server)), 4)
@@ -268,7 +268,7 @@ describe("the history", () => {
     })
   )
 
-  it.effect("expires in a process that rarely reports, even if chance never picks it for a rollup", () =>
+  it.effect("drops expired reports even if its only process is never randomly chosen for a rollup", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const { run } = yield* open(server)
@@ -297,7 +297,7 @@ describe("the history", () => {
     }).pipe(Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 }))
   )
 
-  it.effect("of a week takes at most 20 MB for 100 names, and has each of them in each step", () =>
+  it.effect("of a week takes at most 20 MB for 100 names, and has each name in each time bucket", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const { engine, run } = yield* open(server)
@@ -332,7 +332,7 @@ describe("the history", () => {
     })
   )
 
-  it("keeps the totals and the names with errors, if a step has too many names", () => {
+  it("keeps the totals and the names with errors if a time bucket has too many names", () => {
     const plain = {
       kind: "transaction",
       calls: 2,
@@ -354,7 +354,7 @@ describe("the history", () => {
 describe("a store that closes", () => {
   const visit = Tx.transactWith(Effect.void, { label: "visit" })
 
-  it.effect("loses no report to a timer that is overdue", () =>
+  it.effect("loses no report if the report timer fires during the close", () =>
     Effect.gen(function* () {
       const [server, clock] = [MemoryBackend.make(), yield* Clock.Clock]
       let fire: (() => void) | undefined
@@ -383,7 +383,7 @@ describe("a store that closes", () => {
   it.effect("loses no report that waits for a commit or is in flight", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
-      // The report is due after 20 ms, and leaves alone 5 ms later.
+      // The report is due after 20 ms. Without a commit to join, it is sent by itself 5 ms later.
       for (let millis = 18; millis < 32; millis++) {
         yield* TestClock.setTime(1_000 * millis)
         const opened = openProcess(remote(server), { reportInterval: 20 })

@@ -40,7 +40,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
   const items = DMap.make("items", { key: Schema.String, value: Schema.Int, timeToLive: "1 hour" })
   const count = DCounter.make("count")
 
-  it("return to their key, unless it was set again", () =>
+  it("are requeued under their key, unless that key was set again", () =>
     Effect.gen(function* () {
       yield* items.set("a", 1)
       for (const between of [Effect.void, items.set("a", 2)]) {
@@ -76,7 +76,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("count in totals again, whichever process took them, and whatever happened while they were gone", () =>
+  it("count in a map's totals after the requeue, whichever handle took them, even if totals were rebuilt", () =>
     Effect.gen(function* () {
       const options = { key: Schema.Int, value: Schema.Int }
       const plain = DMap.make("counted", options)
@@ -118,7 +118,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("return to the indexes that were built, or have caught up, while they were gone", () =>
+  it("are added to indexes that were built or updated between the take and the requeue", () =>
     Effect.gen(function* () {
       const options = { key: Schema.Int, value: Schema.Int }
       const plain = DMap.make("built", options)
@@ -135,7 +135,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         yield* whileGone(plain, indexed(version).by.value.entries())
         assert.deepStrictEqual(yield* indexed(version).by.value.entries(), [[1, 1]])
       }
-      // It has no valid index key.
+      // The value 2 has no valid index key, because 1 / 2 is not an integer.
       yield* plain.set(1, 2)
       const map = indexed(2)
       yield* whileGone(map, map.by.value.entries())
@@ -150,7 +150,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       assert.isUndefined(yield* Tx.transact(Effect.andThen(count.increment, taken)))
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("return even if the lock of the caller was lost meanwhile", () => {
+  it("are requeued even if the caller has lost its lock meanwhile", () => {
     const actionKey = encode(["lock"])
     const { sync, ...inner } = MemoryBackend.make()
     let afterCommit: Effect.Effect<void, StoreError> = Effect.void
@@ -182,7 +182,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
     }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend))), Effect.runPromise)
   })
 
-  it("return even if they are decoded by effects", () =>
+  it("are requeued even if their Schema decodes asynchronously", () =>
     Effect.gen(function* () {
       const Slow = Schema.Int.pipe(
         Schema.decodeTo(Schema.Int, {
@@ -201,7 +201,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       assert.deepStrictEqual(received, [0, 1, 2])
     }).pipe(Effect.provide(later), Effect.runPromise))
 
-  it("return even if replies are lost or late", () => {
+  it("are requeued even if replies are lost or late", () => {
     const seed = chooseSeed()
     const rates = { dropRequest: 0.1, dropReply: 0.1, lateRequest: 0.05, duplicateRequest: 0.05, refuse: 0.1 }
     const faults = new Faults({ seed, rates, maxDelay: 3 })

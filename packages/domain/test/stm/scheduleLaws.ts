@@ -1,4 +1,4 @@
-/** A retry schedule of the user's is followed as written, on any store. */
+/** Tests, for any store, that transactions retry exactly as the user's Schedule says. */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

@@ -1,6 +1,6 @@
 /**
- * A slow or large writer competes with frequent short ones. It must commit by getting priority, and block only the
- * writers of what it has read, for at most `maxPriorityTime`.
+ * A slow or large writer (in the process `mine`) competes with frequent short writers (in `theirs`). It must commit by
+ * getting priority, and block only the writers of what it has read, for at most `maxPriorityTime`.
  */
 import { Array, Clock, Effect, Fiber, Schedule, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
@@ -45,13 +45,13 @@ for (const processes of [1, 2]) {
     it(name, () => new Sim({ seed: 1 }).run(Effect.scoped(Effect.flatMap(setUp, (kit) => Effect.gen(() => body(kit))))))
 
   describe(`in ${processes} process(es)`, () => {
-    test("a body of 3 s commits", function* ({ mine, repeat }) {
+    test("a body of 3 s commits within four attempts despite short writers of its key", function* ({ mine, repeat }) {
       yield* repeat(add(stock, 0, 0))
       const { number } = yield* mine.run(Tx.transact(Effect.andThen(add(stock, 0, 3_000), Tx.attempt)))
       expect(number).toBeLessThanOrEqual(4)
     })
 
-    test("a body that outlasts maxPriorityTime fails, and the others wait no longer", function* ({ mine, repeat }) {
+    test("a body that outlasts maxPriorityTime fails, and blocks others only that long", function* ({ mine, repeat }) {
       const sales = yield* repeat(add(stock, 0, 0))
       const error = yield* Effect.flip(mine.run(Tx.transact(Effect.andThen(log.set(1, 1), add(stock, 0, 6_000)))))
       expect(error.reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxPriorityTime", max: maxPriorityTime })
@@ -88,7 +88,7 @@ for (const processes of [1, 2]) {
         expect(bystanders.map(({ longest }) => longest < 500)).toEqual([true, true, true, true])
       })
 
-    test("a writer gets priority over other keys while a slow one has it", function* ({ mine, repeat }) {
+    test("two writers can have priority at the same time on different keys", function* ({ mine, repeat }) {
       const setting = log.get(0)
       yield* Effect.all([repeat(add(stock, 0, 0)), repeat(add(prices, 0, 0))])
       const slow = yield* Effect.forkScoped(mine.run(Tx.transact(Effect.andThen(setting, add(stock, 0, 3_500)))))
@@ -98,13 +98,13 @@ for (const processes of [1, 2]) {
       yield* Fiber.join(slow)
     })
 
-    test("slow writers of one key all commit, although they wait longer than the limit", function* (kit) {
+    test("slow writers of one key all commit, although they queue beyond maxPriorityTime", function* (kit) {
       yield* kit.repeat(add(stock, 0, 0))
       const writers = [kit.mine, kit.theirs, kit.mine, kit.theirs].map(({ run }) => run(add(stock, 0, 3_000)))
       yield* Effect.all(writers, { concurrency: "unbounded" })
     })
 
-    test("a short writer whose commits had to wait does not count as slow", function* ({ mine, theirs }) {
+    test("a short writer delayed by another's priority does not count as slow", function* ({ mine, theirs }) {
       const change = Store.runLocked(Effect.delay(stock.set(0, 0), 1_000))
       const starts: Array<number> = []
       const body = Effect.gen(function* () {
@@ -119,7 +119,7 @@ for (const processes of [1, 2]) {
       expect(starts.at(-1)! - starts.at(-2)!).toBeLessThan(1_200)
     })
 
-    test("a schedule with delays gets priority, and holds nothing while it sleeps", function* ({ mine, repeat }) {
+    test("a writer gets priority, but blocks nobody during its Schedule's delays", function* ({ mine, repeat }) {
       const sales = yield* repeat(add(stock, 0, 0))
       const starts: Array<number> = []
       const body = Effect.andThen(

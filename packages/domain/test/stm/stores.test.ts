@@ -19,7 +19,7 @@ import { later, raw, rawOn } from "./support.ts"
 
 const backends = {
   "in memory": () => MemoryBackend.layer(),
-  "answering later": () => Layer.sync(Backend, () => later(MemoryBackend.make()))
+  "on an asynchronous backend": () => Layer.sync(Backend, () => later(MemoryBackend.make()))
 }
 
 class Billing extends Store.named<Billing>()("billing") {}
@@ -42,7 +42,7 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(seen).toEqual({ one: [1, 0], two: [0, 2], hold: true })
     })
 
-    it("a nested Layer is a separate store for another backend, and the same store for the same one", async () => {
+    it("a nested Store.layer is a separate store for another backend, and the same store for the same backend", async () => {
       const outer = Store.layer(backend())
       const inner = Store.layer(backend())
       const shared = backend()
@@ -69,7 +69,7 @@ for (const [name, backend] of Object.entries(backends)) {
       )
     })
 
-    it("each call has its own options, and stores with other options share the data", async () => {
+    it("Store.layer is memoized by its options, and stores with different options on one backend share the data", async () => {
       const shared = backend()
       const [plain, small] = [Store.layer(shared), Store.layer(shared, { maxQueuedRequests: 2, keyHoldTime: 9 })]
       expect(Store.layer(shared, { keyHoldTime: 9, maxQueuedRequests: 2 })).toBe(small)

@@ -1,4 +1,4 @@
-/** Raw cells for tests of the engine: operations without collections between. */
+/** Helpers for tests of the engine. `raw` has operations on raw cells, which bypass the collections. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -46,7 +46,7 @@ const make = (store: StoreKey<any>): Raw => {
 export const raw: Raw = make(Store)
 export const rawOn = make
 
-/** A backend without its synchronous methods, each call answered after an iteration of the event loop. */
+/** Makes a backend asynchronous: it has no synchronous methods, and responds after an iteration of the event loop. */
 export const later = (backend: Backend["Service"]): Backend["Service"] => ({
   capabilities: backend.capabilities,
   read: (request) => Effect.andThen(Effect.yieldNow, backend.read(request)),

@@ -1,4 +1,8 @@
-/** Processes take turns on hot keys of a store that is 1 ms away. `WEFT_SEED=n` replays a run. */
+/**
+ * Processes take turns on hot keys of a store that is 1 ms away. Turns must prevent conflicts, be fair, and cost few
+ * calls to the store. A trial run is an attempt that only finds out which keys a body reads. `WEFT_SEED=n` replays a
+ * run.
+ */
 import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
@@ -30,7 +34,7 @@ type Work = Effect.Effect<unknown, unknown, Store>
 const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, process: number) => Work, callers = 1) {
   const random = new Prng(seed)
   const server = MemoryBackend.make()
-  /** Each takes the place of one read of the store. */
+  /** Each fault replaces one read of the store. */
   const readFaults: Array<Effect.Effect<never, StoreError>> = []
   const read: typeof server.read = (request) => Effect.suspend(() => readFaults.pop() ?? server.read(request))
   const far = farStore({ ...server, read, capabilities: { ...server.capabilities, reach: "network" } })
@@ -57,7 +61,7 @@ const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, p
     conflicts: sum(processes.map(({ stats }) => stats.foreignConflicts)),
     turns: sum(processes.map(({ stats }) => stats.turns))
   })
-  /** Returns the number of commits in the next `millis`, and the other totals for each of them. */
+  /** Returns the number of commits in the next `millis`, and the other counts per commit. */
   const measure = Effect.fnUntraced(function* (millis: number) {
     const before = totals()
     yield* Effect.sleep(millis)
@@ -94,7 +98,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     "a counter that they read": () => Tx.transactWith(Effect.andThen(counter.get, counter.add(1)), { label: "count" })
   }
   for (const [name, work] of Object.entries(hotKeys))
-    test(`eight processes that change ${name} need one attempt and two calls, and have equal shares`, function* () {
+    test(`eight processes that change ${name} commit equally often, in one attempt and two calls`, function* () {
       const { measure, processes } = yield* start(8, work)
       const before = processes.map(({ results }) => results.length)
       const { attempts, calls, commits, conflicts } = yield* measure(500)
@@ -104,7 +108,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(commits / 9))
     })
 
-  test("the members of a turn share its two calls, and find in the cache what others have changed", function* () {
+  test("the members of a turn share its two store calls, and read other processes' changes from the cache", function* () {
     const order = (random: Prng) => {
       const items = Array.makeBy(5, () => add(stock, random.below(100)))
       return Tx.transactWith(Effect.all([oneKey(), ...items]), { label: "order" })
@@ -117,7 +121,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
 
   test("the grant of a turn prefetches all that a trial run has read", function* () {
     const files = DMap.make("files", { key: Schema.Int, value: Schema.String })
-    // No response brings so large a value by itself.
+    // A value this large is never sent to a read cache unless it is requested.
     const large = "x".repeat(maxSentValueBytes)
     const edit = (random: Prng) => {
       const keys = Array.makeBy(6, () => random.below(60))
@@ -125,7 +129,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       return Tx.transact(Effect.all([oneKey(), files.getMany(keys.map((key) => (key + 1) % 60)), ...writes]))
     }
     const { measure } = yield* start(8, edit)
-    // A turn takes one round trip. With a fetch in each, there would be half as many.
+    // A turn takes one round trip. With a fetch in each turn, there would be half as many commits.
     expect((yield* measure(300)).commits).toBeGreaterThan(130)
   })
 
@@ -140,7 +144,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(turns).toBeLessThan(0.1)
   })
 
-  test("pairs of processes that share a key each don't wait for other pairs", function* () {
+  test("four pairs of processes, each pair on its own key, don't wait for each other's turns", function* () {
     const { measure } = yield* start(8, (_, process) => add(numbers, process >> 1))
     expect((yield* measure(200)).commits).toBeGreaterThan(350)
   })
@@ -220,7 +224,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     for (let i = 0; i < 3; i++) yield* run(slow)
   })
 
-  test("a turn whose batch does not arrive ends before its lease", function* () {
+  test("a turn whose last commit is refused ends without waiting for its lease to expire", function* () {
     const { measure, open } = yield* start(3, oneKey)
     const refusal = Effect.fail(invalidInput("A test has refused the batch"))
     const { run } = yield* open({
@@ -230,7 +234,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect((yield* measure(100)).commits).toBeGreaterThan(30)
   })
 
-  test("a Schedule's delay is kept, and holds no turn", function* () {
+  test("a writer sleeps for its Schedule's whole delay, and holds no turn meanwhile", function* () {
     const { measure, open } = yield* start(4, oneKey)
     const { run, stats } = yield* open()
     const body = Effect.andThen(oneKey(), Effect.sleep(8))
@@ -294,7 +298,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(priorityMillis).toBeLessThan(20)
   })
 
-  test("a member whose body waits for a write outside of it does not wait for its own turn to end", function* () {
+  test("a member whose body writes a hot key in Tx.outside does not deadlock on its own turn", function* () {
     const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(oneKey())), { label: "outer" })
     const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(oneKey(), 3) : withOutside), 2)
     expect(sum(processes.slice(2).map(({ results }) => results.length))).toBeGreaterThan(60)
@@ -304,7 +308,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     ["fails", Effect.fail(invalidInput("A test has refused the read"))],
     ["dies", Effect.die("a defect")]
   ] as const)
-    test(`a read that ${name} after it has got a turn stops no writer`, function* () {
+    test(`a read that ${name} after its turn was granted blocks no writer`, function* () {
       const { processes, readFaults } = yield* start(4, oneKey)
       readFaults.push(fault)
       yield* Effect.sleep(100)
@@ -320,7 +324,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)
   })
 
-  test("a holder that hangs delays the others by a lease, and no change is lost or doubled", function* () {
+  test("a process that hangs in its turn delays others by one lease, and no write is lost or duplicated", function* () {
     const { measure, processes } = yield* start(4, oneKey)
     const { link, results } = processes[0]!
     const before = results.length

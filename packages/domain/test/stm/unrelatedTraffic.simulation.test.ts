@@ -71,7 +71,7 @@ const bytesPerJob = (workers: number) =>
     })
   )
 
-it("a job costs 16 workers hardly more bytes than it costs one", async () => {
+it("the bytes received per job are nearly the same with 16 worker processes as with one", async () => {
   expect(await bytesPerJob(16)).toBeLessThan(1.2 * (await bytesPerJob(1)))
 })
 

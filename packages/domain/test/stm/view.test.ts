@@ -62,7 +62,7 @@ for (const setup of setups) {
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
       ))
 
-    it("fails its readers while it can't read, so that a removed entry does not stay", () =>
+    it("fails its readers while it can't refresh, instead of serving an entry that was removed", () =>
       Effect.runPromise(
         Effect.gen(function* () {
           const older = DMap.make("keys", { key: Schema.String, value: Schema.Literals(["read"]) })
@@ -102,7 +102,7 @@ for (const setup of setups) {
 }
 
 describe("a view in a transaction, on an asynchronous store", () => {
-  it("answers without a call to the store, and a decision based on an old view does not commit", async () => {
+  it("is read without a call to the store, and a transaction that has read a stale view runs again", async () => {
     const inner = later(MemoryBackend.make())
     let reads = 0
     let isDeaf = false

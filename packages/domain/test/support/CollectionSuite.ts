@@ -93,7 +93,7 @@ export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Lay
     )
   ).pipe(Layer.provide(layer))
 
-/** The laws whose collections take their Schemas from `ofKind`. */
+/** The laws that can run with any kind of Schema, because their collections get their Schemas from `ofKind`. */
 const lawsOfAnySchema = {
   onRealClock: [
     ...bulkLaws,

@@ -166,7 +166,7 @@ export const upgradesOfThree = (faults: Faults): ReadonlyArray<Model<State>> => 
   ]
 }
 
-/** Requests while holding another lock. Deadlocks are found, and one client gives way. */
+/** Requests while holding another lock. Deadlocks are found, and one client gives up. */
 export const nested = (faults: Faults): ReadonlyArray<Model<State>> => {
   const scenarioOf = (name: string, ...scripts: ReadonlyArray<Script>) => scenario(name, scripts, faults)
   const takeBoth = (first: Request, second: Request) => [take(first), take(second), release, release]

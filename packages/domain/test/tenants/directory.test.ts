@@ -179,7 +179,7 @@ describe("the marker", () => {
       expect(yield* Stream.runCollect(classOn(backend).names)).toEqual(["a", "b"])
     }))
 
-  test("is written into a store with data only by adopt, after which `get` works immediately", (backend) =>
+  test("is added to a non-empty store by `adopt` but not by `create`, and `get` then works", (backend) =>
     Effect.gen(function* () {
       const Orgs = classOn(backend)
       yield* Effect.provide(tickets.set("old", "a"), Store.layer(backend("a")))
@@ -211,7 +211,7 @@ describe("the marker", () => {
       expect(yield* inClone(tickets.keys())).toEqual(["a"])
     }))
 
-  test("stops a running tenant whose store another has adopted, also if `adopt` first failed midway", () =>
+  test("stops a running tenant whose store another tenant adopts, even if `adopt` first fails midway", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const backend = () => wrapped(store, (call) => call)

@@ -1,6 +1,7 @@
 /**
  * Tests the idempotency keys of jobs and workflow steps. They must differ between tenants and partitions, and survive
- * retries, restores and `adopt`. A tenant's keys have a prefix, which those of a plain store lack.
+ * retries, restores and `adopt`. A tenant's keys have a prefix, and the keys of a plain store have none. `Orgs` is the
+ * `Tenants` class, and its directory is the store that lists the tenants. `adopt` makes an existing store a tenant.
  */
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
@@ -176,7 +177,7 @@ test("a restarted child keeps the key of a failed step, and a compensated step g
   }))
 
 describe("a tenant without a directory", () => {
-  test("has keys of a fixed format, also if it can't store its prefix", (stores) =>
+  test("has idempotency keys of a fixed format, even if it can't store its prefix", (stores) =>
     Effect.gen(function* () {
       stores.before("commit", "a", denied("Only for administrators"))
       expect(yield* withoutDirectory(stores, "a")(jobKey)).toMatchInlineSnapshot(`"1vjlckr0mvkio00r6gkob:fees:1"`)
@@ -190,7 +191,7 @@ describe("a tenant without a directory", () => {
       expect(keys.map((key) => keys.indexOf(key))).toEqual([0, 1, 2, 3, 2])
     }))
 
-  test("counts as empty for a restore, and keeps its keys after restoring another's backup", (stores) =>
+  test("counts as empty for a restore, and keeps its prefix after restoring another tenant's backup", (stores) =>
     Effect.gen(function* () {
       const chunks = yield* withoutDirectory(stores, "a")(Stream.runCollect(Backup.stream()))
       const key = yield* withoutDirectory(

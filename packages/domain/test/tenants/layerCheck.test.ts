@@ -1,6 +1,7 @@
 /**
- * Tests that a tenant's store caches a successful `Migrations.layerCheck`. Opening the tenant again with the same
- * collections, Schemas and indexes does not scan the entries again.
+ * Tests that a tenant's store caches a successful `Migrations.layerCheck`. That check reads the stored entries, to see
+ * whether a release of the application can use them. Opening the tenant again with the same collections, Schemas and
+ * indexes does not scan the entries again.
  */
 import { Duration, Effect, Layer, Logger, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -11,7 +12,7 @@ import { passedChecks } from "../../src/core/SystemKeys.ts"
 import { DMap, Migrations, Store, Tenants, Tx } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-/** More than the 16 entries at each end that any opening of an index compares. */
+/** More than the 16 entries at each end of a map that a process samples whenever it opens an index. */
 const size = 20
 const key = Schema.Int
 const Order = Schema.Struct({ text: Schema.String })
@@ -45,6 +46,7 @@ class World {
       })
   }))
 
+  /** The version at which a passed check was last stored. */
   readonly lastPass = Effect.sync(() => this.server.sync!.cell(passedChecks)?.version)
 
   readonly directly = Effect.provide(Store.layer(this.backend))
@@ -106,14 +108,14 @@ test("the first write under a new Schema makes only the other releases check aga
     expect(yield* openBoth).toEqual([true, false])
   }))
 
-test("a check that has failed fails again", (world) =>
+test("a failed check is not cached, and fails again", (world) =>
   Effect.gen(function* () {
     const check = layerCheck([migrated(({ text }) => String(JSON.parse(`{${text}`)))])
     for (const error of yield* Effect.replicateEffect(Effect.flip(world.open(check)), 2))
       expect(error).toMatchObject({ reason: { _tag: "SchemaMismatch" } })
   }))
 
-test("a release that has passed builds a dropped index again, and is refused for a duplicate", (world) =>
+test("despite a cached check, a dropped unique index is rebuilt, and a duplicate gives SchemaMismatch", (world) =>
   Effect.gen(function* () {
     const check = layerCheck([indexed(byText)])
     yield* world.open(check)
@@ -121,7 +123,7 @@ test("a release that has passed builds a dropped index again, and is refused for
     expect(yield* Effect.flip(world.open(check))).toMatchObject({ reason: { _tag: "SchemaMismatch" } })
   }))
 
-test("a release that has passed is refused if its index gives other keys with the same source text", (world) =>
+test("despite a cached check, an index function with the same source but other keys gives SchemaMismatch", (world) =>
   Effect.gen(function* () {
     const withSuffix = (suffix: string) => layerCheck([indexed(({ text }) => [text + suffix])])
     yield* world.open(withSuffix("a"))

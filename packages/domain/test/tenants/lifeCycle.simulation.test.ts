@@ -1,6 +1,7 @@
 /**
- * Creates, uses and removes tenants in three processes, with kills, pauses and outages of the directory. No write may
- * follow a removal, and all jobs of the other tenants must run.
+ * Creates, uses and removes tenants in three processes, with kills, pauses and outages of the directory (the store that
+ * lists the tenants). The processes are from `Fleet.ts`. No write may follow a removal, and all jobs of the other
+ * tenants must run.
  */
 import { Effect, Fiber, Layer, Schedule, Schema, Stream } from "effect"
 import { afterAll, expect, it } from "vitest"
@@ -38,7 +39,7 @@ class World {
   private readonly fleet: Fleet
   private readonly prng: Prng
   private readonly maxWoken: number
-  /** The first only takes wake-ups, the second also has callers, and the third has no workers. */
+  /** The first only opens tenants with due jobs, the second also serves requests, and the third has no workers. */
   readonly processes: Array<Process> = []
   readonly alive = new Set<string>()
   /** The cells of each removed tenant, when `remove` returned. */
@@ -69,7 +70,7 @@ class World {
     return Effect.map(Effect.forkScoped(work), (fiber) => void this.background.push(fiber))
   }
 
-  /** Runs a command in whichever process is the second, until one such process has seen it succeed. */
+  /** Retries a command in the second process, or in its replacement after a kill, until it succeeds. */
   private untilDone(command: (process: Process) => Effect.Effect<unknown, unknown, any>) {
     const once = Effect.suspend(() => this.processes[1]!.run(command(this.processes[1]!)))
     // A process that is killed may never let go of its caller.
@@ -185,7 +186,7 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
   for (let i = 0; i < 30; i++) yield* world.step
   yield* Fiber.joinAll(world.background)
 
-  // There are no more requests. The second wake-up after a lost lease takes an hour.
+  // There are no more requests. After a lost lease, a tenant may be opened for its jobs only an hour later.
   yield* Effect.sleep("80 minutes")
   for (const name of world.alive) expect(yield* fleet.directly(name)(pending.values()), name).toEqual([])
   for (const [name, cells] of world.removed) expect(yield* cellsOf(fleet, name), name).toEqual(cells)
@@ -201,7 +202,7 @@ it.each(seeds)("no write follows a removal, and no work stays undone (WEFT_SEED=
   simulate((fleet) => Effect.provideService(play(fleet, seed), Sessions.Lease, leaseMillis), seed)
 )
 
-it("unused tenants in the directory cost no call", () => {
+it("unused tenants in the directory cause no calls to any store", () => {
   const callsWith = (count: number) =>
     Effect.fnUntraced(
       function* (fleet: Fleet) {

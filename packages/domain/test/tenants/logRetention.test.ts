@@ -31,7 +31,7 @@ it("a tenant with ten visits a day has at most 300 commits in its log, on each d
   return new Sim().run(Effect.provide(Effect.andThen(Orgs.create("acme"), year), Shared.layerMemory))
 })
 
-it("the limit of a day is only a default, and only for the tenant's own store", async () => {
+it("`logRetention` overrides the default of a day, which applies only to the tenant's own store", async () => {
   const found: Array<number> = []
   const note = Effect.map(recentMillis, (millis) => found.push(millis))
   class Orgs extends Tenants.Service<Orgs>()("Tenants", {

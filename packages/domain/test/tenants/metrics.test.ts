@@ -22,7 +22,7 @@ const waiting = Effect.map(Metric.snapshot, (all) =>
 const run = <E>(test: Effect.Effect<void, E, Scope.Scope>) =>
   new Sim().run(Effect.provideService(Effect.scoped(test), Metric.MetricRegistry, new Map()))
 
-it("has a series for each class and tenant, also for object names, and removes it at the close", () => {
+it("each tenant of each class has a metric series until it closes, even if its name is an object", () => {
   const options = { backend, idleTimeToLive: "1 minute" } as const
   class Shops extends Tenants.Service<Shops>()("Shops", { ...options, layer: Layer.effectDiscard(report(1)) }) {}
   class Teams extends Tenants.Service<Teams>()("Teams", options) {}
@@ -40,7 +40,7 @@ it("has a series for each class and tenant, also for object names, and removes i
   }).pipe(Effect.provide([Shops.layer, Teams.layer]), run)
 })
 
-it("keeps the series of a tenant that has opened again before it had closed", () => {
+it("a tenant's series survives if the tenant is reopened before its old instance closes", () => {
   class Shops extends Tenants.Service<Shops>()("Shops", { backend, layer: Layer.effectDiscard(report(1)) }) {}
   return Effect.gen(function* () {
     const first = yield* Scope.make()
@@ -52,7 +52,7 @@ it("keeps the series of a tenant that has opened again before it had closed", ()
   }).pipe(Effect.provide(Shops.layer), run)
 })
 
-it("removes only the series of the tenant that closes, also if it was opened by `store(name)`", () => {
+it("closing a tenant that `store(name)` has opened removes only its own series", () => {
   const Orgs = classOn(MemoryBackend.byName())
   return Effect.gen(function* () {
     yield* Effect.forEach(["a", "b"], Orgs.create)

@@ -1,5 +1,6 @@
 /**
  * Tests which stores `create`, `adopt` and `remove` of `Tenants` refuse, and what a refusal or a removal leaves behind.
+ * The directory is the store that lists the tenants. `classOn` makes a `Tenants` class on a backend.
  */
 import { Effect, Layer, Logger, Schema, Stream } from "effect"
 import { Workflow } from "effect/workflow"
@@ -49,7 +50,7 @@ test("create, adopt and remove refuse the store of a directory or a partition", 
     }).pipe(Effect.provide(Shared.layer(backend("directory"))))
   }))
 
-test("a refused create leaves nothing unfinished, and its name free", () =>
+test("a refused `create` creates no tenant, and its name can still be adopted", () =>
   Effect.gen(function* () {
     const backend = MemoryBackend.byName()
     const Orgs = classOn(backend)

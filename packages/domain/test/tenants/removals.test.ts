@@ -35,7 +35,7 @@ const beginRemoval = Effect.fnUntraced(function* (fleet: Fleet, { run, Orgs }: P
 
 const test = (name: string, body: Parameters<typeof simulate>[0]) => it(name, () => simulate(body))
 
-test("a tenant's own job can remove it", (fleet) =>
+test("a job that runs in a tenant can remove that tenant", (fleet) =>
   Effect.gen(function* () {
     const farewells = mails.worker((name) => process.run(process.Orgs.remove(name)))
     const process: Process = yield* fleet.start({
@@ -66,7 +66,7 @@ test("a removal outlasts an outage of the tenant's store", (fleet) =>
   }))
 
 for (const millis of [29_995, 30_005, 30_020])
-  test(`a removal that races with its own job succeeds, after a pause of ${millis} ms`, (fleet) =>
+  test(`remove succeeds if its caller pauses ${millis} ms, and races with the removal job`, (fleet) =>
     Effect.gen(function* () {
       const [slow] = yield* Effect.all([fleet.start(), fleet.start()])
       const removal = yield* Effect.andThen(fill(slow), beginRemoval(fleet, slow))

@@ -1,6 +1,6 @@
 /**
- * The law of tenants: a random program runs each handler as often in a tenant that closes as in a store that stays
- * open, and at most a minute later.
+ * A differential test: random jobs and workflows run in a store that stays open, and in a tenant that closes when it is
+ * idle. In the tenant, each handler must run as often, and at most a minute later.
  *
  * A tenant starts its work a moment later. So the programs avoid races that this delay could decide: requests come at
  * whole minutes, schedules tick in between, and a handler's duration depends only on its queue.
@@ -71,7 +71,9 @@ const applicationOf = (prng: Prng, note: Note) => {
 interface Request {
   readonly minute: number
   readonly call: Effect.Effect<unknown, unknown, any>
-  /** Data for a step wakes nobody if a process without the workflow writes it. */
+  /**
+   * Whether it writes data that a step waits for. That wakes the step only if the writer's process has the workflow.
+   */
   readonly needsWorkflow?: boolean
 }
 

@@ -16,7 +16,7 @@ const declare = (...ids: Array<string>) => {
   return Effect.scoped(mails.declareSchedules(schedules, { name: "shop" }))
 }
 
-it("a tenant refuses to declare schedules, and an empty list ends the earlier ones immediately", () =>
+it("in a tenant, `declareSchedules` accepts only an empty list, which ends the earlier schedules immediately", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { run, Orgs, use } = yield* fleet.start()
@@ -30,7 +30,7 @@ it("a tenant refuses to declare schedules, and an empty list ends the earlier on
     })
   ))
 
-it("an empty list of schedules whose scope outlives its tenant logs nothing", () =>
+it("`declareSchedules([])` logs nothing if its scope outlives the tenant", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { create, use } = yield* fleet.start()
@@ -67,7 +67,7 @@ const Dunning = Workflow.make("Dunning", {
   idempotencyKey: ({ period }) => `${period}`
 })
 
-/** The recipe of docs/guide/tenants.md. It calls `reach` between its steps. */
+/** The recipe of docs/guide/tenants.md. It calls `reach` between its steps, where a test can kill the process. */
 const billing = (
   { Orgs }: Process,
   reach: (point: string) => Effect.Effect<unknown>,
@@ -118,7 +118,7 @@ it.each(["added b", "began b", "billed b"])("the recipe bills each period once, 
 it.each([
   ["jobs", () => mails.add("")],
   ["workflows", (period: number) => Dunning.execute({ period }, { discard: true })]
-])("the %s that the recipe starts keep to maxBusy, and run despite a kill before the wake-up", (_, work) =>
+])("the %s that the recipe starts obey maxBusy, and run despite a kill before `wake`", (_, work) =>
   simulate((fleet) =>
     Effect.gen(function* () {
       const runs = { active: 0, most: 0, done: 0 }

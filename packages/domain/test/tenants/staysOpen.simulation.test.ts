@@ -53,9 +53,9 @@ const start = Effect.fnUntraced(function* (fleet: Fleet, application: Applicatio
 
 const begin = (time: number) => Effect.andThen(jobs.add(time), Effect.sleep(100))
 
-describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
+describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => {
   for (const options of [{}, { idleTimeToLive: 120_000 }, { maxWoken: 0 }])
-    test(`keeps its tenant open, and no request waits: ${JSON.stringify(options)}`, function* (fleet) {
+    test(`keeps its tenant open, and delays no request: ${JSON.stringify(options)}`, function* (fleet) {
       const [{ begun, done, run, seen, Orgs, use }, from] = [yield* start(fleet, application, options), yield* seconds]
       yield* Effect.andThen(use("a", begin(240)), use("a", jobs.counts))
       expect(Option.isSome(yield* run(Effect.scoped(Orgs.contextEffectOption("a"))))).toBe(true)
@@ -64,7 +64,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
       expect([begun, done, seen.openings, seen.open.size]).toEqual([["a"], ["a"], ["a"], 0])
     })
 
-  test("runs once, whenever its request ends, and however slowly the Layer closes", function* (fleet) {
+  test("runs once, whenever the request that added it ends, even if the Layer closes slowly", function* (fleet) {
     const slow: Application = (handler) => Layer.provide(atClose(Effect.sleep(500)), application(handler))
     const { begun, use } = yield* start(fleet, slow)
     for (let millis = 0; millis < 16; millis += 2)
@@ -73,7 +73,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
   })
 
   test(
-    "runs once if its store is down for a moment at its end",
+    "runs once if its store is briefly down when the job ends",
     function* (fleet) {
       const { begun, seen, use } = yield* start(fleet, application)
       yield* use("a", begin(1))
@@ -86,7 +86,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
     "2 minutes"
   )
 
-  test("runs for a finalizer that waits until the queue is empty", function* (fleet) {
+  test("still runs while a finalizer of the tenant waits for an empty queue", function* (fleet) {
     const untilEmpty = Tx.transact(Effect.flatMap(jobs.counts, ({ waiting }) => Tx.check(waiting === 0)))
     const flush = atClose(Effect.andThen(jobs.add(0), Effect.timeout(untilEmpty, "20 seconds")))
     const { done, use } = yield* start(fleet, (it) => Layer.provide(flush, application(it)), { maxWoken: 0 })
@@ -94,7 +94,7 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
     expect(done).toEqual(["a"])
   })
 
-  test("finishes at maxBusy, and then the oldest tenant closes for a waiting one", function* (fleet) {
+  test("finishes before the oldest tenant closes for a tenant that waits at maxBusy", function* (fleet) {
     const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
     yield* web.create("b", "c")
     for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(times(40, 40))), Effect.sleep(10_000))
@@ -190,7 +190,7 @@ describe("a running job", () => {
     expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
   })
 
-  test("does not keep its tenant open in another process, which takes over if the worker stops", function* (fleet) {
+  test("does not keep its tenant open in another process, which takes the job if the worker stops", function* (fleet) {
     const { done, run, seen, Orgs } = yield* start(fleet, workers.worker)
     const work = Effect.timeoutOption(
       jobs.worker(() => Effect.never),
@@ -216,14 +216,14 @@ describe("at maxBusy", () => {
     expect(warnings(fleet)).toEqual([expect.stringMatching(/maxBusy \(2 tenants\) for 1 min.* "b", "a"\./)])
   })
 
-  test("a process also warns if its tenants change, while others keep waiting", function* (fleet) {
+  test("a process also warns if its busy tenants change while others keep waiting", function* (fleet) {
     const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
     yield* Effect.forEach("bcdef", (name) => Effect.andThen(web.create(name), web.use(name, jobs.add(20))))
     yield* Effect.sleep("70 seconds")
     expect(warnings(fleet)).toHaveLength(1)
   })
 
-  test("the next tenant drains if the oldest has a long job", function* (fleet) {
+  test("the second oldest tenant drains if the oldest has a long job", function* (fleet) {
     const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 3 })
     yield* web.create("b", "c", "d")
     for (const [name, time] of Object.entries({ a: 900, b: 40, c: 40, d: 0 }))
@@ -232,7 +232,7 @@ describe("at maxBusy", () => {
     expect(begun.join("")).toMatch(/^abcbcc?d/)
   })
 
-  test("half of the tenants keep taking jobs, however many wait", function* (fleet) {
+  test("half of the open tenants keep taking jobs, however many others wait", function* (fleet) {
     const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 2 })
     yield* web.create("b", "c", "d")
     for (const [name, time] of Object.entries({ a: 900, b: 10, c: 0, d: 0 }))
@@ -241,7 +241,7 @@ describe("at maxBusy", () => {
     expect(begun).toEqual([..."abb"])
   })
 
-  test("a process leaves its wake-ups to one that has capacity", function* (fleet) {
+  test("a full process leaves a tenant with due jobs to a process that has capacity", function* (fleet) {
     const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
     yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0))])
     const { done } = yield* start(fleet, workers.worker)
@@ -249,7 +249,7 @@ describe("at maxBusy", () => {
     expect(done).toEqual(["b"])
   })
 
-  test("two full processes drain a tenant, and don't pass a wake-up back and forth", function* (fleet) {
+  test("two full processes drain a tenant, and don't pass a waiting one back and forth", function* (fleet) {
     const both = yield* Effect.replicateEffect(start(fleet, workers.worker, { maxBusy: 1 }), 2)
     const { web } = both[0]!
     yield* web.create("0", "1")
@@ -322,7 +322,7 @@ describe("at maxBusy", () => {
   })
 })
 
-describe("a step that waits for data", () => {
+describe("a workflow step that waits for data", () => {
   const payments = DQueue.make("payments", { value: Schema.Int })
   const Order = Workflow.make("Order", { payload: {}, idempotencyKey: () => "one" })
   const order = Effect.andThen(Order.execute({}, { discard: true }), Effect.sleep("2 seconds"))
@@ -376,7 +376,7 @@ const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 
 const withLimit: Application = (handler) => running(limited.worker(handler))
 
 describe("a closed tenant", () => {
-  test("wakes when its rate limit ends, and not for a further job", function* (fleet) {
+  test("wakes when its rate limit lets a job start, and not when a job is added", function* (fleet) {
     const { done, seen, web } = yield* start(fleet, withLimit)
     yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
     seen.openings.length = 0
@@ -385,7 +385,7 @@ describe("a closed tenant", () => {
   })
 
   for (const rateLimit of [null, { max: 2, per: 60_000 }, { max: 1, per: 19_000 }])
-    test(`wakes for the new limit ${JSON.stringify(rateLimit)}`, function* (fleet) {
+    test(`wakes when its rate limit changes to ${JSON.stringify(rateLimit)}`, function* (fleet) {
       const { done, web } = yield* start(fleet, withLimit)
       yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
       yield* Effect.all([web.use("a", limited.setLimits({ rateLimit })), Effect.sleep("10 seconds")])
@@ -429,7 +429,7 @@ describe("after a clock was a year ahead", () => {
     "a rate limit": limited.addMany(times(0, 0))
   }
   for (const [what, add] of Object.entries<Effect.Effect<unknown, unknown, Store>>(work))
-    test(`a closed tenant wakes to correct ${what}`, function* (fleet) {
+    test(`a closed tenant wakes to correct the time of ${what}`, function* (fleet) {
       const before = Effect.flatMap(start(fleet, withLimit), ({ use }) =>
         use("a", Effect.andThen(add, Effect.sleep(2_000)))
       )

@@ -1,6 +1,7 @@
 /**
  * Tests `create`, `adopt`, `remove` and `get` of `Tenants`, with a failure or a concurrent call injected at each step
- * (`stores.before`, see `TappedStores.ts`). `Orgs` is the `Tenants` class.
+ * (`stores.before`, see `TappedStores.ts`). `Orgs` is the `Tenants` class, and its directory is the store that lists
+ * the tenants. `adopt` makes an existing store a tenant. The marker is the cell that says which tenant owns a store.
  */
 import { Clock, Deferred, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -48,8 +49,8 @@ const down = unavailable("down")
 const prepared = (self: Effect.Effect<unknown, StoreError, Shared>) =>
   Effect.map(Shared, (shared) => Effect.orDie(Effect.provideService(self, Shared, shared)))
 
-describe("a store may be created", () => {
-  test("by the first create, and by no later call", (stores, Orgs) =>
+describe("a backend is allowed to create a tenant's store", () => {
+  test("only in the first `create`, and in no later call", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Effect.all([Orgs.create("a"), Orgs.create("a")])
       expect(stores.openings.splice(0)).toEqual(["may create a"])
@@ -63,7 +64,7 @@ describe("a store may be created", () => {
       expect(stores.openings).toEqual([])
     }))
 
-  test("by the removal of a tenant whose backend has failed in create", (stores, Orgs) =>
+  test("in `remove`, if the backend has failed in `create`", (stores, Orgs) =>
     Effect.gen(function* () {
       const backend = () => Layer.effect(Backend, Effect.fail("no password"))
       class Failing extends Tenants.Service<Failing>()("Tenants", { directory: Shared, backend }) {}
@@ -82,7 +83,7 @@ test("create, adopt and remove refuse to run inside a transaction", (stores, Org
     expect(stores.openings).toEqual(["may create a"])
   }))
 
-test("create, adopt and remove leave a store alone that is being restored", (stores, Orgs) =>
+test("create, adopt and remove refuse a store that is being restored", (stores, Orgs) =>
   Effect.gen(function* () {
     const beginRestore = Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, fromCounter(1)))
     yield* Orgs.create("a")
@@ -110,7 +111,7 @@ describe("adopt", () => {
       yield* Orgs.adopt("a")
     }))
 
-  test("stops the store's running tenant of the same name in another directory", (stores, Orgs) =>
+  test("fences off the running tenant of another directory, even if it has the same name", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const inA = yield* openElsewhere(stores.backend, "a")
@@ -129,7 +130,7 @@ describe("adopt", () => {
 })
 
 describe("remove", () => {
-  test("erases no store that another tenant adopts after the first check", (stores) =>
+  test("does not erase a store that another tenant adopts meanwhile", (stores) =>
     Effect.gen(function* () {
       const Orgs = classOn(() => stores.backend("one"))
       yield* Effect.all([Orgs.create("a"), stores.directly("one")(tickets.set("a", "a"))])
@@ -138,7 +139,7 @@ describe("remove", () => {
       expect(yield* Effect.provide(tickets.keys(), Orgs.store("b"))).toEqual(["a"])
     }))
 
-  test("hides the tenant from its first step, and leaves no wake-up", (stores, Orgs) =>
+  test("unlists the tenant even if it fails midway, and deletes its wake-up job", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Effect.all([Orgs.create("a"), Orgs.wake("a")])
       stores.before("commit", "a", down)
@@ -148,7 +149,7 @@ describe("remove", () => {
       expect([yield* stateOf("a"), yield* directory.wakeUps.jobs.get("a")]).toEqual(["removed", Option.none()])
     }))
 
-  test("leaves only the marker and the cells that close the store", (stores, Orgs) =>
+  test("leaves only the marker and the cells that fence off the store", (stores, Orgs) =>
     Effect.gen(function* () {
       const audit = Operation.make(Store, "audit", (tx) => tx.set(encodePart(auditLog) + encodePart(1), fromCounter(1)))
       yield* Effect.all([Orgs.create("a"), stores.directly("a")(audit), Orgs.remove("a")])
@@ -179,7 +180,7 @@ describe("remove", () => {
       }).pipe(Effect.provide(Deaf.layer))
     }))
 
-  test("closes the store in a process that has had an outage after a new epoch", (stores, Orgs) =>
+  test("closes the tenant in another process, even if an earlier new epoch met an outage there", (stores, Orgs) =>
     Effect.gen(function* () {
       yield* Orgs.create("a")
       const inA = yield* openElsewhere(stores.backend, "a")
@@ -227,7 +228,7 @@ describe("get", () => {
 })
 
 for (const maxWoken of [0, 1])
-  test(`a wake-up follows the directory's clock, if the tenant's is an hour ahead: maxWoken ${maxWoken}`, (stores) =>
+  test(`a wake-up job uses the directory's clock if the tenant's is an hour ahead: maxWoken ${maxWoken}`, (stores) =>
     Effect.gen(function* () {
       const clock = yield* Clock.Clock
       const ahead = Object.create(clock, {
@@ -246,10 +247,10 @@ for (const maxWoken of [0, 1])
       expect(Math.round((readyMillis - clock.currentTimeMillisUnsafe()) / 60_000)).toBe(10)
     }))
 
-describe("the options", () => {
+describe("the options of Tenants", () => {
   const work = Effect.andThen(Tx.transactWith({ label: "work" })(tickets.set("a", "a")), Effect.sleep("5 seconds"))
 
-  test("in `store` apply without a directory, but `store(name)` writes no reports", (stores) =>
+  test("`reportInterval` applies to `get` without a directory, but not to `store(name)`", (stores) =>
     Effect.gen(function* () {
       const options = { backend: stores.backend, store: { reportInterval: 1000 } }
       class Plain extends Tenants.Service<Plain>()("Plain", options) {}
@@ -262,7 +263,7 @@ describe("the options", () => {
       expect(yield* hasReport("b")).toBe(false)
     }))
 
-  test("refuse a maxWoken below 0", ({ backend }) =>
+  test("a negative `maxWoken` is refused", ({ backend }) =>
     Effect.gen(function* () {
       class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend, maxWoken: -1 }) {}
       expect(String(yield* Effect.exit(Layer.build(Orgs.layer)))).toContain("maxWoken")

@@ -1,6 +1,7 @@
 /**
  * Tests the rules of `WakeUps.ts` and `nextWork` one by one. A wake-up is a job in the directory that opens a closed
- * tenant when its work is due. The simulated processes are from `Fleet.ts`.
+ * tenant when its work is due. A queue is stuck if its due job does not start, for example because it has no worker.
+ * The simulated processes are from `Fleet.ts`.
  */
 import { Effect, Exit, Layer, Option, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
@@ -39,10 +40,10 @@ describe("a wake-up", () => {
   })
 
   for (const [what, times, runs] of [
-    ["is followed by one that is set meanwhile", [20], [1, 2]],
+    ["is followed by a wake-up that is set meanwhile", [20], [1, 2]],
     ["is followed by the earlier of two that are set meanwhile", [0, 20], [2, 2]]
   ] as const)
-    test(`that runs ${what}`, function* (fleet) {
+    test(`that is running ${what}`, function* (fleet) {
       const [{ run }, started] = [yield* fleet.start(), [] as Array<unknown>]
       const handler = (wakeUp: unknown) =>
         Effect.andThen(
@@ -66,7 +67,7 @@ describe("a wake-up", () => {
     expect([yield* run(wakeUpOf("gone")), yield* run(wakeUpOf("down"))]).toEqual([undefined, expect.anything()])
   })
 
-  test("is set for a job that the closing Layer adds, and not before", function* (fleet) {
+  test("is set only when the tenant closes, and covers a job that a finalizer adds", function* (fleet) {
     const last = Layer.effectDiscard(Effect.addFinalizer(() => Effect.orDie(jobs.add(0, { delay: "1 minute" }))))
     const { create, run, use } = yield* fleet.start({ layer: () => last })
     yield* create("a")
@@ -75,7 +76,7 @@ describe("a wake-up", () => {
     expect(yield* run(dueIn("a"))).toBe(60)
   })
 
-  test("tracks the first job of an open tenant without workers, and is set only on a change", function* (fleet) {
+  test("follows the earliest job of an open tenant without workers, and is set only on a change", function* (fleet) {
     const { create, run, use } = yield* fleet.start({ idleTimeToLive: "1 hour" })
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       use("a", Effect.andThen(Effect.andThen(change, Effect.sleep("2 seconds")), dueIn("a")))
@@ -114,7 +115,7 @@ describe("the list of open tenants", () => {
     expect(yield* run(areClosed)).toEqual([true, true])
   })
 
-  test("wakes all tenants of a dead process, and none of a live one", function* (fleet) {
+  test("lets `takeOver` wake all tenants of a dead process, and none of a live process", function* (fleet) {
     const [dying, { run }, scope] = [yield* fleet.start(), yield* fleet.start(), yield* Effect.scope]
     const names = Array.from({ length: 101 }, (_, i) => `t${i}`)
     yield* run(open("alive", scope))
@@ -137,20 +138,20 @@ describe("the list of open tenants", () => {
   })
 })
 
-describe("the next work", () => {
+describe("`nextWork`", () => {
   const next = Effect.map(Tx.transact(nextWork), (all) => all.map((it) => [it.queue, Math.round(it.inMillis / 1000)]))
   const putOffFirst = Effect.flatMap(Tx.transact(nextWork), ([first]) => markStuck(first!))
 
-  test("is that of the earliest queue", function* (fleet) {
+  test("lists the queues by the time of their earliest job", function* (fleet) {
     yield* fleet.directly("a")(Effect.all([jobs.add(0, { delay: 20_000 }), other.add(0, { delay: 10_000 })]))
     expect((yield* fleet.directly("a")(next)).join(" ")).toBe("other,10 jobs,20")
   })
 
-  test("is never a job that is delayed by more than 100 years", function* (fleet) {
+  test("omits a job that is delayed by more than 100 years", function* (fleet) {
     expect(yield* fleet.directly("a")(Effect.andThen(jobs.add(0, { delay: "40000 days" }), next))).toEqual([])
   })
 
-  test("is postponed only for the jobs that are stuck", function* (fleet) {
+  test("postpones only the jobs that `markStuck` has marked", function* (fleet) {
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       Effect.map(fleet.directly("a")(Effect.andThen(change, next) as typeof next), ([first]) => first![1])
     expect(yield* after(Effect.all([jobs.add(0, { id: "stuck" }), putOffFirst]))).toBe(60)
@@ -160,7 +161,7 @@ describe("the next work", () => {
     expect(yield* after(Effect.all([jobs.remove("stuck"), jobs.add(0)]))).toBe(0)
   })
 
-  test("is due now for a job that a worker can't read, whenever that worker would retry it", function* (fleet) {
+  test("reports a job that a worker can't decode as due now, despite its backoff", function* (fleet) {
     const strict = DJobs.make("jobs", { value: Schema.Number.check(Schema.makeFilter((time) => time >= 0)) })
     const work = Effect.timeoutOption(
       strict.worker(() => Effect.void),

@@ -80,7 +80,7 @@ describe("a closed tenant wakes", () => {
       })
     ))
 
-  it("for a workflow's sleep, and its signal, and by `wake` for the data that it waits for", () =>
+  it("for a workflow's timer and signal, and by `wake` for data that a step waits for", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const Shipping = Workflow.make("Shipping", { payload: {}, idempotencyKey: () => "one" })
@@ -116,7 +116,7 @@ describe("a closed tenant wakes", () => {
     ))
 
   it.each([{}, { layer: () => Layer.empty, maxWoken: 0 }])(
-    "while a process without workers has it open: %o",
+    "in a worker process, while a process without workers has it open: %o",
     (options) =>
       simulate(
         Effect.fnUntraced(function* (fleet) {
@@ -190,7 +190,7 @@ describe("work that can't run", () => {
   it.each([
     ["has no worker", unserved.add(0), { warnings: 1, hours: 200 * 24, mostOpenings: 24, isGivenUp: true }],
     ["can't be read", jobsFrom(-1).add(-1), { warnings: 0, hours: 1, mostOpenings: 9, isGivenUp: false }]
-  ])("is retried with a backoff, and hides no other job, if it %s", (_, add, expected) =>
+  ])("wakes its tenant with a backoff, and delays no other job, if it %s", (_, add, expected) =>
     simulate((fleet) =>
       Effect.gen(function* () {
         const { create, done, run, seen, use } = yield* withWorker(fleet)
@@ -220,7 +220,7 @@ describe("work that can't run", () => {
 })
 
 describe("woken tenants", () => {
-  it("are at most `maxWoken` after an outage, whatever their idle time", () =>
+  it("number at most `maxWoken` when many are due, whatever `idleTimeToLive` is", () =>
     simulate(
       Effect.fnUntraced(function* (fleet) {
         const names = Array.from({ length: 12 }, (_, i) => `t${i}`)
@@ -233,7 +233,7 @@ describe("woken tenants", () => {
       })
     ))
 
-  it("stay open for a caller that has come meanwhile", () =>
+  it("stay open for a request that has arrived meanwhile", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const { create, run, seen, Orgs, use } = yield* withWorker(fleet)
@@ -244,7 +244,7 @@ describe("woken tenants", () => {
       })
     ))
 
-  it("stay open for a long job while no other waits", () =>
+  it("stay open for a long job while no other tenant waits", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const [{ done, seen }, web] = [yield* withWorker(fleet, { maxWoken: 1 }), yield* fleet.start()]
@@ -255,7 +255,7 @@ describe("woken tenants", () => {
       })
     ))
 
-  it("are tried with a backoff while their Layer fails", () =>
+  it("are reopened with a backoff while their Layer fails", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         let isBroken = true
@@ -276,10 +276,10 @@ describe("woken tenants", () => {
     ))
 })
 
-describe("after a failure", () => {
+describe("recovery", () => {
   const openFor = { idleTimeToLive: "1 day" } as const
 
-  it("of a process, its open tenants wake within two leases", () =>
+  it("if a process dies, its open tenants wake elsewhere within two leases", () =>
     simulate(
       Effect.fnUntraced(function* (fleet) {
         const dying = yield* withWorker(fleet, openFor)
@@ -292,7 +292,7 @@ describe("after a failure", () => {
       })
     ))
 
-  it("of the only process with a worker, its job does not keep the tenant open", () =>
+  it("if the only process with a worker dies, its job does not keep the tenant open", () =>
     simulate(
       Effect.fnUntraced(function* (fleet) {
         const dying = yield* withWorker(fleet, openFor)
@@ -303,7 +303,7 @@ describe("after a failure", () => {
       })
     ))
 
-  it("of the directory, open tenants keep working, and are listed as open again", () =>
+  it("open tenants keep working while the directory is down, and are then listed as open again", () =>
     simulate(
       Effect.fnUntraced(function* (fleet) {
         const first = yield* withWorker(fleet, openFor)
@@ -327,7 +327,7 @@ describe("after a failure", () => {
       })
     ))
 
-  it("of a process that was cut off from the directory, its last jobs run within an hour", () =>
+  it("if a process dies while cut off from the directory, its last jobs run within an hour", () =>
     simulate((fleet) =>
       Effect.gen(function* () {
         const [{ done }, web] = [yield* withWorker(fleet), yield* fleet.start(openFor)]
@@ -341,7 +341,7 @@ describe("after a failure", () => {
       }).pipe(Effect.provideService(Sessions.Lease, "2 minutes"))
     ))
 
-  it.each([directory, "a"])("of %s at the close, the tenant still wakes", (store) =>
+  it.each([directory, "a"])("a tenant still wakes if the store of %s is down when it closes", (store) =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
         const { create, done, use } = yield* withWorker(fleet)
@@ -359,7 +359,7 @@ describe("after a failure", () => {
   )
 })
 
-it("an open idle tenant costs the directory no call of its own", () =>
+it("more open idle tenants cause no more calls to the directory", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
       const { create, use } = yield* fleet.start({ layer: () => Layer.empty, idleTimeToLive: "1 day" })

@@ -56,7 +56,7 @@ describe("ModelChecker", () => {
     assert.deepStrictEqual(check(stuck).violation, { what: "waits for ever", trace: [] })
   })
 
-  it("reports that it gave up, and a violation in the first state", () => {
+  it("reports an incomplete search at `maxStates`, and a violation in the initial state", () => {
     assert.isFalse(check(counting(true), { maxStates: 2 }).complete)
     assert.deepStrictEqual(check({ ...counting(true), checkState: () => "no" }).violation, { what: "no", trace: [] })
   })

@@ -36,7 +36,7 @@ export interface WriteInFlight {
   readonly write: number
   /** Last index of the log after this write. Lowered if the log is truncated in the meantime. */
   lastIndex: Index
-  /** Clock when the driver got it. */
+  /** The time at which the driver received this write. */
   readonly at: number
 }
 
@@ -135,7 +135,7 @@ export class State {
   electionAt = 0
   /** The timeout drawn for this term, in ticks. */
   electionTimeout = 0
-  /** Clock of the last message from a leader, or of the start. No votes for `electionTicks` after it. */
+  /** The time of the last message from a leader, or of the node's start. No votes for `electionTicks` after it. */
   contactAt = -Infinity
   readonly votes = new Map<NodeId, boolean>()
   /** Number of the write that contains this candidate's own vote. The vote counts once it is durable. */
@@ -190,7 +190,7 @@ export class State {
   lastWrite = 0
   lastHardStateWrite = 0
   persistedWrite = 0
-  /** Clock when the last write became durable. */
+  /** The time at which the last write became durable. */
   persistedAt = -Infinity
   readonly writes = new Fifo<WriteInFlight>()
   /**

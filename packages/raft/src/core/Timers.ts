@@ -45,7 +45,10 @@ const leaderTick = (s: State): void => {
   s.isReplicationDue = true
 }
 
-/** Steps down if this leader has not heard from a majority for an election timeout (thesis 6.2). False if it did. */
+/**
+ * Steps down if this leader has not heard from a majority for an election timeout (thesis 6.2). Returns false if it has
+ * stepped down.
+ */
 const checkQuorum = (s: State): boolean => {
   if (reachedByQuorum(s.voterSets, (peer) => (isActive(s, peer) ? 1 : 0)) === 1) return true
   s.events.push({ _tag: "QuorumLost", term: s.term })

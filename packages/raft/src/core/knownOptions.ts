@@ -37,7 +37,10 @@ const check = (subject: string, options: object | undefined, names: object, path
   }
 }
 
-/** Throws `RangeError` for an option that is not among the keys of `names`, or a switch that is not a boolean. */
+/**
+ * Throws `RangeError` for an option that is not among the keys of `names`, or a boolean option with a value of another
+ * type.
+ */
 export const checkOptionNames = <T extends object, N extends object>(
   subject: string,
   options: T | undefined,

@@ -19,9 +19,9 @@ const KEPT_CAPACITY = 4096
 export class OpenRequests {
   private readonly timeoutTicks: number
   /**
-   * The requests from number `first` to `lastNumber`, in a ring buffer. A `Map` would use more memory. V8 makes a new
-   * hash table again and again for a map that gains and loses entries all the time. Once such a table has reached the
-   * old generation of the heap, it keeps the next table and its requests alive until a full garbage collection.
+   * The requests from number `first` to `lastNumber`, in a ring buffer. A `Map` would use more memory, because V8 keeps
+   * reallocating the hash table of a map with constant inserts and deletes. Once such a table has reached the old
+   * generation of the heap, it keeps the next table and its requests alive until a full garbage collection.
    */
   private ring = new Array<OpenRequest | undefined>(FIRST_CAPACITY).fill(undefined)
   private first = 1

@@ -68,7 +68,7 @@ export class Unauthenticated {
   }
 
   /**
-   * Ends the time limit of a connection that has said who it is, and now waits for the server to check that. The
+   * Cancels the timeout of a connection that has sent its credentials, and now waits for the server to verify them. The
    * connection still counts towards `maxConnections`.
    */
   waits(socket: Socket): void {

@@ -1,6 +1,7 @@
 /**
  * Reads lists of certificates in PEM format. A process that gets new certificates uses this to find out whether it has
- * stopped trusting an authority, and so must close its connections. It also finds out when the certificates expire.
+ * stopped trusting a certificate authority (CA), and so must close its connections. It also finds out when the
+ * certificates expire.
  */
 import { X509Certificate } from "node:crypto"
 
@@ -8,7 +9,7 @@ import { X509Certificate } from "node:crypto"
 export const certificatesIn = (pem: string): ReadonlyArray<string> =>
   Array.from(pem.matchAll(/CERTIFICATE-----([^-]+)-----END/g), ([, base64 = ""]) => base64.replace(/\s/g, ""))
 
-/** Whether an authority of `before` is not in `after`. */
+/** Whether a CA certificate in `before` is missing from `after`. */
 export const dropsAuthority = (before: string, after: string): boolean => {
   const kept = new Set(certificatesIn(after))
   return certificatesIn(before).some((certificate) => !kept.has(certificate))
@@ -33,7 +34,7 @@ export const expiryOf = (chain: string, authority: string): number => {
   const through = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): number => {
     const issuers = others.filter((other) => certificate.checkIssued(other) && certificate.verify(other.publicKey))
     const above = others.filter((other) => !issuers.includes(other))
-    // An authority that was renewed with its key is listed twice, and the later one counts.
+    // A CA that was renewed with the same key is listed twice, and the later expiry counts.
     const ofIssuers = issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => through(issuer, above)))
     return Math.min(Date.parse(certificate.validTo), ofIssuers)
   }

@@ -1,6 +1,7 @@
 /**
- * Tells a node the time of day of its leader. The leader adds its time to the reply to each read index, so a node that
- * reads learns it without a further message. Other nodes ask when the leader changes, and every few seconds.
+ * Tells a Raft node its leader's wall-clock time. The leader adds its time to each `ReadIndexReply`, so a follower that
+ * reads learns the time without an extra message. A follower without reads sends a `ReadIndex` for this purpose when
+ * the leader changes, and every few seconds.
  */
 import type { Message, NodeId } from "../core/Types.ts"
 import type { Driver } from "../driver/Driver.ts"

@@ -39,7 +39,7 @@ const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome):
   return { _tag: "Done", changed: true, addresses: addressesOf(driver), ...(leader !== undefined && { leader }) }
 }
 
-/** A node, as far as it has started. */
+/** The parts of a node that handle requests. Each is missing until it has started. */
 export interface Responder {
   readonly driver?: Driver
   readonly finder?: PeerFinder
@@ -182,8 +182,8 @@ export const join = (
   let wasMember = false
   const isRemoved = (): boolean => {
     const isMember = Object.hasOwn(addressesOf(driver), driver.raft.id)
-    // A founder without data lists itself in its own first entry. That does not show that the running cluster has it as
-    // a member, so only a configuration with a settled identity counts.
+    // A founder (an initial member) without data lists itself in its own first entry. That does not show that the
+    // running cluster has it as a member, so only a configuration with a settled identity counts.
     wasMember ||= isMember && driver.raft.lineage !== undefined
     return wasMember && !isMember
   }

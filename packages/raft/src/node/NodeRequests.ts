@@ -15,7 +15,7 @@ import { awaitRemoval, requestFromLeader } from "./Membership.ts"
 
 export interface RequestOptions {
   readonly tickMillis: number
-  /** How long a request waits for a leader. */
+  /** How long a request waits for a leader: the option `leaderWaitTimeout`. */
   readonly leaderWaitMillis: number
   /** Why the node has stopped, if it has. */
   readonly stopReason: () => string
@@ -24,6 +24,7 @@ export interface RequestOptions {
 /** A node runs in real time, so waiting for it must not depend on a clock that a test has stopped. */
 export const inRealTime = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
 
+/** The session fields of a proposal that has no client session. `core/Entry.ts` describes them. */
 export const withoutSession = { session: 0, sequence: 0, resolved: 0 }
 
 /** Backoff between two attempts if no leader is known. It ends early when there is one. */
@@ -85,6 +86,7 @@ export class NodeRequests {
     return Effect.map(this.propose({ kind: "openSession", ...withoutSession, data: new Uint8Array(0) }), decodeNumber)
   }
 
+  // Switches all nodes to this code version of commands. Fails if the cluster has a higher version already.
   switchVersion(version: number): Effect.Effect<void, RaftError> {
     // Only such integers can be encoded. For any other number the data stays empty, and the core refuses the request as
     // `Malformed`.
@@ -96,7 +98,7 @@ export class NodeRequests {
     })
   }
 
-  /** Returns when the leader has the proposal in its log. */
+  /** Like `propose`, but passes `atAppend`: returns as soon as the leader has the proposal in its log. */
   append(proposal: Proposal): Effect.Effect<void, RaftError> {
     const request = this.runRequest<Uint8Array>((done) =>
       this.driver.propose(proposal, (outcome) => done(this.resultOfProposal(outcome)), true)
@@ -136,7 +138,10 @@ export class NodeRequests {
     return this.retryUntilLeader(operation, requestFromLeader(this.driver, this.connections, request))
   }
 
-  /** If there is no leader, retries the request until `leaderWaitTimeout` is over. */
+  /**
+   * Retries the request after a temporary failure (`isTemporary`), such as a missing leader, for at most
+   * `leaderWaitMillis`.
+   */
   private retryUntilLeader<A>(operation: RaftError["operation"], attempt: Outcome<A>): Effect.Effect<A, RaftError> {
     const fail = (reason: RaftErrorReason): Effect.Effect<never, RaftError> =>
       Effect.fail(new RaftError({ node: this.driver.raft.id, operation, reason }))

@@ -40,8 +40,8 @@ const freshMillis = 10_000
 const problemMillis = 60_000
 
 /**
- * The nodes of a new cluster never start at the same moment. So a node warns of missing founders only after this many
- * rounds.
+ * The nodes of a new cluster never start at the same moment. So a node warns of missing founders (initial members) only
+ * after this many rounds.
  */
 const quietRounds = 3
 
@@ -49,7 +49,10 @@ const addressIn = (book: AddressBook, id: NodeId): string | undefined =>
   Object.hasOwn(book, id) ? book[id] : undefined
 
 export class PeerFinder {
-  /** Done when this node has no data, and has found a cluster that expects it. */
+  /**
+   * Completes when this node has no data, and has found a running cluster that lists it as a member or awaits its
+   * return.
+   */
   readonly expected = Deferred.makeUnsafe<void>()
   private readonly driver: Driver
   private readonly connections: Connections
@@ -119,7 +122,7 @@ export class PeerFinder {
     this.reported = problem
   }
 
-  /** Where to ask for the leader. */
+  /** The addresses at which a joining node asks for the leader. */
   get contacts(): ReadonlyArray<string> {
     const { profile } = this
     const found = this.seenWithin(freshMillis).filter((other) =>
@@ -152,7 +155,8 @@ export class PeerFinder {
 
   /**
    * If this node is the only founder and its disk is empty, it may have lost the data of a cluster that still runs. It
-   * knows no other node to ask. But the nodes that joined it will call, so it waits a moment for them.
+   * knows no other node to ask. But the nodes that had joined its cluster will contact it, so it waits briefly for
+   * them.
    */
   private awaitJoiners(): Effect.Effect<void> {
     const { id, lineage, voters } = this.profile
@@ -228,8 +232,9 @@ export class PeerFinder {
   }
 
   /**
-   * Whether there is nothing left to ask. After a recovery this stays false until all lost nodes have returned. The
-   * node keeps calling them, so that they learn of the recovery and don't run on as a second cluster.
+   * Whether there is nothing left to ask. After a recovery from a lost majority (`Recovery.ts`), this stays false until
+   * all lost nodes have returned. This node keeps contacting them, so that they learn of the recovery and don't
+   * continue as a second cluster.
    */
   private get hasNothingToAsk(): boolean {
     const { id, leader, lineage } = this.driver.raft

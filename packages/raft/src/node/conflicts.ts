@@ -1,8 +1,8 @@
 /**
  * Detects a Raft node that has the log of the wrong cluster, or a cluster that has lost its majority. It compares this
- * node's profile with those of the others, and says what the operator must do. The protocol core ignores nodes of other
- * clusters (`Identity.ts`). These rules explain why, and stop the node that is misplaced before it serves its data.
- * Pure.
+ * node's `Profile` (its id, cluster and members) with the profiles of the other nodes, and says what the operator must
+ * do. The protocol core ignores nodes of other clusters (`Identity.ts`). These rules explain why, and stop the node
+ * that is misplaced before it serves its data. Pure.
  *
  * `PeerFinder.ts` asks the other nodes, and calls `refusalOf` with their responses. A node's `lineage` has the identity
  * of its cluster, and the identities from before each recovery. An empty node has none. A node *abstains* if it casts
@@ -75,8 +75,8 @@ export const superseded = (self: Profile, other: Profile): string | undefined =>
     : undefined
 
 /**
- * If this node and others disagree about the cluster, one side must stop. Returns the nodes of other clusters if it is
- * this node that is probably wrong, and else an empty list.
+ * If this node and others disagree about the cluster, one side must stop. If this node is probably the wrong one,
+ * returns the nodes of other clusters that show it. Otherwise returns an empty list.
  */
 const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArray<Sighting> => {
   const foreign = others.filter((other) => isForeign(self, other))
@@ -84,13 +84,14 @@ const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArra
   // Most addresses of the option `members` lead to another cluster.
   const inMembers = foreign.filter(({ via }) => via === "members")
   if (inMembers.length >= majority(Object.keys(members).length)) return inMembers
-  // This node has no leader, or is a cluster by itself. And `join` leads to more nodes of another, working cluster than
-  // the options lead to nodes of its own.
+  // This node has no leader, or is a single-node cluster. And more nodes of another, working cluster respond at the
+  // `join` addresses than nodes of its own cluster respond at any configured address.
   const ownGiven = own.filter(({ address, id, via }) => via !== undefined || members[id] === address)
   const leading = foreign.filter(({ hasLeader, via }) => via === "join" && hasLeader)
   const isAlone = self.voters.length === 1 && self.voters[0] === self.id
   if ((isAlone || !self.hasLeader) && leading.length > ownGiven.length) return leading
-  // The options lead only to another cluster. This node could serve with its own, but probably has the wrong log.
+  // The configured addresses lead only to another cluster. This node could work with its own cluster, but probably has
+  // the wrong log.
   const given = foreign.filter(({ via }) => via !== undefined)
   if (isStarting && given.length > 0 && ownGiven.length === 0 && (isAlone || own.length > 0)) return given
   // This node is a cluster by itself, but another cluster lists it as a member at this very address. So it was that

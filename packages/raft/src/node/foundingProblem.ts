@@ -3,7 +3,10 @@ import type { Profile } from "./AdminRequest.ts"
 
 const startAnew = "move away the logs of the nodes that report this, because a log keeps its first list"
 
-/** `others`: the nodes that have responded recently. `needsAll`: a majority of them is not enough. */
+/**
+ * Returns the message, or `undefined` if nothing is wrong. `others`: the nodes that have responded recently.
+ * `needsAll`: founding needs all initial members, not just a majority.
+ */
 export const foundingProblem = (
   self: Profile,
   others: ReadonlyArray<Profile>,

@@ -6,8 +6,8 @@
  * (`Declaration.ts`). A *notice* is a log entry that Weft itself writes. Each node announces its declaration in a
  * notice when it starts. The cluster has adopted one declaration, and no node sends a command that needs more.
  *
- * The cluster adopts a wider declaration only when a command needs it, and only if every member is compatible with it.
- * Until then, a node may return to its old release.
+ * The cluster adopts a wider declaration (with more objects, commands or fields) only when a command needs it, and only
+ * if every member is compatible with it. Until then, a node may return to its old release.
  *
  * A node needs only the objects that have had commands. If it announces that it lacks an unused object, that object is
  * removed from the cluster's declaration. So the log can't get a command for it, which would stop that node.
@@ -45,7 +45,10 @@ export class Agreement {
    * same node.
    */
   readonly run = randomUUID()
-  /** The objects that have had a command since they were added or dropped. The others have their initial state. */
+  /**
+   * The objects to which a command has been applied since they were added or dropped. The others have their initial
+   * state.
+   */
   used = new Set<string>()
   /** The declaration that the cluster has adopted. Not set before the first command. */
   agreed: Declaration | undefined = undefined

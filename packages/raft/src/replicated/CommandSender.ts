@@ -3,8 +3,8 @@
  *
  * Commands that are called at the same time share a log entry. Each entry has a number in a session (thesis 6.3). If
  * its response is lost, it is sent again under this number, and the cluster returns the stored response instead of
- * applying it again. That stops when all its callers have been interrupted, because the entry would take effect after
- * the commands that they have sent since.
+ * applying it again. The retries stop when all callers of the entry have been interrupted. Otherwise the entry could
+ * take effect after commands that these callers have sent since.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -139,8 +139,8 @@ export class CommandSender {
   }
 
   /**
-   * Whether another entry may be sent now. Until this sender has a session and the cluster has a declaration, only one
-   * entry is in flight, because sending it sets up both (`prepare`).
+   * Whether another entry may be sent now. Until this sender has a session and the cluster has adopted a declaration of
+   * its objects (`Agreement.ts`), only one entry is in flight, because sending it sets up both (`prepare`).
    */
   private canSend(): boolean {
     if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sent.size === 0

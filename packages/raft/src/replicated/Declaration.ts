@@ -1,6 +1,7 @@
 /**
- * What a release of an application says about its replicated objects: all that decides the result of a command, except
- * the code of its function. Declarations are in the log, as JSON.
+ * The declaration of an application's release describes its replicated objects: their Schemas, initial states and
+ * settings. That is everything that decides the result of a command, except the code of its function. Declarations are
+ * in the log, as JSON.
  *
  * During a deploy, the nodes of a cluster run different releases. Each node must apply a command as all others do, or
  * their states would drift apart. So the nodes compare their declarations before the log gets a command that only some

@@ -78,7 +78,10 @@ export class DigestChecks {
   private isAnnounced = false
   /** The last check after that announcement. No result of a command depends on it, so it is not in the snapshot. */
   private check: Check | undefined = undefined
-  /** Until `verify`: the last check in the log, and the last earlier one for which this node has reported. */
+  /**
+   * The checks that `verify` needs: the last check in the log, and the last earlier check for which this node has
+   * reported. Empty afterwards.
+   */
   private past: ReadonlyArray<Check> = []
   private readonly hasBegun = Latch.makeUnsafe()
   private pauseMillis = 0

@@ -182,9 +182,9 @@ export class ObjectsMachine implements StateMachine {
   }
 
   /**
-   * Called for a command that this process does not have. It may have been allowed to start without the command's
-   * object, because that was unused. If the cluster's declaration has the command, the other nodes apply it. This then
-   * throws `ProgramTooOld`, which stops the node.
+   * Called for a command that this process does not have. The process may have been allowed to start without the
+   * command's object, because that object was unused. If the cluster's declaration has the command, the other nodes
+   * apply it. In that case, this method throws `ProgramTooOld`, which stops the node.
    */
   private checkNotAgreed(name: string): void {
     const { agreed } = this.agreement

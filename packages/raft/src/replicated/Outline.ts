@@ -22,13 +22,13 @@ import { isPlain } from "./Shape.ts"
 /**
  * One node of an outline. It describes an object (with `keys`, and `isBare` if it has no prototype), a collection (only
  * `parts`), or a `value` that the decoded copy lacks. `parts` has, for each field or element, the position of its node
- * in the outline, or `AS_READ`.
+ * in the outline, or `UNCHANGED`.
  */
 type Node =
   | { readonly keys?: ReadonlyArray<string>; readonly isBare?: true; readonly parts: ReadonlyArray<number> }
   | { readonly value?: unknown }
 
-/** JSON. Equal nodes are stored once, and the last one is the root. */
+/** The nodes of an outline, stored as JSON. Equal nodes are stored once, and the last node is the root. */
 export type Outline = ReadonlyArray<Node>
 
 /** Marks a part that the decoded copy has unchanged. */
@@ -37,9 +37,10 @@ const AS_READ = -1
 type Fields = Record<string, unknown>
 
 /**
- * Whether `applyOutline` could replace a value at this position. `free`: it can, as in an object or an array. `held`:
- * the value is directly in another collection, such as a map, so only its fields can be changed. `hashed`: the value is
- * somewhere inside a key of a map or an element of a set, so nothing in it may be replaced.
+ * Whether `applyOutline` can replace a value, given the kind of container that it is in. `free`: it can, as in an
+ * object or an array. `held`: the value is directly in another collection, such as a map, so only its fields can be
+ * changed. `hashed`: the value is somewhere inside a key of a map or an element of a set, so nothing in it may be
+ * replaced.
  */
 type Position = "free" | "held" | "hashed"
 

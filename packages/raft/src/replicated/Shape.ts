@@ -1,12 +1,12 @@
 /**
  * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. This data is its *shape*.
  * `conflict` says whether a new release may replace a shape, and `unknownPart` whether an older release could read a
- * given value. A shape has all that decides the bytes of a value in `SchemaBinary`. It also names the checks that
- * `withoutChecks` has left in the Schema, as far as they are Effect's own. The code of a transformation or of a custom
- * check is not in it.
+ * given value. A shape has everything that determines how `SchemaBinary` encodes a value. Callers first strip the
+ * Schema's checks with `withoutChecks`. Of the checks that remain, the shape names Effect's built-in ones. The code of
+ * a transformation or of a custom check is not in it.
  *
- * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
- * an optional field, a literal and a member of a union may be added.
+ * `@weft/domain` has richer shapes for stored values. This package does not depend on that one, and allows only three
+ * changes to a Schema: adding an optional field, a literal, or a member of a union.
  */
 import * as Formatter from "effect/Formatter"
 import { memoize } from "effect/Function"
@@ -198,8 +198,8 @@ const tagsOf = (member: Shape): ReadonlyArray<Field> => {
 
 /**
  * Returns how `SchemaBinary` lays out a union. A new release must not change that. Literals that are all of one type
- * are written as that type. A single member without tags is written by itself. Any other union also writes which member
- * the value has.
+ * are written as that type. A single member without tags is written by itself. Any other union also writes a
+ * discriminator for the member.
  */
 const layoutOf = (shape: Shape): string => {
   const all = members(shape).map(stored)

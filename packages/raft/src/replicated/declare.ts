@@ -64,11 +64,11 @@ const unappliedNotices = ({ raft, replica }: RaftNode["driver"]): ReadonlyArray<
     .flatMap(({ data }) => noticeIn(data) ?? [])
 
 /**
- * Announces the declaration of a node, after `replay`. Fails if the node has stopped.
+ * Announces the declaration of a node. Call it after `replay`. Fails if the node has stopped.
  *
- * If the node has another release than at its last start, this waits briefly until the announcement is in the log.
- * Until then, the cluster relies on the node's previous announcement. After a rollback, it could adopt a newer
- * declaration that this node can no longer apply.
+ * If the node's release differs from that of its last start, this waits briefly until the announcement is in the log.
+ * Until then, the cluster relies on the node's previous announcement. After a rollback, the cluster could then adopt a
+ * newer declaration that this node can no longer apply.
  */
 export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, leaderWaitMillis: number) {
   const { driver, id } = node

@@ -44,7 +44,10 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
   readonly acceptRecomputedState?: boolean | undefined
 }
 
-/** Says at which point a command returns. The fields of `Replicated` with these names describe each mode. */
+/**
+ * When a command returns: once this node has applied it (`objects`), once every voter has (`all`), or once the leader
+ * has it in its log (`bestEffort`).
+ */
 export type Mode = "objects" | "all" | "bestEffort"
 
 /**

@@ -1,4 +1,7 @@
-/** The messages between a program and the thread of its node (`ReplicatedThread.ts`). Both sides have the same code. */
+/**
+ * The messages between a program and the thread of its node (`ReplicatedThread.ts`). Both sides run the same version of
+ * Weft.
+ */
 import type { RaftError } from "../RaftError.ts"
 import type { NodeStatus } from "../RaftNode.ts"
 import type { OutgoingCommand } from "./CommandSender.ts"
@@ -10,7 +13,7 @@ export type Request =
   | { readonly _tag: "Start" }
   | { readonly _tag: "Send"; readonly mode: Mode; readonly command: OutgoingCommand }
   | { readonly _tag: "Read"; readonly object: string; readonly consistency: Consistency }
-  /** Waits until the object has another revision. */
+  /** Waits until the object's revision differs from `revision`. */
   | { readonly _tag: "Change"; readonly object: string; readonly revision: number }
   | { readonly _tag: "Status" }
   | { readonly _tag: "Compact" }
@@ -22,7 +25,7 @@ export type Request =
 export interface Results {
   readonly Start: { readonly id: string; readonly objects: Declaration["objects"] }
   readonly Send: Uint8Array
-  /** The snapshot of the state, unless it is the one that was sent last. */
+  /** The snapshot of the state, or `undefined` if it has not changed since the last snapshot that was sent. */
   readonly Read: ReadonlyArray<Uint8Array> | undefined
   readonly Change: number
   readonly Status: NodeStatus

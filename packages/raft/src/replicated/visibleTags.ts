@@ -13,6 +13,7 @@ type AST = SchemaAST.AST
 export const withVisibleTags = <A>(codec: Schema.ConstraintCodec<A, Uint8Array>): Schema.ConstraintDecoder<A> =>
   Schema.make<Schema.Codec<A, Uint8Array>>(rewrite(codec.ast))
 
+/** Whether this is the link to `Unknown` that `SchemaBinary` adds to each member of a union. */
 const isNote = ({ to, transformation }: SchemaAST.Link): boolean =>
   to === Schema.Unknown.ast && Reflect.get(transformation.decode, "transform") === identity
 

@@ -1,11 +1,12 @@
 /**
  * Removes the checks from a Schema. The sender of a command runs the checks of its payload, and no replica runs any.
- * A check may read a clock, or be wider in the next release. On a replica, it would then stop the node, or give it
- * another state than the others.
+ * A check may read a clock, or be wider in the next release. Running such a check on a replica could stop the node, or
+ * make its state diverge from the other replicas.
  *
- * Effect's `disableChecks` alone would decode other values, so these checks stay:
- * - Those by which `SchemaBinary` chooses the bytes of a number, such as `isInt`.
- * - Those that decide between two members of a union, two records of a struct, or the parts of a template literal.
+ * Disabling all checks (Effect's `disableChecks`) would change the decoded values, so these checks are preserved:
+ * - Checks by which `SchemaBinary` chooses the encoding of a number, such as `isInt`.
+ * - Checks that decide between two members of a union, two index signatures of a struct, or the parts of a template
+ *   literal.
  */
 import { memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
@@ -49,7 +50,7 @@ const kindOf = (ast: AST): string | undefined => {
   }
 }
 
-/** The required fields of a struct or a class that have only literals. */
+/** Returns the discriminants of a struct or a class: its required fields whose values are all literals. */
 const tagsOf = (ast: AST, side: Side): ReadonlyMap<PropertyKey, ReadonlyArray<unknown>> => {
   const struct = structOf(ast) ?? ast
   return new Map(
@@ -95,7 +96,7 @@ const checksOfLayout = (checks: ReadonlyArray<SchemaAST.Check<never>>): Readonly
     return check._tag === "FilterGroup" ? checksOfLayout(check.checks) : []
   })
 
-/** Returns those properties of a node that contain other nodes, with the checks of these removed. */
+/** Returns the properties that hold a node's children, with the children's checks removed. */
 const partsOf = (ast: AST): object | undefined => {
   switch (ast._tag) {
     case "Arrays":
@@ -130,6 +131,6 @@ const strip: (ast: AST) => AST = memoize((ast: AST): AST => {
   })
 })
 
-/** Returns a Schema with the same bytes and the same decoded values, which also accepts what only a check refuses. */
+/** Returns a Schema with the same bytes and the same decoded values, which also accepts values that fail a check. */
 export const withoutChecks = <A>({ ast }: Schema.ConstraintCodec<A, unknown>): Schema.ConstraintCodec<A, unknown> =>
   Schema.make<Schema.Codec<A, unknown>>(strip(ast))

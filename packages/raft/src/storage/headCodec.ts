@@ -1,7 +1,7 @@
 /**
  * Encodes and decodes the head of a Raft log in SQLite: term, vote, and which entries and snapshot the file contains.
- * Every write rewrites it. A copy in the ack file shows at the next start whether acknowledged writes are
- * missing.
+ * Every write rewrites it. A copy in the ack file (see `sqliteFile.ts`) shows at the next start whether acknowledged
+ * writes are missing.
  *
  * Format: JSON text, then its CRC-32 (u32, little endian). JSON, so that people can read it when something went wrong.
  */
@@ -32,7 +32,10 @@ export interface Head {
   readonly truncations: ReadonlyArray<{ readonly seq: number; readonly from: Index }>
 }
 
-/** What the bytes contain. It is part of the checksum, so a page at the wrong position counts as corrupted. */
+/**
+ * The kind of record that the bytes encode. The kind seeds the checksum, so a page at the wrong position counts as
+ * corrupted.
+ */
 export type ContentKind = "head" | "headCopy" | "snapshot" | "snapshotCopy" | "ack"
 
 const seeds: Record<ContentKind, number> = { head: 1, headCopy: 2, snapshot: 3, snapshotCopy: 4, ack: 5 }

@@ -165,6 +165,7 @@ export class LogExtent {
     if (compactTo >= this.first) this.dropTo(Math.min(compactTo, this.last))
   }
 
+  // Updates the extent for a snapshot that was received from another node.
   install({ keepLog, meta }: Install): void {
     if (keepLog && this.last >= meta.index) this.dropTo(meta.index)
     else {
@@ -175,6 +176,7 @@ export class LogExtent {
     this.snapshot = meta.index
   }
 
+  // Updates the extent for a snapshot that this node has made.
   adopt(meta: SnapshotMeta): void {
     this.snapshot = meta.index
   }

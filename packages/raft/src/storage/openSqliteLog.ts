@@ -1,8 +1,9 @@
 /**
  * Opens a log in a SQLite file as a `LogStorage`.
  *
- * `node:sqlite` is synchronous, so `openWorker` runs it in its own thread. `openInline` blocks the event loop until each
- * sync is done (typically 0.1 to 1 ms, unbounded on a bad disk), so a hung disk cannot be detected. Tests use it.
+ * `node:sqlite` is synchronous, so `openWorker` runs it in its own thread. `openInline`, which tests use, blocks the
+ * event loop until each sync is done (typically 0.1 to 1 ms, unbounded on a bad disk), so a hung disk cannot be
+ * detected.
  */
 import type * as Duration from "effect/Duration"
 import * as Result from "effect/Result"

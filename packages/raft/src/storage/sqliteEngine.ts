@@ -194,8 +194,8 @@ export class SqliteEngine {
   /**
    * Deletes all entries from `from` on. If `from` is inside a batch, the entries before it are written as a new row.
    *
-   * The truncation is also added to a list in the head, and so reaches the ack file. If the log later turns out to have
-   * lost its newest writes, that list shows from which index on its entries can't be trusted.
+   * The truncation is also added to a list in the head, and so reaches the ack file (see `sqliteFile.ts`). If the log
+   * later turns out to have lost its newest writes, that list shows from which index on its entries can't be trusted.
    */
   private truncate(from: Types.Index): void {
     this.statement(sql.deleteFrom).run(from)

@@ -34,7 +34,7 @@ export class FrameSocket {
   /** The handshake is complete. */
   private isTrusted = false
   private isClosing = false
-  /** The other end has broken the protocol. `listener.closed` gets this, and `why`. */
+  /** The other end has broken the protocol. This flag and `why` are passed to `listener.closed`. */
   private wasWrong = false
   private why = "the other node closed the connection"
 

@@ -1,7 +1,7 @@
 /**
- * The two TCP connections from a Raft node to one other node: for short messages, and for those with data. The
- * responses come through the connections that the other node opens. A lost connection is opened again after a backoff,
- * which grows up to `maxBackoffMillis`.
+ * The two TCP connections from a Raft node to one other node: one for short control messages, and one for messages with
+ * entries or snapshots. The responses come through the connections that the other node opens. A lost connection is
+ * opened again after a backoff, which grows up to `maxBackoffMillis`.
  */
 import type { Message } from "../core/Types.ts"
 import { encodeMessageChunks } from "../core/encoding/Codec.ts"
@@ -29,7 +29,7 @@ type Connect = (attempt: number, listener: ConnectionListener) => FrameSocket
 /** One connection, which is opened again when it is lost. */
 class ReconnectingSocket {
   private readonly connect: Connect
-  /** `failures`: attempts since there was a connection. Returns false to stop reconnecting. */
+  /** `failures`: the failed attempts since the last working connection. Returns false to stop reconnecting. */
   private readonly onLost: (why: string, failures: number, wasSilent: boolean) => boolean
   private socket: FrameSocket | undefined
   private backoff: NodeJS.Timeout | undefined
@@ -73,7 +73,7 @@ class ReconnectingSocket {
     this.socket?.flush()
   }
 
-  /** The other node is running. Ends the backoff. */
+  /** Skips the remaining backoff. Called when the other node is known to be running. */
   reconnectNow(): void {
     this.failures = 0
     if (this.backoff === undefined) return
@@ -108,7 +108,7 @@ export interface PeerOptions {
   readonly addresses: ReadonlyArray<string>
   readonly maxQueueBytes: number
   readonly connect: (address: string, purpose: Purpose, listener: ConnectionListener) => FrameSocket
-  /** Messages may be lost. */
+  /** Called when the data connection is lost, so messages may have been dropped. */
   readonly unreachable: () => void
   readonly warn: (why: string) => void
 }

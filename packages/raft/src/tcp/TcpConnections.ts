@@ -103,7 +103,7 @@ export class TcpConnections implements Connections {
     })
   }
 
-  /** Whether the caller is another process than the one that this node reached at the address of `from`. */
+  /** Whether a process that has connected as `from` differs from the process at the address of member `from`. */
   isImpostor(from: NodeId, runId: number): boolean {
     const known = this.peers.get(from)?.runId
     return known !== undefined && known !== runId

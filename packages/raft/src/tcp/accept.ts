@@ -15,7 +15,7 @@ import { BadFrame, withHead } from "./frames.ts"
 import { FrameSocket } from "./FrameSocket.ts"
 import { decodeHello, encodeWelcome, type Hello, refusalOf } from "./handshake.ts"
 
-/** What `accept` needs of the node that listens. `runId` is a random number of this run of the node. */
+/** What `accept` needs of the node that listens. `runId` is a random id that changes with each start of the node. */
 export interface Acceptor {
   readonly endpoint: Endpoint
   readonly runId: number
@@ -76,7 +76,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
   const respond = (payload: Uint8Array, { identity }: Hello): void => {
     const request = Schema.decodeUnknownSync(requestCodec)(Buffer.from(payload).toString())
     acceptor.run(
-      Effect.map(endpoint.respond(request, identity), (reply) => {
+      Effect.map(endpoint.answer(request, identity), (reply) => {
         connection.send(withHead(Buffer.from(Schema.encodeSync(replyCodec)(reply))))
         connection.finish("answered")
       })

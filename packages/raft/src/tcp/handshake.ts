@@ -32,7 +32,7 @@ export interface Hello {
    */
   readonly identity?: number | undefined
   readonly from: NodeId
-  /** A random number of this run of the node. Two processes with the same name differ in it. */
+  /** A random id that changes with each start of the node. It tells apart two processes with the same name. */
   readonly runId: number
   /** Undefined if the caller knows only an address. */
   readonly to: NodeId | undefined
@@ -79,9 +79,9 @@ export const refusalOf = (
   }
   if (cluster !== self.cluster) return `node "${self.id}" belongs to cluster "${self.cluster}", not to "${cluster}"`
   if (to !== undefined && to !== self.id) return `this is the address of node "${self.id}", not of "${to}"`
-  // A connection for one request skips the checks below, because the node checks each request itself. It must tell even
-  // a node of another cluster who it is. And a node may reach itself, if a host name in `join` also resolves to its own
-  // address.
+  // A connection for one request skips the checks below, because the node checks each request itself. The node must
+  // identify itself even to a node of another cluster. And a node may reach itself, if a host name in `join` also
+  // resolves to its own address.
   if (purpose === "request") return undefined
   const own = self.identity?.()
   if (identity !== undefined && own !== undefined && identity !== own) {

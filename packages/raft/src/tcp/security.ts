@@ -21,7 +21,7 @@ export interface Certificates {
   readonly certificate: string
   /** The private key for `certificate`, as PEM text. */
   readonly key: Redacted.Redacted<string>
-  /** Certificates of the authorities that have signed those of the other nodes. */
+  /** The CA certificates that have signed the certificates of the other nodes. */
   readonly authority: string
   /** Name in the certificates of the other nodes. By default, the host in the address of each. */
   readonly serverName?: string | undefined

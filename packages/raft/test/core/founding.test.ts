@@ -7,7 +7,7 @@ import { normalConfiguration } from "../../src/core/membership/Configurations.ts
 import type { Message, RaftOptions } from "../../src/core/Types.ts"
 import { ScenarioNode } from "../support/scenario/Node.ts"
 
-/** Nodes with names of one letter. `lists` has the first members of each. */
+/** Nodes with names of one letter. `lists` has each node's list of initial members. Nodes in `away` are partitioned. */
 const makeCluster = (
   lists: Record<string, string> = { a: "abc", b: "abc", c: "abc" },
   options: Partial<RaftOptions> = {}
@@ -51,7 +51,7 @@ const makeCluster = (
 }
 
 describe("founding", () => {
-  it("waits for the last of the first members, and needs only a majority afterwards", () => {
+  it("waits for all initial members, while later elections need only a majority", () => {
     const { assertOneCluster, away, leaders, run } = makeCluster()
     away.add("c")
     run()

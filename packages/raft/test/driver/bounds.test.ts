@@ -54,7 +54,7 @@ describe("every request", () => {
     assert.strictEqual(leader.raft.role, "leader")
   })
 
-  it("can be repeated in its session: its leader appends it only once until it is committed", () => {
+  it("can be retried in its session, and the leader appends no duplicate while it is uncommitted", () => {
     const cluster = new Cluster(() => new Words(), { requestTicks: 5, electionTicks: 30 })
     const leader = cluster.leader!
     const opened = cluster.propose(leader, command("", { kind: "openSession" }))
@@ -114,7 +114,7 @@ describe("stored results of sessions", () => {
     assert.strictEqual(entry("command", 1, 6, 6), "Result")
   })
 
-  it("are limited for all sessions: the least recently used one ends, the same after a snapshot", () => {
+  it("are limited in total: the least recently used session is evicted, also on a restored replica", () => {
     const { entry, replica } = make()
     for (let session = 1; session <= 4; session++) entry("openSession")
     for (const session of [2, 1, 3, 4]) entry("command", session, 1)

@@ -96,7 +96,7 @@ describe("limits", () => {
     assert.propertyVal(results[0], "_tag", "Done")
   })
 
-  it("a limit that would stop all work is refused by its name", () => {
+  it("a limit that would stop all work fails with BadOptions, which names the limit", () => {
     for (const limits of [{ maxEntryBytes: 0 }, { maxAppendEntries: 0.5 }, { electionTicks: NaN }, { maxReads: -1 }]) {
       assert.throws(start(limits, {}), BadOptions, Object.keys(limits)[0])
     }
@@ -121,13 +121,13 @@ describe("limits", () => {
   })
 })
 
-describe("a callback that throws", () => {
+describe("a caller's callback", () => {
   const bug = new Error("the caller's bug")
   const fail = (): never => {
     throw bug
   }
 
-  it("harms neither the node nor the other requests of its cycle", () => {
+  it("that throws harms neither the node nor other requests", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const results: Array<string> = []
@@ -141,7 +141,7 @@ describe("a callback that throws", () => {
     assert.deepStrictEqual(cluster.thrown, [bug, bug, bug])
   })
 
-  it("while the node shuts down does not keep other requests from their responses", () => {
+  it("that throws during a shutdown does not prevent the responses to other requests", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const results: Array<unknown> = []
@@ -153,7 +153,7 @@ describe("a callback that throws", () => {
     assert.deepStrictEqual(results, [{ _tag: "Unknown" }, undefined, { _tag: "Unknown" }])
   })
 
-  it("may end the node: nothing is called after that", () => {
+  it("may stop the node, and no event follows", () => {
     const cluster = new Cluster(() => new Words())
     const { id } = cluster.follower.raft
     const events: Array<string> = []
@@ -168,7 +168,7 @@ describe("a callback that throws", () => {
     assert.deepStrictEqual(events, [])
   })
 
-  it("in a probe is reported, and the node continues", () => {
+  it("that throws in an observer hook (`probe`) is reported, and the node continues", () => {
     const cluster = new Cluster(() => new Words())
     const { id } = cluster.follower.raft
     const thrown: Array<unknown> = []
@@ -205,7 +205,7 @@ describe("a state machine", () => {
     }
   }
 
-  it("that returns or throws anything fails only that command, the same on all nodes", () => {
+  it("that returns or throws an invalid value fails only that command, on all nodes alike", () => {
     const cluster = new Cluster(() => new Misbehaving())
     const leader = cluster.leader!
     const opened = cluster.propose(leader, command("", { kind: "openSession" }))
@@ -298,7 +298,7 @@ describe("a state machine", () => {
     assert.deepStrictEqual([cluster.thrown.length, leader.ended, leader.raft.snapshotIndex], [1, false, 0])
   })
 
-  it("numbers in proposals are read as they were written", () => {
+  it("survives an expireSessions proposal with the largest safe integer", () => {
     const cluster = new Cluster(() => new Words())
     const expiry = command("", { kind: "expireSessions", data: encodeNumber(Number.MAX_SAFE_INTEGER) })
     assert.deepInclude(cluster.propose(cluster.follower, expiry), { applied: { _tag: "SessionsExpired", count: 0 } })

@@ -55,7 +55,7 @@ AiEAw4qvQ6Ih8bVTNukGSxS1XR6o0Qt2HuB5iJvz5Ax1kBA=
 
 const endOf = (pem: string) => Date.parse(new X509Certificate(pem).validTo)
 
-it("a certificate expires with the authority that has signed it, and with no other", () => {
+it("expiryOf is the earlier expiry of a certificate and its signing CA, and ignores other CAs", () => {
   expect(expiryOf(certificate, authority)).toBe(endOf(authority))
   expect(expiryOf(certificate + authority, other)).toBe(endOf(authority))
   expect(expiryOf(certificate, other)).toBe(endOf(certificate))

@@ -31,7 +31,7 @@ it.live("a deposed leader does not say that a newer member was removed", () =>
   })
 )
 
-it.effect("a founder without data is not removed from a recovered cluster that it has yet to join", () =>
+it.effect("an empty initial member does not count as removed from a recovered cluster that it has yet to join", () =>
   Effect.gen(function* () {
     const { driver } = yield* startNode({ id: "b", transport: new LocalNetwork(), members })
     const ask: Connections["ask"] = () => Effect.succeed({ _tag: "Done", changed: false, addresses: { a: "a" } })

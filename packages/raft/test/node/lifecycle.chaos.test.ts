@@ -188,7 +188,7 @@ describe("clusters under load", () => {
     })
   )
 
-  it.live("continue when an observer disappears", () =>
+  it.live("continue when an observer (a non-voting member) disappears", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* Effect.forEach(ids, (id) => startNode(id, objects, { transport }))
@@ -205,7 +205,7 @@ describe("clusters under load", () => {
     })
   )
 
-  it.live("take a rolling upgrade, without a pause or a lost command", () =>
+  it.live("survive a rolling upgrade without downtime or a lost command", () =>
     Effect.gen(function* () {
       const New = Replicated.define({
         state: Schema.Number,

@@ -1,4 +1,7 @@
-/** Nodes with their own timers, connected within this process: requests, failover, members, failing disks. */
+/**
+ * Tests `RaftNode` with real timers and an in-process network: requests, failover, membership and failing disks.
+ * `node.add(n)` is a command that adds to a replicated sum, and returns it.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Logger, Schedule, Scope } from "effect"
 import * as TestClock from "effect/testing/TestClock"
@@ -118,7 +121,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("transfer leadership, asked at any node", () =>
+  it.live("transfer leadership, whichever node gets the request", () =>
     Effect.gen(function* () {
       const nodes = yield* startThree(new LocalNetwork())
       const leader = yield* awaitLeader(nodes)
@@ -181,7 +184,7 @@ describe("nodes", () => {
   }
   const cases = Object.entries(corruptions).flatMap(([name, corruption]) => [
     { name, corruption, isWrittenFirst: false },
-    { name: `${name}, after a write has hit it,`, corruption, isWrittenFirst: true }
+    { name: `${name}, first found by a write,`, corruption, isWrittenFirst: true }
   ])
   for (const { corruption, isWrittenFirst, name } of cases)
     it.live(`repair ${name} in a SQLite file that is open`, () =>
@@ -252,7 +255,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("start from their disk, which knows the members", () =>
+  it.live("restart without `members`, which they read from their disk", () =>
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const first = yield* Scope.make()

@@ -1,4 +1,7 @@
-/** What becomes of a command whose caller is interrupted while its entry waits for a leader. */
+/**
+ * Tests `CommandSender`, which batches commands into one log entry, and retries it. What happens if callers are
+ * interrupted while their entry waits for a leader?
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Schema } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"

@@ -18,7 +18,7 @@ const module = new URL("./nodeWorker.ts", import.meta.url)
 class Cluster extends Context.Service<Cluster, ReplicatedThread.ReplicatedThread<typeof objects>>()("test/Cluster") {}
 
 describe("a node in a thread", () => {
-  it.live("has the same handles, replicates to another, and ends with its scope", () =>
+  it.live("has the API of a local node, replicates to another node, and stops with its scope", () =>
     Effect.gen(function* () {
       const a = Context.get(yield* Layer.build(ReplicatedThread.layer(Cluster, { module, objects })), Cluster)
       yield* a.objects.names.claim("ada")

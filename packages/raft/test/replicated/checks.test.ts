@@ -1,4 +1,7 @@
-/** The checks of a Schema run at the sender of a command, and never stop a replica. */
+/**
+ * The checks (refinements) of a Schema run only at the sender of a command. A replica must decode the command even if a
+ * check would now fail. Members are those of a Schema union.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Arbitrary, Effect, Schema, SchemaGetter } from "effect"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
@@ -7,7 +10,7 @@ import { byteCodec, type Codec, uncheckedCodec } from "../../src/replicated/Defi
 import { soleNode } from "../support/objects.ts"
 import { seed } from "../support/seed.ts"
 
-/** Stands for a check that reads a clock. */
+/** Simulates a check that depends on the time: `Timely` fails only inside `later`. */
 const clock = { isEarly: true }
 const Timely = Schema.String.check(Schema.makeFilter(() => clock.isEarly))
 const later = <A>(run: () => A): A => {

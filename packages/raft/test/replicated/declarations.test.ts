@@ -57,7 +57,7 @@ describe("a new optional field", () => {
     })
   )
 
-  it.live("that a function has put into a snapshot is not dropped by a rollback", () =>
+  it.live("that only a snapshot contains makes the old release refuse to start, and is not lost", () =>
     Effect.gen(function* () {
       const release = (state: Codec<any>, next: object) => ({
         user: Replicated.define({
@@ -159,7 +159,7 @@ describe("a node does not start", () => {
     })
   )
 
-  it.live("if a transformation of its own refuses a command in its log, until the old release is back", () =>
+  it.live("if its new Schema transformation rejects a logged command, until the old release is back", () =>
     Effect.gen(function* () {
       const below = (max: number) => {
         const decode = SchemaGetter.transform((n: number) => (n < max ? n : assert.fail("too large")))

@@ -62,7 +62,7 @@ describe("nodes with different states", () => {
     })
   )
 
-  it.live("without a majority, all report it and continue", () =>
+  it.live("if no majority agrees, all report the divergence and continue", () =>
     Effect.gen(function* () {
       const options = { transport: new LocalNetwork(), digestInterval: 10 }
       const lines: Array<string> = []
@@ -138,7 +138,7 @@ describe("a digest", () => {
     ["a duration", Schema.Duration, Duration.millis(1), Duration.nanos(1_000_000n), Duration.millis(2)],
     ["bytes", Schema.Uint8Array, Buffer.from([1]), Uint8Array.of(1), Uint8Array.of(2)],
     [
-      "a codec of its own",
+      "a state with a custom SnapshotCodec",
       json,
       { names: HashSet.make("a") },
       { names: HashSet.make("a"), cache: 1 },
@@ -190,7 +190,7 @@ describe("a digest", () => {
     ["a value of a hash map in chunks", rooms, HashMap.make([1, numbers])],
     ["an element of a set", Schema.ReadonlySet(Numbers), new Set([numbers])],
     ["a key of a map", Schema.ReadonlyMap(Numbers, Schema.Int), new Map([[numbers, 1]])]
-  ])("takes many short steps for %s", (_, schema, state) =>
+  ])("is computed in many short steps for %s", (_, schema, state) =>
     assert.isAbove([...instanceOf(schema, state).digest()].length, 10)
   )
 

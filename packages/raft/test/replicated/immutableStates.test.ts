@@ -175,7 +175,7 @@ describe("a command that modifies the state", () => {
     expect(node.state[0]!.size).toBe(0)
   })
 
-  it("never changes bytes that a reader has received, and a reader changes nothing for others", () => {
+  it("never changes bytes that a read has returned, and changing these bytes does not affect the state", () => {
     const node = kinds.bytes.start()
     run(node, "make")
     const [read] = node.state

@@ -82,7 +82,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lock stays if another fiber that asked for it was interrupted", () =>
+  it.effect("a lock stays held if one of two concurrent tryAcquire calls is interrupted", () =>
     Effect.gen(function* () {
       const { holders } = yield* start("1 second")
       const [a, b] = holders
@@ -117,7 +117,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lease that was not renewed ends, although its holder asks for locks of others", () =>
+  it.effect("a lease whose renewals fail expires, and a failed tryAcquire does not extend it", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       yield* acquire(holders[1]!, "of others")
@@ -131,7 +131,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a renewal from before the lock was lost does not bring it back", () =>
+  it.effect("a stale renewal does not return a lock to its expired holder", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -145,7 +145,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lock stays if a renewal that began before it arrives later", () =>
+  it.effect("a delayed renewal does not release a lock that was acquired after it was sent", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const sent = yield* Deferred.make<void>()
@@ -162,7 +162,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lock stays if an interrupted release from before it arrives later", () =>
+  it.effect("a delayed, interrupted release does not release the lock after it is acquired again", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const [table] = tables
@@ -185,7 +185,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a holder gets another lock although its renewals overlap", () =>
+  it.effect("a holder can acquire a second lock while its slow renewals overlap", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -210,7 +210,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lock that was lost, and acquired again without a response, is released", () =>
+  it.effect("an expired lock is released if acquiring it again ends with OutcomeUnknown", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const [table] = tables

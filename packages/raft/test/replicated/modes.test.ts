@@ -53,7 +53,7 @@ describe("commands that wait for all voters", () => {
 })
 
 describe("commands with best effort", () => {
-  it.live("return when the leader has them, and are lost if it fails then", () =>
+  it.live("return once the leader has appended them, and are lost if that leader is partitioned", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const [leader, follower] = yield* startLed(transport)

@@ -117,7 +117,7 @@ describe("ready-made objects", () => {
     })
   )
 
-  it.live("priority queue: the smallest first, of equal ones the oldest", () =>
+  it.live("priority queue: returns the smallest item first, and equal items in FIFO order", () =>
     Effect.gen(function* () {
       const { smallest, words } = yield* one
       const puts = yield* Effect.forEach([2, 1, 2, 0], (size, at) => smallest.put({ name: `${at}`, size }))

@@ -156,7 +156,7 @@ describe("random commands", () => {
     })
   )
 
-  it.live("each takes effect once, although responses are lost with their leaders", () =>
+  it.live("take effect exactly once, although responses are lost when leaders are partitioned", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* startThree(

@@ -36,20 +36,20 @@ describe("a snapshot", () => {
 
   it.each<readonly [string, Replicated.Codec<any>, unknown]>([
     ["the order of a record", Loads, loads],
-    ["the order of a tree", Tree, { b: { z: {}, y: {} }, a: {} }],
-    ["the order of a struct", Schema.Array(Point), points],
+    ["the key order of nested records", Tree, { b: { z: {}, y: {} }, a: {} }],
+    ["the field order of a struct", Schema.Array(Point), points],
     [
       "the order of a record with literal keys",
       Schema.Record(Schema.Literals(["east", "north", "west"]), Schema.Int),
       loads
     ],
     [
-      "the order in keys and values",
+      "the field order in the keys and values of a Map",
       Schema.ReadonlyMap(Point, Loads),
       new Map(points.map((key) => [key, { ...loads }]))
     ],
-    ["the order in a set", Schema.HashSet(Loads), HashSet.make(loads, long)],
-    ["the order of keys with one hash", Schema.HashSet(Schema.String), HashSet.fromIterable(COLLIDING.toReversed())],
+    ["the key order of records in a set", Schema.HashSet(Loads), HashSet.make(loads, long)],
+    ["the order of colliding keys", Schema.HashSet(Schema.String), HashSet.fromIterable(COLLIDING.toReversed())],
     ["a key named __proto__", Loads, JSON.parse(`{ "z": 1, "__proto__": 2, "a": 3 }`)],
     ["a field that is not declared", Point, { note: { by: ["ada"] }, x: 1 }],
     ["that a record has no prototype", Schema.Array(Loads), [Object.assign(Object.create(null), loads), loads]],
@@ -165,7 +165,7 @@ describe("a snapshot", () => {
   )
 })
 
-it.live("a payload that would lose a key is not sent, but its transformation may round", () =>
+it.live("a payload is refused if encoding would drop a key, but not if its Schema rounds a number", () =>
   Effect.gen(function* () {
     const { objects } = yield* (yield* soleNode()).start({ x: Objects.dict(Rounded, Counts) })
     const { reason } = yield* Effect.flip(objects.x.set({ key: 1, value: { grace: 1 } }))

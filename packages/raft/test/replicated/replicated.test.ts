@@ -62,7 +62,7 @@ describe("a replicated object", () => {
     })
   )
 
-  it.live("many small commands fit, although maxCommandBytes is small", () =>
+  it.live("batches many concurrent commands without exceeding maxCommandBytes", () =>
     Effect.gen(function* () {
       const options = { transport: new LocalNetwork(), members: { a: "a" }, limits: { maxCommandBytes: 2000 } }
       const { objects } = yield* startNode("a", { counter: Objects.counter }, options)
@@ -107,7 +107,7 @@ describe("a replicated object", () => {
     })
   )
 
-  it.effect("works in tests with a clock of their own, whose time its commands see", () =>
+  it.effect("works under TestClock, and its commands see that clock's time", () =>
     Effect.gen(function* () {
       yield* TestClock.adjust("1 hour")
       const [a] = yield* startThree({ account: Account })
@@ -165,7 +165,7 @@ describe("without a leader", () => {
   )
 })
 
-it.live("without a leader, a command that must not wait does not even wait for a tick", () =>
+it.live("without a leader, a command with leaderWaitTimeout 0 fails before the next tick", () =>
   Effect.gen(function* () {
     const options = { transport: new LocalNetwork(), leaderWaitTimeout: 0, tickInterval: 600_000 }
     const { objects } = yield* startNode("a", { counter: Objects.counter }, options)
@@ -175,7 +175,7 @@ it.live("without a leader, a command that must not wait does not even wait for a
 )
 
 describe("maxOpenCommands", () => {
-  it.live("more commands are refused, and interrupted ones make room", () =>
+  it.live("further commands are refused as Busy, and an interrupted command frees its slot", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const { objects } = yield* startNode("a", { counter: Objects.counter }, { transport, maxOpenCommands: 2 })
@@ -252,7 +252,7 @@ describe("changes", () => {
 })
 
 describe("lost responses", () => {
-  it.live("a command is sent again under its number, and takes effect once", () =>
+  it.live("a command is resent with the same sequence number, and takes effect once", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       let lost = 0
@@ -315,7 +315,7 @@ const New = Replicated.define({
   }
 })
 
-/** Its author has forgotten `since`. */
+/** Adds a command, but lacks its `since`. */
 const Careless = Replicated.define({
   state: Schema.Number,
   initial: 0,

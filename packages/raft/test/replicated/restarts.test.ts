@@ -1,6 +1,7 @@
 /**
- * Tests restarts of nodes with replicated objects. A restart must not change the state, even with a new release of the
- * code. A node that refuses to start must be recoverable.
+ * Tests restarts of nodes with replicated objects. A restart must not change the state, even if a new release would
+ * compute another one from the log. `accountWith(fee)` is a release whose payments cost that fee. `crashing` stops a
+ * node without a final snapshot. A node that refuses to start must be recoverable.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Schedule, Schema } from "effect"
@@ -34,7 +35,7 @@ const threeNodes = (options = {}) => {
   return Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5, ...options }))
 }
 
-describe("a release that changes a function", () => {
+describe("a release that changes the logic of a command", () => {
   it.live("keeps the acknowledged balance after orderly stops right after a command", () =>
     Effect.gen(function* () {
       const members = yield* threeNodes({ tickInterval: 20 })
@@ -62,7 +63,7 @@ describe("a release that changes a function", () => {
       }).pipe(ignoringStalls)
   )
 
-  it.live("does not start after a crash, and saves nothing of the state that it has computed", () =>
+  it.live("refuses to start after a crash, because the replay gives another state, and does not save that state", () =>
     Effect.gen(function* () {
       const { start } = yield* soleNode()
       const old = yield* start(accountWith(1), crashing)
@@ -145,7 +146,7 @@ describe("a release may leave out an object", () => {
   const both = { kept: Objects.counter, old: Objects.counter }
   const one = { kept: Objects.counter }
 
-  it.live("that was never used. Its commands are then refused, until the release is rolled back", () =>
+  it.live("that was never used, whose commands are then refused until a rollback", () =>
     Effect.gen(function* () {
       const members = yield* threeNodes()
       const [a] = yield* Effect.forEach(members, ({ start }) => start(both))
@@ -172,7 +173,7 @@ describe("a release may leave out an object", () => {
     }).pipe(ignoringStalls)
   )
 
-  it.live.each([{}, crashing])("with data only after drop (%j)", (options) =>
+  it.live.each([{}, crashing])("that has data only after `drop` (%j)", (options) =>
     Effect.gen(function* () {
       const { start } = yield* soleNode(options)
       const first = yield* start(both)
@@ -189,7 +190,7 @@ describe("a release may leave out an object", () => {
   )
 })
 
-it.live("data moves to an object of another type as the guide says, while the old release writes", () =>
+it.live("the guide's migration to an object of another type loses nothing while the old release writes", () =>
   Effect.gen(function* () {
     const Cents = Replicated.define({
       state: Schema.NullOr(Schema.BigInt),

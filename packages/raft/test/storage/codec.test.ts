@@ -75,7 +75,7 @@ const golden = {
 }
 
 describe("checksums", () => {
-  it("include the type of content: a head is not accepted as a snapshot", () => {
+  it("include the type of content: a head is not accepted as the copy of a head", () => {
     expect(decodeChecked("head", encodeChecked("head", { a: 1 }))).toEqual({ a: 1 })
     expect(decodeChecked("headCopy", encodeChecked("head", { a: 1 }))).toBe(undefined)
     expect(decodeChecked("head", new Uint8Array(3))).toBe(undefined)
@@ -96,11 +96,11 @@ describe("entries lost according to the ack file", () => {
     ...fields
   })
 
-  it("without truncations: everything after the recovered end", () => {
+  it("begin after the last recovered entry, if the log was not truncated since", () => {
     expect(firstLostIndex(head({}), head({ seq: 7, last: 14 }))).toBe(11)
   })
 
-  it("with later truncations: everything from the lowest one", () => {
+  it("begin at the lowest truncation, if the log was truncated since", () => {
     const truncations = [
       { seq: 4, from: 2 },
       { seq: 6, from: 8 },
@@ -110,7 +110,7 @@ describe("entries lost according to the ack file", () => {
     expect(firstLostIndex(head({ first: 9 }), head({ seq: 7, truncations }))).toBe(9)
   })
 
-  it("many truncations are merged into ones that remove at least as much", () => {
+  it("are never underestimated when many truncations are merged", () => {
     let truncations: Head["truncations"] = []
     for (let seq = 1; seq <= 40; seq++) truncations = withTruncation(truncations, seq, 100 - seq)
     expect(truncations.length).toBe(16)

@@ -1,6 +1,7 @@
 /**
  * Corrupts the files of the SQLite log, bit by bit and block by block: the main file, the write-ahead log and the ack
- * file.
+ * file. The head is the log's metadata record. The ack file has a copy of the last acknowledged head, which reveals
+ * lost writes.
  *
  * A corrupted log must either fail to open with a named error, or open with its last vote. Then it reports exactly which
  * acknowledged entries it cannot read, and returns all others unchanged. After those entries are stored again, the log
@@ -247,7 +248,7 @@ it("the head or its copy is enough to recover vote and log", () => {
   }
 })
 
-it("the copy of the head is enough, although snapshots were made since it was written", () => {
+it("the copy of the head is enough to recover, even if it predates the newest snapshots", () => {
   for (const isSecond of [false, true]) {
     const file = path.join(directory, `${isSecond}`)
     const log = openInline({ path: file })
@@ -313,7 +314,7 @@ it("an old copy of the file with the current ack file is reported as lost entrie
   }
 })
 
-it("an old copy from before an installed snapshot has none of the log that the snapshot replaced", () => {
+it("an old copy of the file returns no entries that a later installed snapshot has replaced", () => {
   const file = path.join(directory, "log")
   const log = openInline({ path: file })
   const { data, meta } = snapshot(6, 4)

@@ -1,5 +1,6 @@
 /**
- * Crashes of the SQLite log, systematically:
+ * Crashes the SQLite log of Raft at every possible point. Its ack file is an unsynced record of the last acknowledged
+ * write.
  * - Process kill: the files are copied before every statement that may write, and before the ack file is written. A
  *   SIGKILL there would leave the same contents in the page cache. Every copy is opened again. Also tested while a log
  *   is created.

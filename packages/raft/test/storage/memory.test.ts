@@ -71,7 +71,7 @@ describe("manual sync", () => {
     expect(results).toEqual(["2", "IoFailed", "Ended"])
   })
 
-  it("what a snapshot has replaced leaves room for new entries", async () => {
+  it("compaction after a snapshot frees space for new entries", async () => {
     const disk = new MemoryDisk("node-a", { maxBytes: 1000 })
     const log = disk.open()
     for (let last = 10; last <= 200; last += 10) {

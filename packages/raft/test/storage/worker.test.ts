@@ -97,7 +97,7 @@ it("as a service, the log is opened and closed with the scope", async () => {
   await close(again)
 })
 
-it("a scope does not wait forever for a disk that hangs", async () => {
+it("closing the log times out if the disk hangs", async () => {
   const script = (name: string) => fileURLToPath(new URL(name, import.meta.url))
   const args = [
     "--no-warnings",

@@ -47,7 +47,7 @@ describe("addresses", () => {
     }
   })
 
-  it("of this machine need no protection", () => {
+  it("count as loopback only for localhost, 127.x and ::1", () => {
     assert.deepStrictEqual(["localhost", "127.0.0.2", "::1"].map(isLoopback), [true, true, true])
     assert.deepStrictEqual(["0.0.0.0", "::", "10.0.0.1", "a.example"].map(isLoopback), [false, false, false, false])
   })
@@ -196,7 +196,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("refuse to listen beyond this machine without protection", () =>
+  it.live("refuse to listen on a public address without a password or certificates", () =>
     Effect.gen(function* () {
       const listen = "0.0.0.0:0"
       const advertise = "127.0.0.1:1"
@@ -235,7 +235,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("a node that returns to its address takes part again", () =>
+  it.live("a node that restarts at its old address rejoins", () =>
     Effect.gen(function* () {
       const [a, b] = yield* Effect.forEach(["a", "b"], () => TcpTransport.make({ listen: "127.0.0.1:0" }))
       const life = yield* Scope.make()
@@ -355,7 +355,7 @@ describe("a peer", () => {
         maxMessageBytes: 0,
         receive: () => {},
         unreachable: () => {},
-        respond: () => Effect.never
+        answer: () => Effect.never
       })
       connections.connect({ b: [address] })
       yield* until(() => connections.isConnected("b"))
@@ -397,7 +397,7 @@ describe("a peer", () => {
     })
   )
 
-  it.live("that sends wrong bytes loses its connection, and the reason is known", () =>
+  it.live("that sends an invalid frame is disconnected, and the reason is reported", () =>
     Effect.gen(function* () {
       const reason = yield* Deferred.make<string>()
       const frame = () => {

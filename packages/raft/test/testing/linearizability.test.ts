@@ -98,7 +98,7 @@ describe("answers", () => {
 })
 
 describe("long histories", () => {
-  it("the same state at different positions of a history is not confused", () => {
+  it("the checker tells apart equal states at different positions of a history", () => {
     const lines = Array.from({ length: 300 }, (_, at): Line<RegisterInput, RegisterOutput> =>
       at % 3 === 2 ? ["a", 2 * at, 2 * at + 1, read, 0] : ["a", 2 * at, 2 * at + 1, write(0), null]
     )

@@ -1,6 +1,8 @@
 /**
  * Tests the linearizability checker on handwritten histories of registers and maps. A line is
- * `[client, call time, return time, input, output]`. An operation with an unknown outcome has no return time or output.
+ * `[client, call time, return time, input, output]`. An "unknown" operation has timed out: it has no return time or
+ * output, and may or may not have taken effect. A swap is a compare-and-swap. `good` says whether the history is
+ * linearizable.
  */
 import {
   map,
@@ -253,7 +255,7 @@ table<unknown, MapInput, MapOutput>("map", map() as Model<unknown, MapInput, Map
     ]
   },
   {
-    name: "a listing of entries at no single time",
+    name: "a listing that matches the map at no point in time",
     good: false,
     lines: [
       ["a", 0, 1, put("x", 1), null],

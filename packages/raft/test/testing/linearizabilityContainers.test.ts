@@ -1,6 +1,7 @@
 /**
  * Tests the linearizability checker on handwritten histories of sets, queues, locks and counters. A line is
- * `[client, call time, return time, input, output]`. An operation with an unknown outcome has no return time or output.
+ * `[client, call time, return time, input, output]`. An "unknown" operation has timed out: it has no return time or
+ * output, and may or may not have taken effect. `good` says whether the history is linearizable.
  */
 import { describe, expect, it } from "vitest"
 import {
@@ -294,7 +295,7 @@ table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput
     ]
   },
   {
-    name: "a token that does not rise",
+    name: "a fencing token that does not increase",
     good: false,
     lines: [
       ["a", 0, 1, acquire("a"), 5],
@@ -328,7 +329,7 @@ table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput
     ]
   },
   {
-    name: "an unknown release let the next one in",
+    name: "an unknown release explains the next acquire",
     good: true,
     lines: [
       ["a", 0, 1, acquire("a"), 1],
@@ -337,7 +338,7 @@ table<unknown, LockInput, LockOutput>("lock", lock() as Model<unknown, LockInput
     ]
   },
   {
-    name: "one unknown release let two in",
+    name: "two acquires succeed after one unknown release",
     good: false,
     lines: [
       ["a", 0, 1, acquire("a"), 1],

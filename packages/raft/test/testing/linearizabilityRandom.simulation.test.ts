@@ -224,7 +224,7 @@ it(`every stale read and every lost write that a client could notice is found ($
   expect(caught).toBe(isFullScale ? 5000 : 300)
 })
 
-it(`concurrent faults are found exactly when the exhaustive rule for single keys finds them (${replay})`, () => {
+it(`on concurrent faulty histories, the checker agrees with Gibbons and Korach's test (${replay})`, () => {
   const random = new SeededRandom(seed, "concurrent liars")
   let lied = 0
   let caught = 0

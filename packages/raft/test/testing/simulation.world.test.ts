@@ -65,7 +65,7 @@ describe("randomness", () => {
     assert.notDeepEqual(draw(1, "a"), draw(2, "a"))
   })
 
-  it("keeps its bounds, and probabilities roughly", () => {
+  it("stays within its bounds, and roughly matches the given probability", () => {
     const random = new SeededRandom(11)
     let hits = 0
     for (let i = 0; i < 20_000; i++) {
@@ -144,7 +144,7 @@ describe("partitions", () => {
     return hosts.map((from) => hosts.filter((to) => from !== to && !network.isBlocked(from, to)).length)
   }
 
-  it("isolate one, split in two, ring, bridge and one way have their shapes", () => {
+  it("isolate, split, ring, bridge and oneWay each block the expected links", () => {
     assert.deepStrictEqual(
       reach((network) => isolate(network, hosts, 2)),
       [3, 3, 0, 3, 3]
@@ -265,7 +265,7 @@ describe("disk", () => {
     assert.isFalse(disk.rollBack())
   })
 
-  it("the mirror forgets what was truncated and keeps what a snapshot covers", () => {
+  it("DurableMirror drops truncated entries, and counts those in a snapshot as durable", () => {
     const mirror = new DurableMirror()
     const entry = (index: number, term: number) =>
       ({ index, term, kind: "noop", session: 0, sequence: 0, resolved: 0, data: new Uint8Array(0) }) as const
@@ -285,7 +285,7 @@ describe("disk", () => {
 })
 
 describe("machine", () => {
-  it("a snapshot restores an equal machine, chain included", () => {
+  it("a snapshot restores an equal state machine, including its hash of applied commands", () => {
     const random = new SeededRandom(21)
     const [a, b] = [new Machine(), new Machine()]
     const ops = ["write", "cas", "offer", "poll", "add", "remove", "acquire", "release", "bump"] as const

@@ -1,13 +1,13 @@
 /** Limits how fast tokens can be guessed at the login of the dashboard (`login.ts`). Pure. */
 
-/** Wrong tokens that one address may send in `windowMillis`. */
+/** The maximum number of wrong tokens that one address may send within `windowMillis`. */
 export const maxWrongTokens = 10
 
 const windowMillis = 60_000
 
 /**
- * The maximum number of addresses that have a count of their own. All further ones share one, so many addresses gain an
- * attacker little.
+ * The maximum number of addresses that have a count of their own. All further addresses share one count, so an attacker
+ * gains little by using many addresses.
  */
 const maxAddresses = 1_000
 

@@ -16,7 +16,7 @@ export type Read<A> = Effect.Effect<A, StoreError, Store>
 export interface Viewer {
   /** `undefined` for an administrator. */
   readonly user: { readonly name: string; readonly permissions: Permissions } | undefined
-  /** Whether it may change nothing, whatever its permissions. */
+  /** If true, the viewer can't change anything, whatever its permissions. */
   readonly isReadOnly: boolean
 }
 

@@ -16,7 +16,7 @@ import type { EntryOf, Read } from "./Viewer.ts"
 import { holdersOf, type Listed, withHolders, type Work, workOfQueue } from "./work.ts"
 
 export interface Query {
-  /** `next` of the page before. */
+  /** The `next` cursor of the previous page. */
   readonly cursor?: string | undefined
   readonly search?: string | undefined
   readonly by?: By | undefined

@@ -5,7 +5,7 @@
 import { statfs } from "node:fs/promises"
 import * as Effect from "effect/Effect"
 
-/** A disk is nearly full if less than this is free, and also less than a twentieth of it. */
+/** A disk is nearly full if its free space is below this size, and also below 5 % of the disk. */
 const minFreeBytes = 1024 ** 3
 
 export const diskProblem = (file: string, freeBytes: number, totalBytes: number): string | undefined =>

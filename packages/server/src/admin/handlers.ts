@@ -40,8 +40,8 @@ import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
 /**
- * Makes the state that the handlers of all users share. The context has the server's own store. `file` is where it
- * keeps its data.
+ * Makes the state that the handlers of all users share. The context has the server's own store. `file` is the store's
+ * data file, if it has one.
  */
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
   const store = yield* Store
@@ -130,9 +130,9 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
 })
 
 /**
- * The handlers for the reports that processes write about their load. Users have permissions only to collections, and a
- * report about a transaction belongs to no collection. So users get only the reports of queues that they may read, and
- * all others are for administrators.
+ * The handlers for the reports that processes write about their load. Permissions apply only to collections, and a
+ * report about a transaction belongs to no collection. So users get only the reports of queues that they may read. All
+ * other reports are for administrators.
  */
 const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onlyAdministrators: Read<void>) => ({
   "Admin.stats": Effect.fnUntraced(function* ({ job, kind, name, span }: Payload<"Admin.stats">) {

@@ -1,6 +1,6 @@
 /**
  * Turns what a person searches for on the dashboard into a filter of jobs. The dashboard lists and changes jobs by the
- * same filter, so a change hits the jobs that were shown. Pure.
+ * same filter, so a bulk action applies to the jobs that were shown. Pure.
  *
  * The dashboard splits the delayed jobs into two lists. The `failing` ones have an error, and the `planned` ones have
  * none.

@@ -47,7 +47,7 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Resp
 })
 
 /**
- * The Schema of a cursor, which is the last job of a page without its contents. The job's id alone would not do,
+ * The Schema of a cursor: the last job of a page, without its contents. The job's id alone is not enough,
  * because the job may have moved in the list by the next call, or be gone.
  */
 const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)

@@ -15,7 +15,7 @@ const countOf = ({ state, type }: Snapshot): number =>
       ? (state as Metric.HistogramState).count
       : 0
 
-/** Makes an effect that reads the load. Times are those of the commits since its last run. */
+/** Makes an effect that reads the load. The commit latencies cover the commits since that effect last ran. */
 export const loadOf: Effect.Effect<Effect.Effect<Load>> = Effect.sync(() => {
   let before: Buckets = new Map()
   return Effect.map(Metric.snapshot, (metrics) => {
@@ -49,7 +49,7 @@ const commitBuckets = (metrics: ReadonlyArray<Snapshot>): Buckets => {
   return counts
 }
 
-/** Within a bucket, times are taken as spread evenly. */
+/** Returns the p50 and p99 of the commits between two histograms. Interpolates linearly within a bucket. */
 const percentiles = (now: Buckets, before: Buckets): Load["commitMillis"] | undefined => {
   const steps = [...now]
     .sort(([a], [b]) => a - b)

@@ -1,7 +1,7 @@
 /**
- * Lets people into the dashboard by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of
- * `makeLogin` before its routes. A person sends the token once, in a form, and gets a signed cookie for the later
- * requests.
+ * Authenticates the users of the dashboard by a token, and rejects cross-site requests. `Dashboard.ts` wraps its routes
+ * in the guard that `makeLogin` returns. A person sends the token once, in a form, and gets a signed cookie for the
+ * later requests.
  */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
@@ -180,7 +180,7 @@ export interface LoginOptions {
   readonly names?: ReadonlyArray<string> | undefined
   /**
    * Signs the logins. Give all processes behind one address the same long random string, so that each accepts the logins
-   * of the others. Default: a new one, so logins end with the process.
+   * of the others. Default: a random secret, so logins end with the process.
    */
   readonly secret?: Redacted.Redacted | undefined
   /**
@@ -218,7 +218,7 @@ export const makeLogin = (
       authenticator.needsToken ? loginPage(403, message) : HttpServerResponse.text(message, { status: 403 })
     )
 
-  /** Calls `respond` for a person who has logged in. All others get the form of the login, with this status. */
+  /** Calls `respond` for a person who has logged in. Everyone else gets the login form, with this status. */
   const guard = <E, R>(
     status: number,
     respond: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>

@@ -27,7 +27,7 @@ const usualLeaseMillis = 10_000
  */
 const maxWaitMillis = 30_000
 
-/** The last heartbeat of a session that this process has seen, and since when it is unchanged. */
+/** The last heartbeat that this process has seen from a session, and since when that heartbeat is unchanged. */
 interface Sighting {
   readonly heartbeat: number | undefined
   readonly sinceMillis: number

@@ -12,5 +12,5 @@ const workOfSpace = (name: string) => {
   return [tuples, delayed, inFlight, dead].map(keysWithin)
 }
 
-/** Finds out which of these collections need a check of their own. */
+/** Reads these collections in shared batches, to find which are idle and which need a detailed check (`status.ts`). */
 export const survey = (names: ReadonlyArray<string>) => withoutPatterns(InspectSurvey.of(names, workOfSpace))

@@ -79,8 +79,8 @@ export interface Order {
   readonly by: By
   readonly key: AnySchema
   /**
-   * Whether its keys may come from `Redacted` fields that are hidden. Its order, its matches and its cursors would then
-   * give away these secrets.
+   * Whether its keys may come from `Redacted` fields that are hidden. The sort order, the matches and the cursors would
+   * then reveal these secrets.
    */
   readonly needsSecrets: boolean
   readonly read: (bounds: Bounds<any>, position: Position) => Read<FoundPage>
@@ -140,7 +140,10 @@ const readStoredIndex = (
     return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }
   })
 
-/** Wraps an order so that it returns encoded values. With the application's handle, `toJson` needs those (`ownOf`). */
+/**
+ * Wraps an order so that it returns encoded values. With the application's handle, `toJson` expects encoded values (see
+ * `ownOf` in `maps.ts`).
+ */
 const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effect<Schema.Json>): Order => ({
   ...order,
   read: Effect.fnUntraced(function* (bounds, position) {
@@ -155,7 +158,7 @@ const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effe
 })
 
 export interface OrderedMap {
-  /** The map as its application has made it, if the dashboard knows that. */
+  /** The map. It has the application's own handle, if the dashboard was given one. */
   readonly entry: StoredMap
   /** The order of the keys is first. */
   readonly orders: readonly [Order, ...ReadonlyArray<Order>]
@@ -182,7 +185,7 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
     own === undefined
       ? (yield* InspectMaps.indexesOf(stored.handle)).map((each) => ({ ...each, read: readStoredIndex(stored, each) }))
       : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readOwnIndex(own.by[name]!) }))
-  // An index may be listed once for each of its generations, the newest first. Keep only that one.
+  // An index may be listed once for each of its generations, the newest first. Keep only the newest.
   const indexes = declared
     .filter(({ name }, i) => declared.findIndex((other) => other.name === name) === i)
     .toSorted((a, b) => a.name.localeCompare(b.name, "en"))

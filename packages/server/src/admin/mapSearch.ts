@@ -3,8 +3,9 @@
  * the keys and in each index, which is fast however large the map is. The later steps compare every entry with the
  * text, by the same test as the search of jobs.
  *
- * The server keeps nothing between two steps, and each page is a read of its own. So a search holds up no writer, and its
- * caller may stop it at any time. The price: it sees no single version of the map, and may find an entry twice.
+ * The server keeps nothing between two steps, and each page is a read of its own. So a search blocks no writer, and its
+ * caller may stop it at any time. In exchange, a search does not see a consistent snapshot of the map, and may find an
+ * entry twice.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -34,8 +35,8 @@ import type { EntryOf, Read } from "./Viewer.ts"
 const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
 
 /**
- * The length of a page while nothing matches, and the entries so far are small. Pages of
- * `pageRows` cost nearly twice as much for each entry. Longer ones would need much memory if large values follow.
+ * The page size that is used as long as nothing has matched and the entries are small. Pages of `pageRows` cost nearly
+ * twice as much for each entry. Even longer pages would need much memory if large values follow.
  */
 const longPageRows = 320
 
@@ -123,7 +124,7 @@ const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from
   const shape = shapeOf(entry)
   const isInKey = valueTest(shownKeyBy(map), text)
   const isInValue = valueTest((value: unknown) => {
-    // This has masks in the place of hidden secrets, so no match depends on a secret.
+    // Hidden secrets are masked in this JSON, so no match depends on a secret.
     const json = entry.toJson(value)
     characters += charactersOf(json)
     return withDates(shape, json)

@@ -43,8 +43,8 @@ const encoderOf = (schema: AnySchema, context: SchemaContext) => {
 }
 
 /**
- * Returns the map as its application has made it, if that is known. Its Schema may be asynchronous, so pass each value
- * through `encode` before `entry.toJson`.
+ * Returns the map with the application's own handle, or `undefined` if the dashboard was not given that handle. Its
+ * Schema may be asynchronous, so pass each value through `encode` before `entry.toJson`.
  */
 export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const handle = (yield* OwnHandles).get(stored.name)

@@ -15,7 +15,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminResponses.ts"
 import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
-/** Whether the viewer has the permission for the lock or the coordination tool of a request. */
+/** Whether the viewer has the permission for the lock or the coordination primitive of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
   const isTool = !isTree || tree === mutexTree || tree === electionTree
   if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
@@ -47,8 +47,8 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
 
 /**
- * Ends a session, and returns whether it has. With `stamp`, it does so only if the session still holds the lock of that
- * request. While a person decides whether to confirm, the process may recover and release the lock.
+ * Ends a session, and returns whether it did so. With `stamp`, it does so only if the session still holds the lock of
+ * that request. While a person decides whether to confirm, the process may recover and release the lock.
  */
 export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
   if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
@@ -87,7 +87,7 @@ const clientOf = ({ leaseMillis, name, session }: InspectProcesses.Process): Rea
     items: held.filter(({ kind }) => kind === "giveBack" || kind === "restore").length
   }))
 
-/** The first `limit` processes by name. A user sees only its own. */
+/** The first `limit` processes by name. A user sees only its own processes. */
 export const clients = Effect.fnUntraced(function* ({ user }: Viewer, limit: number) {
   const all = (yield* InspectProcesses.sessions)
     .filter(({ session }) => user === undefined || userOfSession(session) === user.name)

@@ -2,8 +2,8 @@
  * Sums up what processes have reported, for the dashboard and `weft problems`: the stats of each name, and the *hot
  * keys*, on which attempts conflict. Pure.
  *
- * The input is a `History`: the reports of a span of time, in *steps* of equal length. A conflict counts for the
- * keys that had changed.
+ * The input is a `History`: the reports of a span of time, in *steps* of equal length. A conflict is attributed to the
+ * keys whose change has caused it.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
@@ -102,7 +102,10 @@ export const statsOf = (
   }
 }
 
-/** Returns the runs of a queue, or those of its jobs with one name. `jobs` has a row for each name. */
+/**
+ * Returns the stats of the runs in a job queue, or only of the jobs named `job`. In the result, `jobs` has a row for
+ * each job name.
+ */
 export const statsOfQueue = (history: History, queue: string, job: string | undefined): Responses.Stats => {
   const steps = history.steps.map((all) =>
     all.filter((stats) => stats.name === queue && stats.job === (job ?? stats.job))
@@ -115,7 +118,8 @@ export const statsOfQueue = (history: History, queue: string, job: string | unde
 }
 
 /**
- * Returns the share of a transaction's attempts that have had a conflict on one key. `lost` is their number.
+ * Returns the share of a transaction's attempts that have had a conflict on one key. `lost` is the number of these
+ * attempts.
  *
  * A transaction without a name is reported only if it has had a conflict, so every reported call has had one in its
  * first attempt. Counting those attempts would overstate the share. So for such transactions only the later attempts

@@ -20,7 +20,7 @@ export const asShown = <E extends Pick<Catalog.Entry, "redact" | "toJson">>(entr
  */
 export const showStored: Effect.Effect<(json: unknown) => Schema.Json | undefined> = Reveal.useSync(
   (reveal) => (stored) => {
-    // The cast is right, because a tool that lacks the Schema gets the JSON itself.
+    // The cast is right, because without the Schema, such a value is read as plain JSON.
     const json = stored as Schema.Json | undefined
     return json === undefined ? undefined : Secrets.unlabelled(reveal ? json : Secrets.hideLabelled(json))
   }

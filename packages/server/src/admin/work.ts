@@ -47,7 +47,7 @@ export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQue
 export const workOfSpace = Effect.fnUntraced(function* (
   name: string
 ): Effect.fn.Return<Work | undefined, StoreError, Store> {
-  // The cast is right, because the Schema of a space is one of tuples.
+  // The cast is right, because the Schema of a space always describes tuples.
   const found = yield* getSpace(name, (tuple) => forClients(StoreTupleSpace.make(name, { tuple: tuple as Tuples }))!)
   if (Option.isNone(found)) return undefined
   const { base, space, toJson } = yield* asShown(found.value)
@@ -64,8 +64,8 @@ export const workOfSpace = Effect.fnUntraced(function* (
 })
 
 /**
- * Returns the names of the processes that hold these cells in flight. Only an administrator may read sessions, so the
- * result is empty in the store of any other user.
+ * Returns the names of the processes that have leased the items or tuples with these keys. Only an administrator may
+ * read sessions, so the result is empty in the store of any other user.
  */
 export const holdersOf = (keys: ReadonlyArray<Key>): Read<ReadonlyMap<Key, string>> =>
   keys.length === 0

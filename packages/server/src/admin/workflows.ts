@@ -70,7 +70,10 @@ export const executionDetail = (
           }
   )
 
-/** Returns whether there was such an execution to change. Fails if a resume has nothing to repeat, and says why. */
+/**
+ * Returns whether there was such an execution to change. A resume fails with the reason if there is nothing to run
+ * again.
+ */
 export const changeExecution = (
   workflow: Workflows.Found,
   id: string,
@@ -84,7 +87,7 @@ export const changeExecution = (
   return action === "remove" ? Workflows.remove(workflow, id) : Workflows.stop(workflow, id, action)
 }
 
-/** Begins a failure with its innermost cause. What the engine says about it follows on a second line. */
+/** Reorders a failure message so that its innermost cause comes first. The outer messages follow on a second line. */
 export const causeFirst = (failure: string | undefined) => {
   const [cause, ...outer] = failure?.split(", caused by ").reverse() ?? []
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
@@ -92,14 +95,14 @@ export const causeFirst = (failure: string | undefined) => {
 
 const cutIfAny = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
-/** The dashboard gets only the beginnings of long values. */
+/** Returns a page of executions for the dashboard, with long payloads truncated. */
 export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
     rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload), failure: causeFirst(row.failure) })),
     next
   }))
 
-/** The dashboard gets only the latest events, and the beginnings of their values. */
+/** Shortens the detail of an execution for the dashboard: keeps only the latest events, and truncates their values. */
 export const shortened = (detail: Responses.ExecutionDetail | null): Responses.ExecutionDetail | null =>
   detail && {
     ...detail,

@@ -6,10 +6,12 @@ import type * as Scope from "effect/Scope"
 import { Backend } from "@weft/domain/Backend"
 import { makeWriteProbe, monotonicMillis } from "@weft/domain/internal"
 
-/** Has one line if the store refuses writes. */
+/** Returns one message if the store refuses writes, and none otherwise. */
 export type WriteProblems = Effect.Effect<ReadonlyArray<string>>
 
-/** How long a server caches the result of a probe (a trial write), in milliseconds. */
+/**
+ * How long a server caches the result of a probe (a trial write), in milliseconds. `taken`: the store has accepted it.
+ */
 const reuseMillis = { taken: 30_000, refused: 5_000 }
 
 /** How long a request waits for a probe before it takes the last result, in milliseconds. */

@@ -19,7 +19,9 @@ import type { CallOptions } from "../collections/serverFunction.ts"
 import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
-/** Combines the overlapping calls of one atom into one result: the first failure, or else that of the newest call. */
+/**
+ * Combines the overlapping calls of one atom into one result: the first failure, or else the result of the newest call.
+ */
 class Calls<A> {
   private started = 0
   private open = 0
@@ -46,7 +48,7 @@ interface State<A> {
   readonly calls: Calls<A>
   /**
    * Whether the runtime was connected when this state was made. If not, its calls wait for the connection, and the next
-   * state takes them over.
+   * `State` inherits these calls.
    */
   readonly hasClient: boolean
   readonly registry: AtomRegistry.AtomRegistry

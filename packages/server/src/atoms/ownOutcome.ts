@@ -13,7 +13,10 @@ import type { AtomRegistry } from "effect/reactivity/AtomRegistry"
 
 type Call = Fiber<unknown, unknown>
 
-/** The call of each atom that was just written to, until a listener has taken it. */
+/**
+ * Wraps the registry's `subscribe`, once. Returns a map from each atom that was just written to the call which that
+ * write has started. The next subscriber of the atom removes the entry.
+ */
 const newCallsIn = memoize((registry: AtomRegistry) => {
   const calls = new Map<Atom<unknown>, Call>()
   const subscribe = registry.subscribe.bind(registry)
@@ -41,7 +44,10 @@ const newCallsIn = memoize((registry: AtomRegistry) => {
   return calls
 })
 
-/** Call it at the end of a write. A listener that subscribes in this tick also gets the outcome of that call. */
+/**
+ * Call this at the end of a write. A listener that subscribes before the next microtask also gets the outcome of
+ * `call`.
+ */
 export const offerOutcome = (registry: AtomRegistry, atom: Atom<unknown>, call: Call): void => {
   const calls = newCallsIn(registry).set(atom, call)
   queueMicrotask(() => calls.delete(atom))

@@ -24,7 +24,8 @@ export type Updates = Readonly<Record<PropertyKey, Update | undefined>>
 export type Result<A> = AsyncResult.AsyncResult<A, unknown>
 
 /**
- * A call of a function with its optimistic updates. Two calls may have the same updates, so each has its own object.
+ * A call of a function with its optimistic updates. Calls are compared by object identity, because two calls may have
+ * the same updates.
  */
 interface Call {
   readonly updates: Updates
@@ -34,7 +35,7 @@ interface Call {
   readonly key: string | undefined
 }
 
-/** The real result of a query, and the calls whose changes it lacks. */
+/** The server's result of a query, and the calls whose changes that result does not include yet. */
 type Lacking<A> = readonly [Result<A>, ReadonlyArray<Call>]
 
 /** The connection of one registry, until its runtime is refreshed. */
@@ -72,7 +73,7 @@ const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"]
   Atom.keepAlive(
     Atom.readable((get): Result<Client> => {
       const built = get(runtime)
-      // While it is built again, the runtime still has the connection of the previous user.
+      // While the runtime is being rebuilt, it still has the connection of the previous user.
       if (built.waiting || built._tag === "Initial") return AsyncResult.initial(true)
       if (built._tag === "Failure") return AsyncResult.failure(built.cause)
       const context = built.value
@@ -139,9 +140,9 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
 }
 
 /**
- * Makes the atoms for something that reads live queries. `open` starts it, once for each client, and `opened` has what
- * it returns. `result` calls `read` for each new snapshot, but notifies its readers only if the value differs according
- * to `isSameValue`.
+ * Makes the atoms for a consumer of live queries, such as one query or a paginated list. `open` creates the consumer,
+ * once for each client, and the atom `opened` holds its return value. `result` calls `read` for each new snapshot, but
+ * notifies its readers only if the value differs according to `isSameValue`.
  */
 export const follow = <S, A>(
   view: View,

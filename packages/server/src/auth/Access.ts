@@ -7,12 +7,12 @@
  * | priority cells, quotas of waiters | its own | its own, if it may write or lock anything |
  * | reports | none | appends its own, if it may write or lock anything, about its own collections |
  * | reminders | none | sets those of the collections that it may write |
- * | the number of dropped names | only as the sum of its addition | adds 1, if it may write any collection |
- * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
- * | cleanup actions | its own | the same, if it may do itself what the action does |
+ * | the number of dropped names | only as the result of its own addition | adds 1, if it may write any collection |
+ * | sessions | its own | its own, if they are well-formed (`ownCells.ts`) |
+ * | cleanup actions | its own | its own, if it may make the action's changes itself |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
  * | latches | by permission | counts down and resets, by permission |
- * | pauses of arrivals in a partition | all | deletes them, if it may write or lock anything |
+ * | pauses of jobs from other partitions | all | deletes them, if it may write or lock anything |
  * | barriers, elections | none | none: their parties write each other's cells |
  *
  * When a session ends, another process may run its cleanup actions, with that process's permissions. So a user's
@@ -188,7 +188,7 @@ export class Access {
 
   /**
    * Whether the user may append this report of its statistics. Operators see which user has reported a transaction, but
-   * not who has reported on a queue or a key. So a user may report only on those that it may use itself.
+   * not who has reported on a queue or a key. So a user may report only on the queues and keys that it may use itself.
    */
   private mayReport(value: Value): boolean {
     const report = this.mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined

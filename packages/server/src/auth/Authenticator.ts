@@ -59,7 +59,10 @@ export class Authenticator {
     this.replace(identities)
   }
 
-  /** Accepts only these tokens from now on. Closes the connections of all others, and returns their number. */
+  /**
+   * Accepts only these tokens from now on. Closes the connections of all other tokens, and returns how many it has
+   * closed.
+   */
   replace(identities: Identities): number {
     const before = this.#grants
     this.#grants = new Map(

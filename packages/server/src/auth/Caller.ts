@@ -9,19 +9,19 @@ import { invariant } from "@weft/domain/core/invariant"
 import type { Identity, Implementation } from "./identity.ts"
 import { covers, nameOfEndUser, type Need, nobody, type Permissions } from "./needs.ts"
 
-/** Needs no permission. It has the administrator's token or certificate, or the server has no users. */
+/** A caller who needs no permission. It has the administrator's token or certificate, or the server has no users. */
 interface Administrator {
   readonly _tag: "Administrator"
   readonly user: undefined
 }
 
-/** Has the token or the certificate of a user. Its permissions are in the store. */
+/** A caller with the token or the certificate of a user. Its permissions are in the store. */
 interface User {
   readonly _tag: "User"
   readonly user: string
 }
 
-/** Has connected through the application's login. */
+/** A caller who has connected through the application's login. */
 interface EndUser {
   readonly _tag: "EndUser"
   readonly user: string
@@ -47,7 +47,8 @@ export const administrator: Caller = { _tag: "Administrator", user: undefined }
 export const userNamed = (user: string): Caller => ({ _tag: "User", user })
 
 /**
- * End users may choose their own names. Without a prefix, they could get the permissions and the sessions of a user.
+ * Makes the caller for an end user. Its name gets a prefix, because end users may choose their own names. Without the
+ * prefix, an end user could get the permissions and the sessions of the user with the same name.
  */
 export const endUserOf = (
   login: Implementation<unknown>,
@@ -73,8 +74,8 @@ export const callerOf = ({ context }: Pick<Fiber.Fiber<unknown, unknown>, "conte
 export const currentCaller: Effect.Effect<Caller> = Effect.withFiber((fiber) => Effect.succeed(callerOf(fiber)))
 
 /**
- * Whether the caller's login covers all needs. Such permissions last as long as the connection, so nothing watches
- * them.
+ * Whether the caller's login grants all the required permissions (`needs.ts`). Such permissions last as long as the
+ * connection, so nothing watches them.
  */
 export const isGranted = (caller: Restricted, needs: ReadonlyArray<Need>): boolean =>
   caller._tag === "EndUser" && needs.every((need) => covers(caller.permissions, need))

@@ -26,8 +26,8 @@ export class LoginQueue {
   private readonly queues = new Map<string, Set<Start>>()
   private running = 0
   /**
-   * A lookup that has timed out may still load the database, and make the next ones late. So each timeout doubles the
-   * time limit of the next ones.
+   * A lookup that has timed out may still load the database, and slow down later lookups. So each timeout doubles the
+   * time limit of later checks.
    */
   private timeoutFactor = 1
 

@@ -13,7 +13,10 @@ type RecentKeysOf = NonNullable<ReadCache["recentKeys"]>
 
 export type ServedStore = Backend["Service"] & { readonly recentKeys?: RecentKeysOf }
 
-/** What a wrapper returns. It must name each member, except those that only the server's own process uses. */
+/**
+ * What a wrapper returns. It must define each property of a backend, except those that only the server's own process
+ * uses.
+ */
 export type ServedWrapper = Omit<
   Wrapper,
   "sync" | "readCache" | "external" | "inbox" | "hasWriterLease" | "location"

@@ -1,6 +1,6 @@
 /**
- * Ends the connections of an end user on all servers. The store has a numbered log of the last such users, which each
- * server follows with one waiting transaction. So a connection costs no read.
+ * Ends the connections of an end user on all servers. The store has a numbered log of the most recently disconnected
+ * users, which each server follows with one waiting transaction. So a connection costs no read.
  */
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
@@ -46,7 +46,8 @@ const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
   yield* Tx.check(!Equal.equals(last, seen))
   const entries = yield* log.entries({ from: seen?.[0] ?? 0 })
   const users = new Set(entries.slice(seen === undefined ? 0 : 1).map(([, user]) => user))
-  // After a long outage or a restore, the server can't tell whom it has missed. So all users must log in again.
+  // After a long outage or a restore, the server can't tell which disconnects it has missed. So all users must log in
+  // again.
   const isComplete = seen === undefined ? entries[0]?.[0] === 1 : Equal.equals(entries[0], seen)
   const isEnded: IsEnded = (user) => !isComplete || users.has(user)
   return { last, isEnded }

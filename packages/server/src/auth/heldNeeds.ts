@@ -13,7 +13,10 @@ import { covers, type Need, type Permissions } from "./needs.ts"
 
 const { barriers, modeLocks } = SystemKeys.shared
 
-/** Returns the permissions of which one is required to hold these cells. Empty if they are only bookkeeping. */
+/**
+ * Returns the permissions that allow a session to hold the cells under `prefix`. Any one of them is enough. Empty if
+ * the cells are only bookkeeping.
+ */
 const needsOfCell = (prefix: string): ReadonlyArray<Need> => {
   const { part: first } = decodePart(prefix, 0)
   if (typeof first === "string") return [{ kind: "collection", name: first, isWrite: true }]

@@ -19,7 +19,10 @@ export interface Identity {
 export interface Request {
   /** The cookies of the `Cookie` header, by name. */
   readonly cookies: Readonly<Record<string, string | undefined>>
-  /** Header names are lowercase. Trust a header only if your proxy sets it, and replaces that of the client. */
+  /**
+   * Header names are lowercase. Trust a header only if your proxy sets it, and overwrites any value that the client has
+   * sent.
+   */
   readonly headers: Readonly<Record<string, string | undefined>>
   /** What the client's `credentials` returned, or else the token of the header `Authorization: Bearer`. */
   readonly token: string | undefined

@@ -64,9 +64,9 @@ const whole = (prefix: Key): TicketRanges => ({ writable: [keysWithin(prefix)], 
 /**
  * Returns the tickets that a user needs in order to lock the nodes that begin with `node` in the tree `name`.
  *
- * The user may read and write all tickets of those nodes. `above` are their ancestors. There it may write only
- * intention locks (`IS`, `IX`), and read only the modes that can block these (`S` to `X`). So it learns nothing about
- * locks on paths next to its own.
+ * The user may read and write all tickets of those nodes. `ancestors` are the nodes above them. On these, the user may
+ * write only intention locks (`IS`, `IX`), and read only the modes that can block these (`S` to `X`). So it learns
+ * nothing about locks on paths next to its own.
  */
 const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyArray<TicketRanges> => {
   const tree = LockCells.treePrefix(name)

@@ -26,7 +26,7 @@ import { Overloaded } from "@weft/domain/StoreError"
 import { isTicket, lockActionAt } from "./Access.ts"
 
 /**
- * How many sessions one user may have open through the raw store. The sessions that servers hold for that user's
+ * How many sessions one user may have open through the raw store. The sessions that servers hold for that user's typed
  * clients are counted separately, with the same limit.
  */
 export const maxSessions = 4096
@@ -43,7 +43,7 @@ const { exists, heartbeat } = Cells.prefixes
 /** The last value that a commit writes to each of Weft's own cells. `undefined`: it deletes the cell. */
 type Written = ReadonlyMap<Key, Value | undefined>
 
-/** Stands for the stamp that an append will get. No stored key has these characters. */
+/** Returns a placeholder for the stamp that an append will get. No stored key has these characters. */
 const newStamp = (index: number): Key => `\u0100${index}`.padEnd(stampLength, "\u0100")
 const isAppended = (key: Key): boolean => key.endsWith("\u0100")
 
@@ -77,7 +77,10 @@ export interface Stored {
 
 export const sessionsOf = (user: string): Range => ({ ...Cells.rangeOf(exists, user), limit: maxSessions })
 
-/** The check of one commit, and what it needs to have read. */
+/**
+ * The check of one commit. Before it calls `verdict`, the server must read the cleanup `actions`, and count the user's
+ * sessions if `opensSessions` is set.
+ */
 export interface OwnCellsCheck {
   readonly actions: ReadonlyArray<Key>
   readonly opensSessions: boolean

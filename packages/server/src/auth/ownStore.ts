@@ -33,7 +33,7 @@ const { items } = Description.of(permissions)!.base
 
 /**
  * Runs last in the body of a function in a partition, and fails if the body has used the map `permissions`. Servers
- * read no permissions there, so a change would have no effect.
+ * never read permissions from a partition, so a change would have no effect.
  */
 export const refusePermissions: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
   attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items))

@@ -17,7 +17,8 @@ export const ReachesRawStore = Context.Reference<boolean>("@weft/server/ReachesR
 
 /**
  * Computes `ReachesRawStore` for a connection. The identity `undefined` is the administrator. A server without tokens
- * gives it to every caller, so it counts only if the server has an administrator's token or certificate.
+ * gives that identity to every caller, so it grants the raw store only if the server has an administrator's token or
+ * certificate.
  */
 export const reachesRawStore = (
   { admin, rawStore, token }: Identities & { readonly rawStore?: boolean | undefined },

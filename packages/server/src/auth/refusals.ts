@@ -25,8 +25,8 @@ export const RefusalsStore = Context.Reference<Store.Shape | undefined>("@weft/s
 })
 
 /**
- * Adds a refusal to the reports in the store. Anybody can connect and fail to log in, so only calls count. A message
- * may quote data, so only the caller is stored.
+ * Adds a refusal to the reports in the store. Only refused calls are added, because anybody can connect and fail to log
+ * in. A message may quote data, so only the caller is stored.
  */
 const report = ({ reason, what, who = "" }: Refusal): Effect.Effect<void> =>
   Effect.map(RefusalsStore, (store) => {

@@ -4,7 +4,7 @@
  *
  * - The server watches the heartbeats of all sessions (`SessionWatch.ts`). So it notices the death of every process,
  *   and releases what that process held.
- * - It sets the origin of fencing tokens in each epoch.
+ * - It initializes the base value of the fencing tokens (their origin) in each epoch.
  * - It ends each session that holds something to which its user has lost the permission. So the user can't keep a lock,
  *   or have a stored cleanup action run at a later time of its choice.
  */
@@ -52,7 +52,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       if (user === undefined || isEndUser(Cells.clientUserOf(sid))) continue
       const entry = all.get(user) ?? noPermissions
       if (!known.has(user)) known.set(user, new Access(user, entry))
-      // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
+      // A user of the raw store writes its cleanup actions itself. For a typed client, the server has written them.
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayStoreCleanup(key, value))
         continue
       // The user may have been granted the permission since `all` was read. Then `enforcePermissions` starts over.

@@ -1,7 +1,7 @@
 /**
  * Writes the audit log of a server: who has changed which collections. The server adds a record to each commit that
- * changes a collection, so the change and its record take effect together. The commits of raw clients get it from a
- * wrapper of the backend. Typed calls are transactions of the server's `Store`, and get it from a participant.
+ * changes a collection, so the change and its record take effect together. For clients of the raw store, a wrapper of
+ * the backend adds the record. Typed calls are transactions of the server's `Store`, so a participant adds it.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -58,10 +58,11 @@ const recordOf = (
 }
 
 /**
- * Makes the transactions of `Store` append their records: those of fibers with `IsAudited`, in the name of their
- * `Caller`, and those that clean up after a user, whichever fiber runs them.
+ * Makes two kinds of transactions of `Store` append an audit record. The first kind runs in a fiber with `IsAudited`,
+ * and is recorded under that fiber's `Caller`. The second kind cleans up after a user, whichever fiber runs it.
  */
 export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number): void => {
+  // Whether the transactions of a context are recorded under the name of its caller.
   const names = Context.get(IsAudited)
   const participantOf = (context: Context.Context<never>): Participant => {
     let recorded: Attempt | undefined
@@ -77,7 +78,8 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
         const value = recordOf(writes, { atMillis, user }, schemaNumber)
         if (value === undefined) return
         const key = { prefix: base.items, index: Math.min(journal.lastAppendIndex + 1, maxAppendIndex), suffix: "" }
-        // The record must not keep an interrupted take from being requeued.
+        // Append the record as a maintenance write. Otherwise it would prevent the requeuing of an interrupted take's
+        // items.
         journal.asMaintenance(() => journal.append(placeholderOf(key, key.index), key, value))
       }
     }

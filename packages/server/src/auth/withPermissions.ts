@@ -34,8 +34,8 @@ import { permissions } from "./Permissions.ts"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 /**
- * The permissions of a user, as the server has last read them. `version` is that of the cell with the permissions: 0 if
- * there is no such cell, and -1 if the server has yet to read it.
+ * The permissions of a user, as the server has last read them. `version` is the version of the cell that holds them: 0
+ * if there is no such cell, and -1 if the server has yet to read it.
  */
 interface KnownPermissions {
   readonly version: Version
@@ -235,8 +235,9 @@ const readableChanges = (
           if (isOfPermissions) lastChange = change.version
           return !isOfPermissions || change.version <= version
         }
-        // Earlier permissions may have hidden changes since `from`. A client that keeps a snapshot or follows the queue
-        // of a lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
+        // Earlier permissions may have hidden changes since `from`. A client that uses this stream to maintain a
+        // snapshot, or to follow the wait queue of a lock, would conclude that nothing has changed. So the stream
+        // begins with a gap.
         const isIncomplete =
           request.onlyReadable === true && ((request.values !== false && stored === 0) || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
@@ -270,7 +271,7 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
 
 /** Hides the changes of `cell`, which has the user's permissions, from the user. */
 const withoutKey = (change: Change, cell: Key): Change => {
-  // The permissions may have changed in this gap, so nothing tells what the user has missed.
+  // The permissions may have changed in this gap, so the user may have missed changes of any collection.
   if (change._tag === "Gap" && change.collections?.some((prefix) => cell.startsWith(prefix)) === true)
     return { ...change, collections: undefined }
   if (change._tag !== "Commit") return change
@@ -295,7 +296,7 @@ const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
 const { barriers, elections, latches, locks, modeLocks, sessions } = SystemKeys.shared
 const typedRpcs = "the typed RPCs of the server (Collections.remote)"
 
-/** What a user can do about a cell of Weft's own. */
+/** The advice for a user who was denied a system cell, by key prefix. */
 const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
   [
     Object.values(SystemKeys.perCollection),

@@ -14,8 +14,8 @@ import type { Refused } from "./refusals.ts"
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 /**
- * Whether a commit was denied, and is worth a report. Each process writes its statistics to the store, and does not
- * know if its user may only read. That is not an attempt to bypass the permissions, so it is left out.
+ * Whether a commit was denied, and is worth a report. Each process tries to write its statistics to the store, even if
+ * its user is read-only. Such a denial is not an attempt to bypass the permissions, so it is not reported.
  */
 const isDeniedCommit = (reply: Reply): reply is Denial =>
   reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true

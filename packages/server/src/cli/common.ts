@@ -34,10 +34,10 @@ export const token = Flag.Redacted("token").pipe(
   Flag.optional
 )
 
-/** An option that names a file, and has its contents. */
+/** A flag that takes the path of a file. Its value is the file's contents. */
 const file = (name: string, description: string) => optional(Flag.FileText(name), description)
 
-/** Who this client is, and whom it trusts. */
+/** The flags for this client's token and certificate, and for the CA that it trusts. */
 export const credentials = {
   token,
   tlsCert: file("tls-cert", "This client's certificate, as PEM, if the server asks for one"),
@@ -60,7 +60,7 @@ export const connectionTo = (url: string, { tlsCa, tlsCert, tlsKey, token }: Cre
     : undefined
 })
 
-/** The server of this machine. */
+/** The URL of the server on this machine. */
 export const ownServer = `weft://127.0.0.1:${defaultPort}`
 
 /**
@@ -106,7 +106,7 @@ export interface Target extends Credentials {
   readonly reveal?: boolean
 }
 
-/** What to tell somebody who finds a store empty. An application may have made it under a mistyped name. */
+/** The advice that is printed if a store is empty. An application may have created the store under a mistyped name. */
 export const checkAddress = "If you expect data, check the store's URL and namespace."
 
 /** The settings of a file store, and `undefined` for other stores. */

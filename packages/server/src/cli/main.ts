@@ -39,7 +39,7 @@ const main = Command.run(weft, { version: weftVersion }).pipe(
 /** The exit code of a program that a signal has ended. */
 const interrupted = 130
 
-/** A server that was told to end has not failed. Otherwise systemd and others would report each planned stop. */
+/** Exits with 0 if a signal has stopped `weft serve`. Otherwise systemd and others would report each planned stop. */
 const teardown: Runtime.Teardown = (exit, onExit) =>
   Runtime.defaultTeardown(exit, (code) => onExit(code === interrupted && process.argv[2] === "serve" ? 0 : code))
 

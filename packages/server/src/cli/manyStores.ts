@@ -12,10 +12,13 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { defaultStore, refuse, type Target } from "./common.ts"
 import { optional } from "./flags.ts"
 
-/** The command line can't know the errors of a module's backends. Those of Weft's own are `StoreError`. */
+/**
+ * All partitions of an application. The error type is assumed: the command line can't know the errors of a module's
+ * backends, but Weft's own backends fail with `StoreError`.
+ */
 export type Partitions = WholeSet<StoreError, never>
 
-/** The tenants' stores need no services here, because the module's `layer` provides them. */
+/** All tenants of an application. Their stores need no services here, because the module's `layer` provides them. */
 export type Tenants = TenantStores<StoreError, never, never>
 
 type Exports = Readonly<Record<string, unknown>>
@@ -35,7 +38,10 @@ const membersOf = <A>(exports: Exports, key: string): ReadonlyArray<A> => [
   ...new Set(Object.values(exports).flatMap((each) => (Predicate.hasProperty(each, key) ? [each[key] as A] : [])))
 ]
 
-/** Runs an effect with the module's export `layer`. A class of tenants knows only the name of its directory's store. */
+/**
+ * Runs an effect with the services of the module's export `layer`. That Layer must provide the store of the tenant
+ * directory, because a `Tenants.Service` class knows only that store's name.
+ */
 export type WithDirectory = <A, E, R>(
   use: Effect.Effect<A, E, R>
 ) => Effect.Effect<A, E | CliError.UserError | StoreError, R>
@@ -57,8 +63,8 @@ const withDirectoryOf =
     )
 
 /**
- * Runs a command on the partitions or tenants that a module exports. It opens none of them, and does not build the
- * option `layer` of their class.
+ * Runs a command on the partitions or tenants that a module exports. It opens none of their stores, and does not build
+ * the Layer in the `layer` option of their service class.
  */
 export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = never, R2 = never>(
   file: string,

@@ -22,7 +22,7 @@ export const textOf = (value: unknown): string =>
 export const escaped = (text: string): string =>
   text.replace(invisible, (character) => (character === "\n" || character === "\t" ? character : escape(character)))
 
-/** The console of all commands. It escapes all messages, and results unless they go to a file or another program. */
+/** The console of all commands. It always escapes stderr, and escapes stdout only if that is a terminal. */
 export const escapingConsole: Effect.Effect<Console.Console, never, Stdio.Stdio> = Effect.gen(function* () {
   const console = yield* Console.Console
   const isTerminal = yield* (yield* Stdio.Stdio).stdoutIsTerminal
@@ -35,7 +35,8 @@ export const escapingConsole: Effect.Effect<Console.Console, never, Stdio.Stdio>
 })
 
 /**
- * Columns in the order in which the rows have them, without empty ones. Each line is cut to the width of the terminal.
+ * Formats rows as a text table. The columns are in the order of the rows' fields, and empty columns are left out. Each
+ * line is cut to the width of the terminal.
  */
 export const table = (rows: ReadonlyArray<Row>, width = Number.POSITIVE_INFINITY): string => {
   const names = [...new Set(rows.flatMap((row) => Object.keys(row)))]

@@ -4,7 +4,9 @@ import * as Sink from "effect/Sink"
 import * as Stdio from "effect/Stdio"
 import * as Stream from "effect/Stream"
 
-/** Effect's sink does not wait for its last write, so it would miss that write's error. */
+/**
+ * Waits until stdout is flushed. Effect's sink does not wait for its last write, and so would miss that write's error.
+ */
 const flushStdout = Effect.callback<void, Error>((resume) => {
   process.stdout.write("", (error) => resume(error ? Effect.fail(process.stdout.errored ?? error) : Effect.void))
 })

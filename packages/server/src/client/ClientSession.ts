@@ -7,7 +7,7 @@
  * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
  * anybody else gets its locks.
  *
- * The session closes once it has had no request for a lease. The next use opens another one.
+ * The session closes once it has been unused for the duration of a lease. The next use opens another one.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -66,14 +66,14 @@ export class ClientSession extends SessionEnd {
   #isStopped = false
   /** Version of the commit that opened it. */
   #version = 0
-  /** When the last call was sent that a server has responded to, by the wall clock. */
+  /** The wall-clock time at which the client sent the last call that got a response. */
   #heardMillis = Number.POSITIVE_INFINITY
   readonly #opened = Deferred.makeUnsafe<void, StoreError>()
 
   constructor(connection: Connection, store: string) {
     const { randomName } = connection
-    // Anyone who knows the name can use the session, but others see its beginning as the owner of a lock. So the name
-    // has two random halves, and the second is long enough by itself.
+    // Anyone who knows the name can use the session, but lists of lock owners reveal the start of the name. So the name
+    // has two random halves, and the second half alone is too long to guess.
     super(randomName() + randomName())
     this.connection = connection
     this.requests = new CallIds(randomName)
@@ -108,7 +108,7 @@ export class ClientSession extends SessionEnd {
   }
 
   /**
-   * Starts, in the background, an idempotent call that gives something up, such as the release of a lock. Retries it
+   * Starts, in the background, an idempotent call that releases something, such as a lock. Retries it
    * until a server responds. If that takes longer than a lease, or if the call fails with an error that `isHarmless`
    * does not accept, this ends the whole session, which releases everything.
    */

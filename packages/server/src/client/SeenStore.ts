@@ -24,7 +24,10 @@ export class SeenStore {
     return this.seen !== undefined && epochOf(version) > epochOf(this.seen.version)
   }
 
-  /** Call it with the version of each response. `nowMillis` must not be before the store had that version. */
+  /**
+   * Call it with the version of each response. `nowMillis` must not be earlier than the time at which the store reached
+   * that version.
+   */
   note(version: Version, nowMillis: number): void {
     const { seen } = this
     if (seen === undefined || version <= seen.version || this.isOutdatedBy(version)) return
@@ -39,7 +42,7 @@ export class SeenStore {
     const before = this.seen
     this.seen = seen
     if (verdict !== "same") return Effect.logWarning(lossWarning({ kind: verdict }))
-    // A server with local reads may be behind.
+    // A Raft server that reads from its own replica may lag behind. Keep the newer version then.
     if (before !== undefined && before.version > seen.version) this.seen = { ...before, atMillis: seen.atMillis }
     return Effect.void
   }

@@ -26,7 +26,7 @@ export class SeenStores {
   /** The stores that the present server has identified, and those for which a request is in flight. */
   private readonly identified = new Set<string>()
   private readonly asked = new Set<string>()
-  /** The last version of `Store` that the present server has sent. */
+  /** The last version notice from the present server: a message with the current version of its default store. */
   private noticed: Notice | undefined
 
   constructor(options: Options) {

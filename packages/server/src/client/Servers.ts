@@ -28,15 +28,18 @@ export interface Servers {
    * `"moving"`: the client is changing to another connection, which is ready.
    */
   readonly disconnectReason: () => StoreError | "moving" | undefined
-  /** Says that a call waits for a connection, so the next attempt must come soon. */
+  /** Shortens the backoff before the next attempt to connect. Called when a call is waiting for a connection. */
   readonly hurry: () => void
   /** Each of these is called when there is a new connection. */
   readonly onConnect: Set<() => void>
   /** Each of these is called when a connection has ended, or an attempt to connect has failed. */
   readonly onDisconnect: Set<() => void>
-  /** Each of these is called when the connection is silent, or its server says that its store is late. */
+  /** Each of these is called when the connection is silent, or its server says that its store is slow to respond. */
   readonly onSilence: Set<() => void>
-  /** The open streams that would fail with their connection. The renewal of a login waits for them while it can. */
+  /**
+   * Counts the open streams that can't resume on a new connection. The renewal of a login needs a new connection, and
+   * so waits for these streams as long as it can.
+   */
   readonly unresumable: { count: number }
 }
 

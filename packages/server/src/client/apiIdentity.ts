@@ -1,6 +1,7 @@
 /**
- * Says whether a remote handle belongs to a connection. Both are made from an API. The names of members can't decide
- * that alone, because two services may each have a map `settings`.
+ * Decides whether a remote handle belongs to a connection. Both are made from an API: an object of collections and
+ * functions, its members. The names of the members alone can't decide that, because two services may each have a map
+ * `settings`.
  */
 import { sharedByCopies, weftVersion } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -55,7 +56,7 @@ const notSent = (tag: string, why: string): StoreError => invalidInput(`${tag} w
 
 const advice = "Give the Layer the same object as the remote handles"
 
-/** `provided` are the APIs that have a client. */
+/** The error for a handle whose API has no client. `provided` are the APIs that have one. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<ApiIdentity>): StoreError =>
   notSent(tag, `the client's Layer is for another API: ${shown(provided)}. ${advice}`)
 

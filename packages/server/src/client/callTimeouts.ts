@@ -23,7 +23,10 @@ const checksPerLimit = 8
 /** A time in milliseconds that does not change if somebody sets the clock. */
 export const steadyMillis = (clock: Clock.Clock): number => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
 
-/** An overdue call fails with `RpcClientError`. Mutations, and calls with a tag in `waits`, may take any time. */
+/**
+ * Wraps a protocol so that an overdue call fails with `RpcClientError`. Mutations, and calls with a tag in `waits`, may
+ * take any time.
+ */
 export const withCallTimeouts = (
   protocol: Protocol,
   limitMillis: () => number,

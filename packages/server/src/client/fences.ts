@@ -13,7 +13,7 @@ import { type FenceLost, isFenceLost } from "../protocol/protocolError.ts"
 import type { Headers } from "./calls/connection.ts"
 import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
 
-/** A lock that a client holds, as the calls under it name it. */
+/** A lock that a client holds. `name` identifies it in the header of each call under that lock. */
 export interface RemoteFence {
   readonly session: ClientSession
   readonly name: FenceName

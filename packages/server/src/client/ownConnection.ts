@@ -1,9 +1,9 @@
 /**
  * Finds the connection of a remote handle, in a program that may be the client of several services.
  *
- * Each client's Layer provides `Remote`, so the last one replaces the others there. It therefore also provides its
- * connection under the key of its API. Two clients of one API have the same key, and the inner one replaces the
- * outer one, as with any service.
+ * Each client's Layer provides the service `Remote`, so that service has only the last client. Each Layer therefore
+ * also provides its connection under a key that is specific to its API. Two clients of one API have the same key, and
+ * the inner one replaces the outer one, as with any service.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -1,15 +1,16 @@
 /**
- * Collects the calls of one operation that a busy client starts in one iteration of the event loop, and sends them as a
- * batch (`batches.ts`). The batch is ordered, retried and deduplicated like any other call.
+ * Client-side request batching. Collects the calls of one operation that a busy client starts in one iteration of the
+ * event loop, and sends them as a batch (`batches.ts`). A call that is sent "alone" is unbatched. The batch is ordered,
+ * retried and deduplicated like any other call.
  *
  * If the server refuses a batch of writes, each caller sends its call alone. These calls must still precede the later
  * ones, which may be in flight:
  *
- * 1. A batch reserves a number in its pipeline for each of its calls.
+ * 1. A batch reserves a sequence number in its pipeline for each of its calls.
  * 2. The server refuses the calls behind a refused batch, and the client retries them (`serve/calls/Pipelines.ts`).
- * 3. At the moment when the batch leaves the send queue, its calls enter it with their numbers.
+ * 3. When the refused batch leaves the send queue, its calls enter that queue with their reserved numbers.
  * 4. The later batches may be refused, too. Waiting for each refusal in turn could exceed their timeout. So the client
- *    cancels them together: their next copy has no calls, and the server refuses that regardless of its order.
+ *    cancels them together: it resends them empty, and the server refuses an empty batch even out of order.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -41,29 +42,29 @@ import { CurrentSteps } from "../client/calls/HeldWrites.ts"
 type Reply = Effect.Effect<unknown, StoreError>
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
-/** A call goes alone while fewer calls of its operation are in flight. */
+/** Batching starts when this many calls of an operation are in flight. */
 const minInFlight = 4
 
 /**
- * How many calls of an operation are sent alone after a batch was not worth it. After a refusal, the number doubles
- * each time, because a refusal delays the later writes.
+ * For how many calls batching pauses: `afterOne` if a batch had to be sent with only one call, `afterRefusal` if a
+ * batch was refused. Each further refusal doubles the pause, because a refusal delays the later writes.
  */
 const pauses = { afterOne: 64, afterRefusal: 256, max: 16_384 }
 
 /** The maximum size of a request without the payloads of its calls, in bytes. */
 const overheadBytes = 2048
 
-/** One operation whose calls may travel in batches. */
+/** The batching state of one operation. */
 class Batched {
   readonly tag: string
   readonly operation: Call<any, any, any>
   /**
-   * The key of its open batch, of which there is one at most. All writes of an API member share a key, so that they are
-   * sent in order.
+   * The key of this operation's batch in `Batcher.open`. Each key has at most one batch that is being filled. All
+   * writes of an API member share a key, so that they are sent in order.
    */
   readonly lane: string
   inFlight = 0
-  /** How many more calls go alone. */
+  /** How many more calls are sent alone before batching resumes. */
   paused = 0
   nextPause = pauses.afterRefusal
   /** How many of its batches were refused. */
@@ -100,18 +101,20 @@ const codecsOf = ({ payload, success }: Call<any, any, any>) => {
 }
 
 interface Batch {
+  /** The operation that all calls of the batch belong to. */
   readonly of: Batched
   /**
-   * The context in which its first call began. That call's fiber may have been interrupted since, and have another
-   * context.
+   * The context in which the batch's first call began. That call's fiber may have been interrupted since, and have
+   * another context.
    */
   readonly context: Context.Context<never>
-  /** `of.refusals` when it began. */
+  /** The value of `of.refusals` when the batch was opened. */
   readonly refusals: number
   /** The payloads. Each copy of the batch carries those that are still here when it is sent. */
   readonly calls: Array<string>
   /** Resumes the caller of each call. `undefined` if that caller no longer waits for a result. */
   readonly callers: Array<((reply: Reply) => void) | undefined>
+  /** The keys that the calls write (`batchBy`). A batch has at most one call for each key. */
   readonly keys: Set<unknown>
   length: number
   wasSent: boolean
@@ -195,8 +198,8 @@ class Batcher {
       const last = this.open.get(of.lane)
       const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
       if (!hasRoom) this.flushEarly(of.lane)
-      // If that batch has failed immediately, its callers have continued, and may have begun another. This call
-      // precedes it.
+      // If the flushed batch has failed immediately, its callers have continued, and may have opened a new batch. This
+      // call must precede the new batch, so it is sent alone.
       if (!hasRoom && this.open.has(of.lane)) return resume(this.again(of, text))
       const batch = hasRoom ? last : this.begin(of, fiber)
       const index = batch.calls.push(text) - 1
@@ -230,7 +233,7 @@ class Batcher {
     return batch
   }
 
-  /** Sends the open batch of a lane, because a call must follow that can't join it. */
+  /** Sends the open batch early, because the next call can't join the batch and must not overtake it. */
   private flushEarly(lane: string): void {
     const batch = this.open.get(lane)
     if (batch?.calls.length === 1) batch.of.paused ||= pauses.afterOne
@@ -254,11 +257,12 @@ class Batcher {
       if (texts !== undefined) of.noteOutcome(4 * texts.filter((text) => text === absent).length <= texts.length)
       for (const i of calls.keys())
         this.resume(batch, i, () => (texts ? this.replyOf(of, calls[i]!, texts[i]!) : (exit as Reply)))
-      // Only now, so that the next calls of these callers find the operation busy.
+      // Decrement only after resuming the callers, so that their next calls find the operation busy and are batched.
       of.inFlight -= calls.length
     })
   }
 
+  /** Returns the hooks that the send queue calls before each copy of the batch, and when the batch leaves the queue. */
   private positionOf(batch: Batch, payload: { calls: Array<string> }): BatchPosition {
     const { calls, length, of } = batch
     let isUnsupported = false
@@ -268,7 +272,7 @@ class Batcher {
       calls: calls.length,
       refuseCopy: () => {
         if (followsRefusal() && (of.isRead || !batch.wasSent)) return Effect.fail(batchRefused)
-        // Only a stored refusal keeps an earlier copy, or a duplicate of it, from taking effect.
+        // An earlier copy may still take effect. Send the batch empty, so that the server stores a refusal for its id.
         if (followsRefusal()) payload.calls = []
         // A server that accepts only batches of reads can still report the outcome of an earlier copy.
         const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
@@ -290,7 +294,7 @@ class Batcher {
     }
   }
 
-  /** Lets each caller send its call alone. `number` is that of the batch, if it was in the send queue. */
+  /** Lets each caller send its call alone. `number` is the batch's sequence number, if it was in the send queue. */
   private split(batch: Batch, number?: number): void {
     for (const [i, text] of batch.calls.entries())
       this.resume(batch, i, () =>
@@ -298,7 +302,7 @@ class Batcher {
       )
   }
 
-  /** The call reaches the send queue without a pause, in which a later one could overtake it. */
+  /** Sends a call of a batch alone. The fiber does not yield on the way, or a later call could overtake this call. */
   private again(of: Batched, text: string, position?: BatchPosition): Reply {
     return withoutYields(this.alone(of, encodedPayload(JSON.parse(text)), position))
   }
@@ -340,7 +344,7 @@ class Batcher {
   }
 }
 
-/** Returns what sends the calls of a client, alone or in batches. `handles` is the API of `plan`. */
+/** Returns a client's send function, which batches calls where it can. `handles` is the API of `plan`. */
 export const batching =
   (plan: () => Plan, handles: Readonly<Record<string, unknown>>) =>
   (sender: Sender): Send =>

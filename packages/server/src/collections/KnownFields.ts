@@ -16,23 +16,23 @@ import { undecodable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
 /**
- * The fields of one object or array that a Schema accepts. Each number is an index into `Known`, where the Schema of
- * that field is described.
+ * A form: the fields of one object or array type that a Schema accepts. A union has one form for each member. Each
+ * number is an index into `Known`, where the Schema of that field is described.
  */
 const Form = Schema.Struct({
   /** The keys of an array are its indexes. */
   fields: Schema.Array(Schema.Tuple([Schema.String, Schema.Int])),
   /** The fields that have only one possible value, with its JSON. They tell the members of a union apart. */
   tags: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String]))),
-  /** For all other keys, as in a record. */
+  /** The entry that describes the values of all other keys, as in a record. */
   rest: Schema.optionalKey(Schema.Int)
 })
 type Form = typeof Form.Type
 
 /**
- * Describes the JSON of a Schema as a flat list. The first entry has the forms that the whole value can have, and the
- * others those of its parts. An entry without forms stands for a value that loses no field: it is a primitive, or its
- * Schema keeps all fields.
+ * Describes the JSON of a Schema as a flat list. The first entry lists the forms of the whole value. Each other entry
+ * lists the forms of a nested value. An entry without forms stands for a value that loses no field: it is a primitive,
+ * or its Schema keeps all fields.
  */
 const Known = Schema.Array(Schema.Array(Form))
 export type Known = typeof Known.Type
@@ -134,7 +134,7 @@ export class KnownFields {
 
   /**
    * Runs a client's `update`, unless the value that it replaces has a field that the client does not know. `read` gets
-   * that value, and runs only if the client has another Schema than the server. Call this inside a transaction.
+   * that value, and runs only if the client's Schema differs from the server's. Call this inside a transaction.
    */
   guard<A>(
     name: string,

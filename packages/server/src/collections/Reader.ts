@@ -23,7 +23,7 @@ export class Reader {
     this.schema = schema
   }
 
-  /** The digest of the Schema, if it has recently failed to decode some work. */
+  /** The digest of the Schema if decoding has failed recently, and otherwise `undefined`. */
   readonly current: Effect.Effect<number | undefined> = Clock.clockWith((clock) =>
     Effect.succeed(steadyMillis(clock) - this.failedMillis < retryUnreadableMillis ? this.digest : undefined)
   )

@@ -21,13 +21,16 @@ export const maxBatchCalls = 64
 /** The maximum number of characters in the payloads of a batch, and in the results of a batch of reads. */
 export const maxBatchLength = 64 * 1024
 
-/** Stands for the payload of a call that was interrupted, and for the result of a read that must be sent alone. */
+/** A sentinel. It replaces the payload of an interrupted call, or the result of a read that must be resent alone. */
 export const absent = ""
 
 /** The JSON of each call's payload, or of its result. */
 export const Texts = Schema.Array(Schema.String).check(Schema.isMaxLength(maxBatchCalls))
 
-/** The limits in bytes count the payloads as texts, which take far more memory once they are parsed. */
+/**
+ * Bounds the total length. The server's byte limits count the payloads as strings, but parsed payloads take far more
+ * memory.
+ */
 const isShort = Schema.makeFilter(
   (texts: ReadonlyArray<string>) => texts.reduce((length, text) => length + text.length, 0) <= maxBatchLength
 )

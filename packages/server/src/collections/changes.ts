@@ -11,7 +11,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { Origin, type Wire } from "../protocol/Wire.ts"
 import type { Feed, ServerCall } from "./Kind.ts"
 
-/** After the commit of a version, or after one change of it. */
+/** A position in a stream of changes: after a whole commit (its version), or after one change within a commit. */
 export const Position = Schema.Union([
   Schema.Int,
   Schema.Struct({ version: Schema.Int, index: Schema.Int, origin: Schema.optional(Origin) })

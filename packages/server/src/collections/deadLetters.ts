@@ -1,4 +1,7 @@
-/** The dead letters of queues and tuple spaces over RPC: their rows in a table, and the methods of a client's handle. */
+/**
+ * The dead letters of queues and tuple spaces over RPC: the operations that a server runs, and the methods of a
+ * client's handle.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DQueue } from "@weft/domain/DQueue"
@@ -24,7 +27,7 @@ export const deadLetterFields = <A>(value: Wire<A>) => ({
   failure: Schema.UndefinedOr(Schema.String)
 })
 
-/** `h` is a function, because a client builds the table without a collection. */
+/** `h` returns the server's handle. It is a function because a client builds this table too, and has no such handle. */
 export const deadLetterTable = <L>(h: () => DeadLetterMethods<L, any>, letters: Wire<ReadonlyArray<L>>) => {
   const page = { ...limitField, after: omittable(StampWire) }
   /** Which dead letters: the oldest, up to this number, or those with these stamps. */

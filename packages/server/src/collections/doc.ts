@@ -62,7 +62,7 @@ class PartCodec {
     return [...keys, key]
   }
 
-  /** The fields of a part that the document has. */
+  /** Returns the `KnownFields` of the part at a path. The Schema must have that path. */
   fieldsOf(keys: Path): KnownFields {
     const ast = this.astAt(keys)!
     if (!this.fields.has(ast)) this.fields.set(ast, new KnownFields(Schema.make<Schema.Top>(ast)))
@@ -96,7 +96,7 @@ class PartCodec {
     )
   }
 
-  /** Decodes a part that the server has sent of the document `name`. */
+  /** On a client: decodes a part of the document `name` that the server has sent. */
   read(name: string, keys: Path, { value }: PartJson): Effect.Effect<unknown, StoreError, any> {
     if (value === undefined) return Effect.undefined
     // A change may be of a part that only the server's Schema has.

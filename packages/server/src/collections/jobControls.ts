@@ -66,7 +66,7 @@ const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote
 
 export const controlsHandle = (send: Send) => ({
   ...controlsOf(send, undefined),
-  // A key that is `undefined` must not pause the whole queue. As `null`, the Schema of the call refuses it.
+  // A key that is `undefined` must not pause the whole queue. So it is sent as `null`, which the call's Schema rejects.
   group: (group: string): JobGroup<Remote> => ({
     ...controlsOf(send, group ?? null),
     counts: send("groupCounts", { group })

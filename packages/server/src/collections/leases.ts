@@ -2,9 +2,9 @@
  * Leases over RPC, for the tables and handles of queues, job queues and tuple spaces. Here a *lease* is one item, job
  * or tuple that a client holds under its session while it handles it. If the session ends, the item is requeued.
  *
- * The client names each lease by an id, asks for it until a server responds, and tells a server how it has ended. The
- * file begins with these calls, and continues with the client's side: `acquire`, and `remoteHandlers`, which runs the
- * user's handlers.
+ * The client gives each lease an id, retries the request until a server responds, and reports the handler's outcome.
+ * The file begins with these calls, and continues with the client's side: `acquire`, and `remoteHandlers`, which runs
+ * the user's handlers.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -95,14 +95,14 @@ export const leasing = { runs: "standalone", permission: "write" } as const
 export const readerField = { reader: omittable(Schema.Int) }
 
 /**
- * The payload of that call for a queue or a job queue. Without an `id`, the client only parks: it waits until there may
- * be an item, and takes none.
+ * The payload of the `lease` call of a queue or a job queue. Without an `id`, the client only parks: it waits until
+ * there may be an item, and takes none.
  */
 export const leaseFields = { id: omittable(RequestId), ...readerField }
 
 /**
- * The call that ends a lease. Giving an item back needs no permission. Reporting a success or a failure does. Its mode
- * is `read` although it writes, because it is idempotent and needs no stored result.
+ * The call that ends a lease. Reporting a success or a failure needs a permission, but requeuing the item does not. Its
+ * mode is `read` although it writes, because it is idempotent and needs no stored result.
  */
 export const endCall = <B>(
   end: (
@@ -126,8 +126,8 @@ export const endCall = <B>(
 
 /**
  * The call that ends a lease with a success, for a caller that must know whether that has worked. It is a `write`, so
- * the server stores its result, and a retry gets that result even after the session has ended. A retry of `end` could
- * not tell then whether its first copy had worked or the lease was lost.
+ * the server stores its result, and a retry gets that result even after the session has ended. After the session has
+ * ended, a retry of `end` could not tell whether its first copy had worked or the lease was lost.
  */
 export const acknowledgeCall = <B>(
   acknowledge: (id: CallId, result: B) => Effect.Effect<boolean, StoreError, any>,
@@ -207,11 +207,11 @@ export interface LeaseCalls<A, B> {
   /** Waits for an item. `None`: the request has ended without one. */
   readonly take: (id: CallId, reader: number | undefined) => Calling<Option.Option<A>>
   /**
-   * Waits without a session until there may be an item. With it, a take that has waited long lets its session close.
-   * A tuple space lacks it, because its takers would lose their positions.
+   * Waits without a session until there may be an item. If this is set, a take that has waited long lets its session
+   * close. Tuple spaces don't set it, because their takers would lose their positions in the wait queue.
    */
   readonly park?: ((reader: number | undefined) => Calling<unknown>) | undefined
-  /** With it, a take skips the items that this client can't decode. Without it, the take fails at such an item. */
+  /** If set, a take skips the items that this client can't decode. Otherwise the take fails at such an item. */
   readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
@@ -225,9 +225,12 @@ export interface HeldLease<A, B> {
   readonly session: ClientSession
   /** The connection that holds it. */
   readonly remote: RemoteShape
-  /** `done`: a server has confirmed its `done`. `ended`: its handler or scope has ended without that. */
+  /**
+   * `done`: the handler has called `done`, and a server has confirmed it. `ended`: the handler or scope has ended
+   * first.
+   */
   state?: "done" | "ended"
-  /** Lets a later request continue the series of `id`. Call it once a server has ended the lease. Idempotent. */
+  /** Frees the series of `id` for reuse by a later request. Call it once a server has ended the lease. Idempotent. */
   readonly release: () => void
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
@@ -255,13 +258,17 @@ const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
   StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
 
-/** The backoff after an item that this client can't read, if the store could not note that. In milliseconds. */
+/**
+ * The backoff after an item that this client can't decode, if the store could not record that failure. In milliseconds.
+ */
 const unreadableMillis = 1_000
 
 /** A take parks after it has waited this many lease durations (`LeaseCalls.park`). */
 const leasesUntilParking = 3
 
-/** Ends a wait that skips the work of a `reader` when it is time to try that work again. */
+/**
+ * With a `reader`, a wait skips undecodable items. This times the wait out when these items are due for another try.
+ */
 const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A>>): Calling<Option.Option<A>> =>
   reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
 
@@ -405,7 +412,7 @@ const confirm = <A, B>(
     })
   })
 
-/** Returns what the handler of an item or a tuple gets besides it: `done`, and the name of the lease. */
+/** Returns what a handler gets together with its item or tuple: `done`, and the name of the lease. */
 export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<A, unknown>) => {
   const { id, item, remote, session } = lease
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
@@ -431,8 +438,8 @@ const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boole
   )
 
 /**
- * Tells a server how the handler has ended, and warns if the item was no longer ours. Returns `false` if the lease was
- * lost and the handler has not failed by itself, in which case the caller takes another item.
+ * Tells a server how the handler has ended, and warns if this client no longer held the item. Returns `false` if the
+ * lease was lost and the handler has not failed by itself, in which case the caller takes another item.
  */
 const finish = <A, B>(
   calls: HandlerCalls<A, B>,
@@ -467,7 +474,7 @@ const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, re
 /** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does in a process that has the store. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
   const take = (restore: Restore) => acquire(calls, restore)
-  // A worker parks as a whole (`runWorker.ts`), so its single takes don't.
+  // A worker parks as a whole (`runWorker.ts`), so its individual takes never park.
   const takeForWorker = (restore: Restore) => acquire({ ...calls, park: undefined }, restore)
 
   /**

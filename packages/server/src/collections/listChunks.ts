@@ -21,7 +21,7 @@ export const withListChunks = (table: Table): Table => {
 
 const twinOf = <P, A, E>(list: Call<P, ReadonlyArray<A>, E>): Feed<P, ReadonlyArray<A>, E> => {
   const toJson = Schema.encodeEffect(JsonCodec.of(wire<ReadonlyArray<A>>(list.success)))
-  // The serialization is the user's choice. No other one is much longer than JSON.
+  // The user may choose another serialization, but none is much longer than JSON.
   const sizeOf = (element: A) => Effect.map(Effect.orDie(toJson([element])), (json) => JSON.stringify(json).length)
   const split = (all: ReadonlyArray<A>) =>
     Effect.map(Effect.forEach(all, sizeOf), (sizes) => Stream.fromIterable(chunksOf(all, sizes), { chunkSize: 1 }))

@@ -10,7 +10,7 @@ import { keepAlive } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
-/** The server checks the permission to each query, and counts each like a call that waits. */
+/** The server checks the permission for each query separately. In its limits, each query counts as one waiting call. */
 const liveTable = () => ({
   open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { permission: "own" }),
   change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), keepAlive)

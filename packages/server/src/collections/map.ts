@@ -45,8 +45,8 @@ import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 /**
- * The operations that replace or remove a value which the client has read, or gets as the result. Those that replace it
- * are refused if it has fields that the client does not know (`KnownFields.ts`).
+ * The operations that replace or remove a value that the client has read, or that they return. A replacement is refused
+ * if the stored value has fields that the client does not know (`KnownFields.ts`).
  */
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const update = { key: k, value: v, ...timeToLive, ...knownField }

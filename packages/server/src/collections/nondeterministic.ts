@@ -1,4 +1,4 @@
-/** Compares values for a server, although a Schema that encrypts may give them another JSON each time. */
+/** Compares values on a server even if their Schema is nondeterministic, such as one that encrypts with a random IV. */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import { isSameValue } from "@weft/domain/internal/client"

@@ -21,11 +21,11 @@ import { structOf } from "../protocol/calls/payloads.ts"
 
 export interface Plan {
   readonly api: ApiIdentity
-  /** By their names in the API. The calls of a member are tagged `tag.operation`. */
+  /** The API's entries, each with its key in the API as `tag`. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
   /**
-   * `members`, and those that Weft adds: one that compares signatures, and for each store one with the calls of
-   * sessions, and one for its live queries.
+   * `members` plus Weft's built-in members. One compares signatures. Each store has one for sessions and one for live
+   * queries.
    */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
@@ -33,7 +33,10 @@ export interface Plan {
 
 const commonFailures = failuresOf(undefined)
 
-/** `isOfApi`: the payload may have keys or values of the application. */
+/**
+ * Makes the RPC of an operation. `isOfApi`: the member is not built in, so the payload may have application data.
+ * `hasArguments`: the member is a function or a query.
+ */
 const rpcOf = (tag: string, isOfApi: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
     payload: writes(mode) || isOfApi ? checkedPayload(payload, hasArguments) : JsonCodec.unambiguous(structOf(payload)),
@@ -47,7 +50,7 @@ const plans = sharedByCopies("plans", () => new WeakMap<object, Plan>())
 /** Makes the plan of an API once. Throws `TypeError` if a member is of no kind. */
 export const planOf = (collections: object): Plan => planBy(collections, memberOf)
 
-/** The same without the list of all kinds, which a bundler can then leave out. */
+/** Like `planOf`, for declarations only. It does not use the list of all kinds, so a bundler can leave that out. */
 export const planOfDeclarations = (api: Declarations): Plan =>
   planBy(api, (tag, { "~member": member }: Partial<Declarations[string]>) => {
     if (member === undefined) throw new TypeError(`"${tag}" is not a declaration: use Api.map and the like, or Api.of`)

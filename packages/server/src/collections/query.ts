@@ -81,7 +81,7 @@ const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCo
 const textIfKnown = (encoding: Effect.Effect<unknown, unknown, unknown>): string | undefined =>
   Exit.isExit(encoding) && Exit.isSuccess(encoding) ? JSON.stringify(encoding.value) : undefined
 
-/** Numbers the payloads that neither their JSON nor their content identifies. */
+/** A counter that gives a unique id to each payload that can't be identified by its JSON or its content. */
 const opaquePayloads = /* @__PURE__ */ sharedByCopies("opaquePayloads", () => ({ count: 0 }))
 
 /**
@@ -140,7 +140,8 @@ const queryHandle = <P, A, E>(
     "~connection": connection,
     live: (args: P) =>
       Stream.unwrap(Effect.map(connection, ({ follow }) => follow(liveQuery(args)))).pipe(
-        // The server only drops a result whose text is unchanged. A Schema that encrypts gives another each time.
+        // The server only skips a result whose text is unchanged, but a Schema that encrypts gives a new text each
+        // time. So compare the values, too.
         Stream.changesWith((a, b) => isSameValue(a, b, "exact"))
       )
   })

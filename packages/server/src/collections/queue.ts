@@ -2,9 +2,9 @@
  * Queues (`DQueue`, `DPriorityQueue`) over RPC: the table of operations that a server runs, and the client's handle
  * that calls them.
  *
- * An operation that may wait has two calls. The first, such as `offer`, does it, or returns `None` if it would have to
- * wait. The second, such as `offerReady`, changes nothing, and waits until the first would succeed. So a caller that is
- * interrupted while it waits has taken nothing.
+ * An operation that may wait has two calls. The first, such as `offer`, never blocks: it returns `None` if it would
+ * have to wait. The second, such as `offerReady`, changes nothing, and waits until the first would succeed. So a caller
+ * that is interrupted while it waits has taken nothing.
  */
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"

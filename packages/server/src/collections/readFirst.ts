@@ -22,8 +22,9 @@ import type { Call } from "./Kind.ts"
 import { beforeAttempt } from "./retryUntilWritten.ts"
 
 /**
- * Marks a write that returns stored values. If it returns all that it finds, its result may grow faster than the client
- * confirms it. `limitTo` then returns the fields with which it takes no more than the client has seen.
+ * Marks a write that returns stored values. If the write takes all available values, its result may grow faster than
+ * the client can confirm it. For such a write, `limitTo` returns payload fields that limit it to the values that the
+ * client has seen.
  */
 export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => object): Call<P, A, never> => {
   const { success } = call
@@ -44,7 +45,8 @@ export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => 
       next: Effect.fnUntraced(function* (name, { result }, count) {
         differs = true
         const seen = yield* Effect.mapError(decode(result), (why) => unreadableValue(name, why))
-        // A result is outdated after a backoff. So every second copy is sent immediately, while its result is fresh.
+        // A result is likely to be stale after a backoff. So every second copy is sent immediately, while its result is
+        // fresh.
         if (count % 2 === 0) yield* beforeAttempt(name, count)
         return { ...limitTo?.(seen), reader: signature().text, confirmed: result }
       })

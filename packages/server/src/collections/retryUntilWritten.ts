@@ -2,8 +2,8 @@
  * Helps remote operations that take a function, such as `modify`. The function runs on the client, and its result is
  * written only if the value has not changed meanwhile. Otherwise everything is retried.
  *
- * If n callers raced for one key, they would need n² attempts. So those of one connection run one at a time, and a caller that
- * conflicts with other clients backs off.
+ * If n callers raced for one key, they would need n² attempts. So the callers on one connection run one at a time, and
+ * a caller that conflicts with other clients backs off.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -47,8 +47,8 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
       Effect.suspend(() => {
         queue.delete(isFirst)
         if (queue.size === 0) MutableHashMap.remove(all, key)
-        // After an outage error, all waiting callers start together. Otherwise each would wait for the time limits of
-        // all before it.
+        // After an outage error, all waiting callers start together. Otherwise each caller would wait until all earlier
+        // callers have timed out in turn.
         const wakesAll = Option.exists(Exit.findErrorOption(exit), isOutage)
         const [first] = queue
         return Effect.forEach(wakesAll ? [...queue] : first === undefined ? [] : [first], (next) => next.open)

@@ -69,7 +69,8 @@ export const decodeNoticing = <A, R>(
   )
 
 /**
- * A payload that does not match its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
+ * A payload that does not match its Schema is decoded to an empty object, its *stand-in*. This map has the reason for
+ * the mismatch of each stand-in.
  */
 const mismatches = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
 

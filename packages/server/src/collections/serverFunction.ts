@@ -122,7 +122,10 @@ interface Keyed<P> {
 
 const IdempotencyKey = Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(256))
 
-/** Identifies a payload by its JSON, or by its content if the JSON differs each time, as with a random IV. */
+/**
+ * Returns the fingerprint of a payload: its JSON, or its decoded content if the JSON differs each time, as with a
+ * random IV.
+ */
 const identityOf = <P>(schema: Wire<P>, payload: P): Effect.Effect<unknown> => {
   const encode = Schema.encodeEffect(JsonCodec.of(schema))
   const json = Effect.orDie(Effect.suspend(() => encode(payload)))
@@ -144,7 +147,7 @@ const functionHandle =
   (args = {}, options) => {
     const idempotencyKey = options?.idempotencyKey
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
-    // The call is retried under overload. Otherwise the handler would fail, and its work would be done
+    // A handler's call is retried under overload. Otherwise the handler would fail, and its work would be done
     // again. The retries can't continue forever, because the handler ends with its lease.
     const sent = hasLease ? retryingInOutages(connection, call) : call
     return options === undefined

@@ -21,8 +21,8 @@ export const compareCall = () =>
   )
 
 /**
- * Returns a member without a handle, if there is a function or a query. Its call lists the functions and queries whose
- * digest differs from the client's.
+ * Returns a built-in member, which has no handle, if the API has a function or a query. Its call lists the functions
+ * and queries whose digest differs from the client's.
  */
 export const signatureMembers = (members: Members): Members => {
   if (members.every(([, { signature }]) => signature === undefined)) return []

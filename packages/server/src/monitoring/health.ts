@@ -27,7 +27,7 @@ export interface Health {
   readonly problems: ReadonlyArray<string>
   readonly uptimeSeconds: number
   readonly store: { readonly name: string; readonly durability: string }
-  /** The version of the last commit, and how often the store has started anew after losing some. */
+  /** The version of the last commit. Its `epoch` rises whenever the store may have lost commits. */
   readonly version?: number
   readonly epoch?: number
   readonly node?: Node

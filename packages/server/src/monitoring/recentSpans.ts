@@ -48,15 +48,15 @@ export class RecentSpans {
   }
 }
 
-/** The labels of the transactions of locks and coordination tools: the kind, the name, and perhaps the step. */
+/** Patterns for the transaction labels of locks and coordination primitives: the kind, the name, and perhaps a step. */
 const labelsOfTools = [
   /^(lock tree|lock with modes|semaphore) ".*"(\.\w+)?$/s,
   /^(lock|latch|barrier|election)\..+(\.\w+)$/s
 ]
 
 /**
- * Removes the name of a lock or tool from a label. `/traces` needs no login, and these names are data, like keys. So
- * are the ids of jobs, which `toJson` leaves out.
+ * Removes the name of a lock or primitive from a label. `/traces` needs no login, and these names are user data, like
+ * keys. `toJson` leaves out the ids of jobs for the same reason.
  */
 const withoutNames = (label: string): string => labelsOfTools.reduce((text, form) => text.replace(form, "$1$2"), label)
 

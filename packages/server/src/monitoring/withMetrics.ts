@@ -56,6 +56,7 @@ export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
   description: "When the store could not take a batch, in seconds since 1970. 0 if it has taken one since"
 })
 
+/** Wraps a call: records its latency in `millis` and passes its result to `count`, or its failure to `report`. */
 const timed = <A>(
   call: Effect.Effect<A, StoreError>,
   millis: Metric.Histogram<number>,

@@ -1,6 +1,6 @@
 /**
- * Formats the metrics of this process for `/metrics`. Whoever reaches the HTTP port gets them, and stored keys are
- * data. So this leaves out the series that have a key in a label.
+ * Formats the metrics of this process for `/metrics`. Anyone who can reach the HTTP port can read them, and stored keys
+ * are user data. So this leaves out the series that have a key in a label.
  */
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
@@ -11,8 +11,8 @@ const hasKey = ({ attributes, id }: Pick<Metric.Metric.Snapshot, "attributes" | 
   id.startsWith("weft_") && attributes?.["key"] !== undefined
 
 /**
- * Returns the text for Prometheus. What `measure` reports is only in this text, so the gauges of a dropped collection
- * disappear.
+ * Returns the text for Prometheus. `measure` writes its gauges to a temporary registry, so the gauges of a dropped
+ * collection disappear at the next scrape.
  */
 export const metricsWithoutKeys = (measure: Effect.Effect<void>): Effect.Effect<string> =>
   Effect.gen(function* () {

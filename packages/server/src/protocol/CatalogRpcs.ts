@@ -1,4 +1,4 @@
-/** The RPC by which a user finds its collections. Only administrators may read the catalog of a store itself. */
+/** The RPC that lists a user's collections. Users need it because only administrators may read the catalog directly. */
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"

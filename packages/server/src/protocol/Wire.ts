@@ -120,7 +120,7 @@ export const omittable = <S extends Schema.Constraint>(schema: S) =>
     })
   )
 
-/** Why a process can't read an entry. */
+/** The fields that describe an unreadable entry: its key, and the error. */
 const unreadableOf = (key: Schema.Constraint) => ({ key: omittable(wire(key)), error: StoreError })
 
 const snapshotOf = <K, V>(key: Typed<K>, value: Typed<V>) =>

@@ -1,6 +1,6 @@
 /**
  * Keeps calls and responses within the maximum length of a message, on clients and servers. The other side can't read a
- * longer one. The connection would break, with all its calls, waits and leases, and again each time the call is
+ * longer message. The connection would break, with all its calls, waits and leases, and again each time the call is
  * retried.
  */
 import * as Exit from "effect/Exit"
@@ -40,8 +40,8 @@ export const bytesOfCommit = ({ ranges, reads, writes }: CommitRequest): number 
 const sumBytes = 18
 
 /**
- * Drops `sums` and `taken` from replies if these would not fit into one message. The client then reads those cells
- * itself.
+ * Drops the results of additions (`sums`) and takes (`taken`) from commit replies that would not fit into one message.
+ * The client then reads those cells itself.
  */
 export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {
   let bytes = 0

@@ -27,7 +27,7 @@ export class ClockSkew extends Schema.TaggedError<ClockSkew>()("@weft/ClockSkew"
 export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost", { index: Schema.Int }) {}
 
 /**
- * A copy of a mutation did nothing, because the one before it was not tried yet (`mutations.ts`). With `isPast`, the
+ * A copy of a mutation did nothing, because the previous mutation has not run yet (`mutations.ts`). With `isPast`, the
  * reason is instead that the pipeline is already past this mutation, and the server can't tell its outcome.
  */
 export class OutOfOrder extends Schema.TaggedError<OutOfOrder>()("@weft/OutOfOrder", { isPast: Schema.Boolean }) {}
@@ -70,7 +70,7 @@ export const defectOf = (cause: Cause.Cause<unknown>): Cause.Die | undefined => 
 
 const textOf = (defect: unknown): string => (defect instanceof Error ? defect.message : String(defect))
 
-/** Says what has gone wrong, but not what became of the call. */
+/** The message for a protocol mismatch. It does not say whether the call took effect. */
 export const misunderstanding = (call: string, defect: unknown): string =>
   `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Use the same version of @weft/server, and the same collections and Schemas, on both sides`
 

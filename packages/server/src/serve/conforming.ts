@@ -27,7 +27,10 @@ const checkOf = (schema: Schema.Constraint, describe: (value: unknown, issue: st
     Effect.catchEager(encode(value), ({ message }) => Effect.die(new TypeError(describe(value, message))))
 }
 
-/** If no Schema has the error's tag, the issue only lists all errors of Weft. So this names the error that came. */
+/**
+ * Describes an error that does not match. If no Schema has its tag, the Schema's issue only lists Weft's own errors, so
+ * this names the actual error.
+ */
 const describeError = (error: unknown, issue: string): string => {
   const tag = Predicate.hasProperty(error, "_tag")
     ? String(error._tag)

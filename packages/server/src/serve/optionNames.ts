@@ -1,4 +1,7 @@
-/** The names of the options of servers, which refuse all others. An ignored one could leave a server open to everyone. */
+/**
+ * The valid option names of servers. Any other name is rejected, because an ignored misspelling could leave a server
+ * open to everyone.
+ */
 
 export const connectionLimitNames = { maxConnections: true, handshakeTimeout: true }
 

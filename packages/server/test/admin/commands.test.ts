@@ -1,6 +1,7 @@
 /**
  * Tests the `weft` commands that show what the dashboard shows (`problems`, `find`, `clients` and others), for an
- * administrator and for a user who may only read.
+ * administrator and for a user who may only read. Each result begins with the exit code: 1 for an error, 2 if nothing
+ * was found, 3 if there are problems.
  */
 import { Effect, Layer, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -28,7 +29,7 @@ const work = Effect.gen(function* () {
   yield* Lock.write("/reports").scoped
 }).pipe(Effect.provideService(Sessions.Owner, "billing 1"), withLongLease)
 
-it("the command line says what is wrong, finds entries, and names the process of a user", () =>
+it("problems, job queues, find, topic lag and clients print their rows, within the user's permissions", () =>
   run(
     Effect.gen(function* () {
       const backend = Layer.succeed(Backend, MemoryBackend.make())

@@ -43,7 +43,7 @@ const mails = DJobs.make("mails", { value: Schema.String })
 const inbox = DQueue.make("inbox", { value: Schema.String, maxDeliveries: 1 })
 const desk = StoreTupleSpace.make("desk", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 
-describe("the page", () => {
+describe("the dashboard", () => {
   it.live("shows collections, locks and waiting tuple takes, and retries a dead letter", () =>
     Effect.gen(function* () {
       const admin = yield* client
@@ -146,7 +146,7 @@ describe("the page", () => {
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
-  it.live("is reached under the names that `weft serve` was given, and no others", () =>
+  it.live("accepts only the Host names that `weft serve --http-name` was given", () =>
     Effect.gen(function* () {
       const { httpUrl } = yield* serveHere({}, "--http-name", "weft.shop.example")
       const statusFor = (host: string) =>
@@ -157,7 +157,7 @@ describe("the page", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("asks for the token", () =>
+  it.live("responds with 401 until the client logs in with the token", () =>
     Effect.gen(function* () {
       const login = (token: string) => ask("/login", { method: "POST", body: new URLSearchParams({ token }) })
       assert.strictEqual((yield* ask("/dashboard.js")).status, 401)

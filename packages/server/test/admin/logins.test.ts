@@ -32,7 +32,7 @@ const start = (host = "localhost") => {
   }
 }
 
-it.effect("a logout ends one login and its copies, and all end after a week", () =>
+it.effect("a logout invalidates only that login's cookie, and all cookies expire after a week", () =>
   Effect.gen(function* () {
     const { logIn, logOut, look } = start()
     const [first, second] = [yield* logIn, yield* logIn]

@@ -147,7 +147,7 @@ const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<W
     "a dead letter": [queue.offer(1), Effect.ignore(DQueue.make("it", { value, maxDeliveries: 1 }).process(fail))],
     "a tuple": [space.out([1])],
     "a tuple in flight": [space.out([1]), begin(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))],
-    "a sent job": [jobs.pause, jobs.resume, setCell(encode(["it", null, "outbox", "to-1"]), fromCounter(1))],
+    "a job in the outbox": [jobs.pause, jobs.resume, setCell(encode(["it", null, "outbox", "to-1"]), fromCounter(1))],
     "a waiting job": [jobs.add(1)],
     "a delayed job": [jobs.add(1, { delay: "1 day" })],
     "an active job": [jobs.add(1), begin(jobs.process(() => Effect.never))],
@@ -189,13 +189,13 @@ const building = [{ id: 1, name: "same", version: 0, isUnique: false, state: "bu
 const faults: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp]> = [
   ["a pause", "job queues", DJobs.make("it", { value }).pause, /it: paused/],
   ["a bad count", "job queues", setCell(encode(["it", null, "dead"]), text), /it: can't be read/],
-  ["a bad end", "lists", setCell(encode(["it", null, "end"]), text), /it: can't be read/],
-  ["a bad revision", "lists", setCell(encode(["it"]), text), /it: can't be read/],
-  ["a bad history", "lists", setCell(encode([null, "schema", "it", "history"]), text), /it: can't be read/],
-  ["a bad Schema", "lists", setCell(encode([null, "schema", "it", 1]), text), /it: can't be read/],
+  ["a corrupt end index", "lists", setCell(encode(["it", null, "end"]), text), /it: can't be read/],
+  ["a corrupt revision", "lists", setCell(encode(["it"]), text), /it: can't be read/],
+  ["a corrupt Schema history", "lists", setCell(encode([null, "schema", "it", "history"]), text), /it: can't be read/],
+  ["a corrupt Schema", "lists", setCell(encode([null, "schema", "it", 1]), text), /it: can't be read/],
   ["a bad count", "queues", setCell(encode(["it", null, "taken"]), text), /it: can't be read/],
-  ["a bad capacity", "queues", setCell(encode(["it", null, "capacity", null]), text), /it: can't be read/],
-  ["a bad size", "maps", setCell(encode(["it", null, "size"]), text), /it: can't be read/],
+  ["a corrupt capacity", "queues", setCell(encode(["it", null, "capacity", null]), text), /it: can't be read/],
+  ["a corrupt size", "maps", setCell(encode(["it", null, "size"]), text), /it: can't be read/],
   [
     "a build",
     "maps",
@@ -214,7 +214,7 @@ const faults: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp
 ]
 
 for (const [what, kind, cause, line] of faults)
-  simulate(`${what} is found among empty ${kind}`, function* (server) {
+  simulate(`${what} is reported as a problem among empty ${kind}`, function* (server) {
     yield* on(server, Effect.andThen(Effect.forEach(["a", "it", "z"], emptied[kind]), cause))
     expect(yield* on(server, problems)).toEqual([expect.stringMatching(line)])
   })
@@ -300,7 +300,7 @@ simulate("only an administrator is told of a nearly full server, and of dropped 
   expect(yield* levelsAt(reader, "error")).toEqual([])
 })
 
-simulate("a dropped name keeps its history in a backup, and reclaims it when the name is reused", function* (server) {
+simulate("a dropped name keeps its Schema numbers after a restore, and when the name is reused", function* (server) {
   yield* on(server, Effect.andThen(emptied.lists("cart"), Migrations.drop("cart")))
   const backup = yield* on(server, Stream.runCollect(Backup.stream()))
   const restored = MemoryBackend.make()

@@ -92,7 +92,7 @@ describe.each([
       })
     ))
 
-  it("a search finds keys, fields, times and index keys, but a secret only if that is revealed", () =>
+  it("a search finds keys, fields, times and index keys, but Redacted values only with `reveal`", () =>
     onPage(
       Effect.gen(function* () {
         yield* fill(6)
@@ -256,7 +256,7 @@ it("`weft find` prints its entries as `weft range` does, and says what it has no
     })
   ))
 
-it("`weft find` says that entries may be in an older Schema, and `weft range` takes the first parts of a tuple", () =>
+it("`weft find` warns of entries in an older Schema, and `weft range` accepts a prefix of a tuple key", () =>
   run(
     Effect.gen(function* () {
       const key = Schema.Tuple([Schema.String, Schema.Int])

@@ -66,7 +66,7 @@ it("administrators see the members, remove one and choose the leader", () =>
     })
   ))
 
-it("other stores have no members", () =>
+it("`weft member` fails on a store that is not a Raft cluster", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({})

@@ -29,7 +29,10 @@ const commandLine = Effect.gen(function* () {
     )
 })
 
-/** Orders 0 to 119 fail, the odd ones by a timeout. Orders 200 and 201 are planned. */
+/**
+ * Orders 0 to 119 fail, the odd ones by a timeout. Orders 200 and 201 are delayed. The list "failing" has the jobs that
+ * wait for a retry, and "planned" the other delayed jobs.
+ */
 const failRefunds = Effect.gen(function* () {
   yield* refunds.addMany(Array.makeBy(120, (order) => ({ id: `${order}`, value: { order, shop: "north" } })))
   const fail = refunds.process(({ order }) => Effect.fail(order % 2 === 1 ? "timeout" : "declined"))

@@ -65,7 +65,7 @@ const served = (body: Body) => ({ payload: {}, success: Schema.Void, run: () => 
 const tasks = (count: number, name = "task") => Effect.forEach(Array.range(1, count), (n) => space.out([name, n]))
 const nightly = backups.repeat("nightly", "1 day", "all", { maxAttempts: 1 })
 
-/** One night's work of each kind, under the words by which a problem must name it. */
+/** One night's work of each kind. The key is the text by which a problem's message must name that work. */
 const kinds: Record<string, (body: Body) => Any> = {
   'transaction "close"': (body) => Tx.transactWith(body, { label: "close" }),
   'transaction "function"': (body) => ServerFunction.make("function", { ...served(body), timeout: "1 week" })({}),
@@ -144,7 +144,7 @@ const endSessions = Effect.flatMap(
   Effect.forEach(({ session }) => endSession(Store, session))
 )
 
-/** Works off a backlog of 100, with a handler that becomes slow after the first 50. */
+/** Drains a backlog of 100, with a handler that becomes slow after the first 50. */
 const slowsDown = (add: Any, handle: (body: Body) => Any) => [
   runThenWait(Effect.replicateEffect(add, 100), 0),
   runThenWait(Effect.replicateEffect(handle(Effect.sleep(50)), 50), 0),
@@ -263,7 +263,7 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
     ],
     /backups: workers can't read some jobs/
   ],
-  "one name of jobs fails among many": [
+  "the jobs of one name fail, while others succeed": [
     [
       start(every("5 seconds", mails.add({ _tag: "Welcome" }))),
       start(mails.add({ _tag: "Digest" })),
@@ -340,7 +340,7 @@ it.each(["uploads:", "render:"])("%s is late if no worker is left when a backoff
   )
 )
 
-it("a parked worker is not a problem, but its schedule is once the worker has exited", () =>
+it("a schedule with an idle (parked) worker is healthy, but is overdue once the worker has exited", () =>
   simulate(
     Effect.gen(function* () {
       const worker = yield* start(
@@ -370,7 +370,7 @@ it("a failure is reported until a later run succeeds", () =>
     })
   ))
 
-it("a workflow is an error while its executions keep ending with a defect", () =>
+it("a workflow's warning becomes an error after three defects in a row, until an execution succeeds", () =>
   simulate(
     Effect.gen(function* () {
       const levels = yield* Effect.forEach([dies, dies, dies, succeeds], (body) =>

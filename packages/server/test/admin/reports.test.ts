@@ -72,7 +72,7 @@ const problems = problemsFor(administrator)
 const stranger: Viewer = { user: { name: "eve", permissions: {} }, isReadOnly: false }
 const afterReport = Effect.andThen(TestClock.adjust("10 seconds"), problems)
 
-it.effect("snapshots of a second or more are listed by their holders, and so are lost ones", () =>
+it.effect("the statistics list read snapshots that were held for a second or were lost, by transaction label", () =>
   Effect.gen(function* () {
     const report = (label: string, pause: Effect.Effect<unknown, unknown>) =>
       Tx.transactWith(Effect.all([stock.size, Tx.outside(pause), stock.entries()]), { label, readOnly: true })
@@ -92,7 +92,7 @@ it.effect("snapshots of a second or more are listed by their holders, and so are
   }).pipe(Effect.provide(onMemory()))
 )
 
-it.live("waits for a turn are listed by their transactions", () =>
+it.live("the statistics list waits for a turn on a hot key, by transaction label", () =>
   Effect.gen(function* () {
     const url = `weft://127.0.0.1:${yield* serve({})}`
     const open = () => Layer.build(Store.layer(RemoteStore.layer({ url }), { reportInterval: 20 }))
@@ -197,7 +197,7 @@ it.effect("runs that fail are a problem even if only the application knows the S
   }).pipe(Effect.provide(onMemory()))
 )
 
-it.effect("the status of many queues costs a remote store few round trips in a row", () =>
+it.effect("the status of many queues needs few sequential round trips to a remote store", () =>
   Effect.gen(function* () {
     const count = isFullScale ? 1_000 : 100
     const names = Array.makeBy(count, (i) => `queue ${i}`)
@@ -218,7 +218,7 @@ it.effect("the status of many queues costs a remote store few round trips in a r
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
-it.effect("a job that runs far longer than its kind is a problem, but not one whose kind is slow", () =>
+it.effect("a running job is a problem only once it has taken far longer than the queue's other jobs", () =>
   Effect.gen(function* () {
     yield* mails.addMany(Array.makeBy(21, (value) => ({ value, id: `m${value}` })))
     for (let i = 0; i < 20; i++)
@@ -233,7 +233,7 @@ it.effect("a job that runs far longer than its kind is a problem, but not one wh
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
-it("a loop that sleeps in its worker is not a problem, but a step that hangs after it is", () => {
+it("a workflow that polls with in-memory sleeps is not a problem, but a step that then hangs is", () => {
   const Poll = Workflow.make("Poll", { payload: {}, idempotencyKey: () => "a" })
   const sleeps = (count: number, duration: number, concurrency: number) =>
     Effect.all(
@@ -269,7 +269,7 @@ it.effect("a lock is a problem if others have waited for a minute, shown only to
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
-it.effect("the problem of a lock names a holder that keeps the request waiting", () =>
+it.effect("the problem of a contended lock names a holder that really blocks the request", () =>
   Effect.gen(function* () {
     yield* Effect.provideService(Lock.read("/reports/2025").scoped, Sessions.Owner, "reader")
     yield* Effect.provideService(Lock.write("/reports/2026").scoped, Sessions.Owner, "writer")
@@ -326,7 +326,7 @@ it.live("a server reports the calls that it refuses, and stores the reports of u
 )
 
 it.live(
-  "the functions and queries of clients are problems if they have a defect, also in a live query or a result",
+  "a server function or query is a problem after a defect or an invalid result, but not after a typed error",
   () =>
     Effect.gen(function* () {
       const by = (result: Effect.Effect<number, string>) => ({
@@ -371,7 +371,7 @@ it.live(
     }).pipe(Effect.provide(onMemory()))
 )
 
-it("a user reports only under its own name, and only of its own queues and keys", () => {
+it("a user may write reports only under its own name, and only about permitted queues and keys", () => {
   const access = new Access("ada", { write: ["mails"], read: ["stock"] })
   const plain = { kind: "transaction", name: "buy", job: "", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
   const mayReport = (more: Partial<Stats.Stats>, user: string | undefined) => {
@@ -399,7 +399,7 @@ it("a user reports only under its own name, and only of its own queues and keys"
   assert.isFalse(access.mayRead(newReportsOf("ada")))
 })
 
-it.effect("the runs of a queue are counted by the names of its jobs, and by at most 50 of them", () =>
+it.effect("the runs of a queue are counted per job name, and names beyond 50 count as (others)", () =>
   Effect.gen(function* () {
     const names = [...Array.makeBy(60, (i) => `user ${i}`), undefined, "Welcome", "Welcome", "Invoice"]
     yield* mails.addMany(names.map((name) => ({ value: 0, name })))

@@ -148,7 +148,7 @@ describe("the problems of statusOf", () => {
 })
 
 describe("jobs", () => {
-  it.live("show their failures, worker, parents and children, and paging continues after a removed job", () =>
+  it.live("Admin.job shows failures, parents and children, and Admin.jobs pages past a removed job", () =>
     Effect.gen(function* () {
       const admin = yield* client
       yield* Effect.provideService(addDead("m1"), Sessions.Owner, "mailer 3")
@@ -173,7 +173,7 @@ describe("an entry", () => {
   const seven = { collection: "people", id: "7" }
 
   for (const isOwn of [false, true]) {
-    it.live(`is found by key and index, and edited, ${isOwn ? "with" : "without"} its application's handle`, () => {
+    it.live(`can be searched and edited, ${isOwn ? "with" : "without"} the application's map on the server`, () => {
       const people = indexed(isOwn)
       return Effect.gen(function* () {
         const admin = yield* client

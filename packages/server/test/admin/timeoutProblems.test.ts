@@ -116,11 +116,11 @@ it.each<[string, Any, Scene?]>([
   ["a body that hangs after its wait", withTimeout(afterArrival(Effect.never)), { other: arrivesLate }],
   ["a nested body that hangs after its wait", nested(afterArrival(Effect.never)), { other: arrivesLate }],
   ["a slow store", withTimeout(arrives), { store: { does: "hang", afterMillis: 0 } }],
-  ["a store that goes away during a wait", withTimeout(arrives), { store: { does: "fail", afterMillis: 1_000 } }],
-  ["a slow store, for a free lock", takeLock, { store: { does: "hang", afterMillis: 0 } }],
-  ["a slow store, for a free permit", takePermit, { store: { does: "hang", afterMillis: 0 } }],
+  ["an outage during a wait", withTimeout(arrives), { store: { does: "fail", afterMillis: 1_000 } }],
+  ["a slow store while taking a free lock", takeLock, { store: { does: "hang", afterMillis: 0 } }],
+  ["a slow store while taking a free permit", takePermit, { store: { does: "hang", afterMillis: 0 } }],
   [
-    "a store that goes away, for a held lock",
+    "an outage while waiting for a held lock",
     takeLock,
     { other: holdBoth, store: { does: "fail", afterMillis: 1_000 } }
   ]

@@ -1,4 +1,8 @@
-/** What the command line, the dashboard and the metrics say about workflows, and what they can do to them. */
+/**
+ * Tests how the command line, the dashboard and the metrics show and change workflow executions. `openShop` (`shop.ts`)
+ * starts workers, and orders that reach the given states. The results of `json` begin with the exit code: 1 is an
+ * error, 2 is "not found", and 3 means that there are problems.
+ */
 import * as path from "node:path"
 import { Clock, Effect, Layer, Metric, Redacted } from "effect"
 import { expect, it } from "vitest"
@@ -69,7 +73,7 @@ it("the command line lists executions by state, and shows their steps and why th
         },
         { state: "suspended", waitsFor: [{ kind: "data", name: "reserve" }] }
       ])
-      // The table cuts a long failure, so the cause comes first.
+      // The table truncates a long failure, so the cause comes first.
       expect((yield* text("workflow list Order")).printed).toContain('was declined. The step "charge" has failed')
       expect((yield* text("workflow list Shipment")).errors).toContain("add --state ended")
       expect(yield* json("workflow list Order --state suspended --state ended --limit 1")).toHaveLength(2)
@@ -196,7 +200,7 @@ it("resume --step accepts only the name of a step that has failed", () =>
     })
   ))
 
-it("a resume with --keep-payload starts a refused child with its stored payload", () =>
+it("resume --keep-payload uses a child's stored payload if the replay computes a different payload", () =>
   run(
     Effect.gen(function* () {
       const { backend, json } = yield* onFile
@@ -215,7 +219,7 @@ it("a resume with --keep-payload starts a refused child with its stored payload"
     })
   ))
 
-it("a resume that would do nothing prints a command that works, and remove deletes only an ended execution", () =>
+it("a resume without effect suggests a working command, and remove deletes only an ended execution", () =>
   run(
     Effect.gen(function* () {
       const { backend, file, json, text } = yield* onFile
@@ -233,7 +237,7 @@ it("a resume that would do nothing prints a command that works, and remove delet
     })
   ))
 
-it("a failed compensation is reported as a problem until it is resumed, and then the original defect is", () =>
+it("problems reports a failed compensation, and after a resume reports the original defect", () =>
   run(
     Effect.gen(function* () {
       const { backend, json } = yield* onFile

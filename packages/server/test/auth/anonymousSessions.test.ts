@@ -40,7 +40,7 @@ it("a visitor can't close another visitor's session with the ids that jobs and l
       yield* Effect.forEach(seen, close)
       expect(yield* desk.locks.status).toHaveLength(held.length)
 
-      // A job shows the hash of the name, so an attacker can guess the rest without the server.
+      // A job shows the hash of the name, so an attacker could brute-force the unknown characters offline.
       const known = Math.max(0, ...seen.filter((word) => name.startsWith(word)).map((word) => word.length))
       const bitsPerCharacter = 6
       expect((name.length - known) * bitsPerCharacter).toBeGreaterThanOrEqual(128)

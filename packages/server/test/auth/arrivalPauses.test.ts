@@ -1,6 +1,7 @@
 /**
- * A backup pauses the relay of jobs from the inbox by a cell under `arrivalPauses`. The worker of a restricted user
- * must be able to read that cell, and to delete it once it has expired.
+ * Workers relay jobs that SQL has added from the inbox to their queues. A backup pauses that relay with a cell under
+ * `arrivalPauses`. The worker of a restricted user must be able to read that cell, and to delete it once it has
+ * expired.
  */
 import { expect, it } from "vitest"
 import type { Write } from "@weft/domain/core/commits/Commit"

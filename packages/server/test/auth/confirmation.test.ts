@@ -1,6 +1,6 @@
 /**
- * Tests `confirm` of an end user: a server that can't reach its store calls `authenticate` again, to check that a login
- * is still valid. Runs in simulated time.
+ * Tests `confirm` of an end user (`holds` below): a server that can't reach its store calls `authenticate` again, to
+ * check that a login is still valid. Runs in simulated time.
  */
 import type { IncomingMessage } from "node:http"
 import { Effect } from "effect"
@@ -38,16 +38,16 @@ const test = (name: string, body: (given: Effect.Success<typeof setUp>) => Effec
   it(name, () => new Sim().run(Effect.flatMap(setUp, (given) => Effect.gen(() => body(given)))))
 
 const outcomes: Record<string, AuthResult> = {
-  "refuses it": Effect.undefined,
-  "refuses it after a while": Effect.delay(Effect.undefined, 100),
-  "gives other roles": Effect.succeed({ ...ada, roles: [] }),
-  "gives another user": Effect.succeed({ ...ada, user: "bob" }),
+  "rejects it": Effect.undefined,
+  "rejects it after 100 ms": Effect.delay(Effect.undefined, 100),
+  "returns other roles": Effect.succeed({ ...ada, roles: [] }),
+  "returns another user": Effect.succeed({ ...ada, user: "bob" }),
   fails: Effect.fail("down"),
-  "is silent": Effect.never
+  "never responds": Effect.never
 }
 
 for (const [what, result] of Object.entries(outcomes))
-  test(`a confirmed login ends after a second, if authenticate ${what}`, function* ({ holds, state }) {
+  test(`confirm reports a login as invalid after a second, if authenticate ${what}`, function* ({ holds, state }) {
     expect(yield* holds).toBe(true)
     state.result = result
     expect([yield* Effect.delay(holds, 900), yield* Effect.delay(holds, 200)]).toEqual([true, false])

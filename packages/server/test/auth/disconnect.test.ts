@@ -1,6 +1,6 @@
 /**
  * Tests `login.disconnect`, and what a client receives again when it reconnects to renew its login. Runs in simulated
- * time. `page` opens a browser client.
+ * time. `page` opens a browser client, and a lookup is a call of the application's `authenticate`.
  */
 import { Clock, Effect } from "effect"
 import { expect, it } from "vitest"
@@ -11,7 +11,7 @@ import { forEver, onSite } from "../support/simulatedSite.ts"
 
 const second = Effect.sleep(1000)
 
-/** Each lookup reads at its start, and takes 200 ms. */
+/** The application's table of valid logins. Each lookup reads it immediately, and responds after 200 ms. */
 const sessionsOf = (...users: ReadonlyArray<string>) => {
   const valid = new Set(users)
   return { valid, lookUp: (user: string) => Effect.as(Effect.sleep(200), valid.has(user) ? forEver(user) : undefined) }
@@ -36,7 +36,7 @@ it("disconnect ends the connections of one user on all servers, if its transacti
   })
 })
 
-it.for(["a login that is being checked", "a user whom the log has dropped"])("disconnect also ends %s", (kind) => {
+it.for(["a login that is being checked", "a login whose log entry is truncated"])("disconnect also ends %s", (kind) => {
   const { lookUp, valid } = sessionsOf("ada")
   return onSite(lookUp, function* ({ locally, login, page, serve }) {
     yield* serve("one")
@@ -74,7 +74,7 @@ it("renewing a login resends no unchanged query result, and a failed lookup only
     isDown = false
     yield* Effect.sleep(3000)
     expect([valueOf(two), received()]).toEqual([yield* locally(posts.values({ from: 18 })), 5])
-    // A patch applies to the text that was not sent again.
+    // The next update is a patch against the result that the client kept across the renewal.
     yield* Effect.andThen(locally(posts.set(20, "new")), second)
     expect([valueOf(one), received()]).toEqual([yield* locally(posts.values({ from: 19 })), 5])
   })

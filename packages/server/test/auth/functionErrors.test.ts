@@ -1,4 +1,7 @@
-/** A function or a query runs with the server's permissions, so its `StoreError` may quote what its caller can't read. */
+/**
+ * A function or a query runs with the server's permissions, so its `StoreError` may quote data that its caller may not
+ * read. The server must redact such errors.
+ */
 import { Effect, Layer, Logger, Queue, Redacted, References, Schema, Stream } from "effect"
 import { RpcTest } from "effect/rpc"
 import { expect, it } from "vitest"
@@ -126,7 +129,7 @@ it("subscribers share a live query that fails, and each gets its own view of the
 class Bank extends Partitions.Service<Bank>()("Bank", { count: 1, backend: () => InprocBackend.layer() }) {}
 class Archive extends Store.named<Archive>()("archive") {}
 
-it("permission for a collection reveals no errors of one with that name in a partition or another store", () => {
+it("read permission does not reveal errors of a same-named collection in a partition or another store", () => {
   const options = { key: Schema.String, value: Schema.Int }
   const [placed, archived] = [
     DMap.make("accounts", { ...options, partitionBy: (name) => name }),
@@ -147,7 +150,7 @@ it("permission for a collection reveals no errors of one with that name in a par
   }).pipe(Effect.scoped, Effect.provide([Store.layerMemory, Archive.layerMemory, Bank.layer]), run)
 })
 
-it("the log names the field that is wrong, and quotes no record", () => {
+it("the server's log names the invalid field, but does not quote the stored value", () => {
   const log: Array<unknown> = []
   return Effect.gen(function* () {
     const asPartner = yield* (yield* serve(functions, tokens))(users.partner)

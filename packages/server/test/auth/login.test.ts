@@ -45,7 +45,7 @@ const needsLogin = { _tag: "Unauthenticated" }
 const cookie = (jwt: string) => ({ headers: () => ({ cookie: `theme=dark; jwt=${jwt}` }) })
 
 describe("a login", () => {
-  it("takes the identity from a cookie, a header or a token, and each user gets its own rows", () =>
+  it("takes the identity from a cookie, a header or a token, and each user sees only its own notes", () =>
     run(
       Effect.gen(function* () {
         const { port } = yield* start()
@@ -75,7 +75,7 @@ describe("a login", () => {
         expect([yield* on(remote.count({})), yield* staff.on(remote.notes.size)]).toEqual([0, 0])
         expect((yield* staff.on(reasonOf(remote.notes.clear)))._tag).toBe("Denied")
         expect(yield* locally(Permissions.permissions.size)).toBe(0)
-        // This entry is that of a user with a token.
+        // The entry "ada" applies to a user with a token, not to the end user "login:ada".
         yield* locally(Permissions.permissions.set("ada", { read: ["*"] }))
         expect((yield* on(reasonOf(remote.notes.size)))._tag).toBe("Denied")
         yield* locally(Permissions.permissions.set("login:ada", { read: ["notes"] }))
@@ -143,7 +143,7 @@ describe("a login", () => {
     )
   })
 
-  it("a user with a token does not get the permissions of `nobody`", () =>
+  it("does not give the permissions of `nobody` to a user with a token", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("shop")
@@ -188,7 +188,7 @@ describe("a login", () => {
       })
     ))
 
-  it("on another transport, a call without an identity runs as nobody", () =>
+  it("runs a call without an identity as nobody on the application's own RPC transport", () =>
     run(
       Effect.gen(function* () {
         const serving = serveGroup(Collections.rpcs(app), Collections.layerHandlers(app, { login }))
@@ -202,7 +202,7 @@ describe("a login", () => {
       }).pipe(Effect.provide(Store.layerMemory))
     ))
 
-  it("an end user keeps the lock that its login allows, also when the permissions of others change", () =>
+  it("lets an end user keep a permitted lock when another user's permissions change", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("shop")
@@ -236,7 +236,7 @@ describe("other sites", () => {
       })
     })
 
-  it("can't use the cookies of a visitor", () =>
+  it("can't open a WebSocket with a visitor's cookies, unless `origins` lists them", () =>
     run(
       Effect.gen(function* () {
         // With tokens alone, every origin may connect.
@@ -327,7 +327,7 @@ describe("the expiry", () => {
       })
     ))
 
-  it("ends a connection whose login was not renewed, and the client does not continue as nobody", () =>
+  it("calls fail with Unauthenticated if the login was not renewed, and don't continue as nobody", () =>
     skipping(
       Effect.fnUntraced(function* (skipTo) {
         const { port } = yield* start()
@@ -354,7 +354,7 @@ describe("the expiry", () => {
       })
     ))
 
-  it("a client never becomes another user", () =>
+  it("a client does not become another user when it reconnects with that user's cookie", () =>
     run(
       Effect.gen(function* () {
         const { port } = yield* start()
@@ -393,7 +393,7 @@ describe("the limits of end users", () => {
       })
     ))
 
-  it("a ping within a line ends that line, so that no line can grow beyond maxRequestBytes", () =>
+  it("a Ping message ends an unfinished JSON line, so that no line can grow beyond maxRequestBytes", () =>
     run(
       Effect.gen(function* () {
         const webSocket = new WebSocket(`ws://127.0.0.1:${(yield* start({})).port}`)

@@ -47,7 +47,7 @@ it.for([
   }
 )
 
-it("addresses are served round-robin, a client that has left costs no lookup, and a service logs in once", () => {
+it("logins are served round-robin by address, skip clients that have left, and run once for a Node client", () => {
   const { lookUp, users } = poolOf(10, 3000)
   return onSite(lookUp, function* ({ page, serve }) {
     yield* serve("one", { maxLogins: 1 })
@@ -84,7 +84,8 @@ it.for([{ servers: ["one"] }, { servers: ["one", "two"] }, { servers: ["one"], i
       live.subscribe(remote.likes.with({}))
       yield* Effect.sleep(25_000)
       expect(valueOf(remote.likes.with({}))).toBe(0)
-      // A service must keep its locks. So it fails over after such a delay, unless it has a higher `failoverTimeout`.
+      // A Node client must keep its locks. So it fails over after such a delay, unless it has a higher
+      // `failoverTimeout`.
       if (options.isService === true) return
       const opened = sockets.length
       yield* Effect.sleep(30_000)

@@ -83,7 +83,7 @@ describe("a user who loses its permission while it waits", () => {
   )
 })
 
-/** A server of the application's own. Unlike a store server, it does not watch the permissions. */
+/** An RPC server that the application builds itself. Unlike a `StoreServer`, it does not watch the permissions. */
 const ownServer = Effect.fnUntraced(function* (leaseMillis: number) {
   const store = yield* Layer.build(Store.layer(MemoryBackend.layer()))
   const server = RpcServer.layer(Collections.rpcs(local)).pipe(

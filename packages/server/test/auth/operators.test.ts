@@ -103,7 +103,7 @@ describe("tokens", () => {
     ))
 })
 
-it("an option for TLS that would have no effect is refused", () =>
+it("clients, servers and commands reject a TLS option that would have no effect", () =>
   run(
     Effect.gen(function* () {
       const url = `weft://127.0.0.1:${yield* serve({})}`
@@ -153,7 +153,7 @@ const request = () => ({
   ranges: []
 })
 
-it("the HTTP port shows no key without a login", () =>
+it("the HTTP endpoints reveal no stored key to a visitor without a login", () =>
   run(
     Effect.gen(function* () {
       const { backendOf, get } = yield* served
@@ -197,7 +197,7 @@ it("the audit log names every collection of a commit, also if only a Schema chan
     })
   ))
 
-it("a typed call that is denied is counted", () =>
+it("weft_server_refusals_total counts denied typed calls and streams", () =>
   run(
     Effect.gen(function* () {
       const collections = { wages: mapOf("wages") }
@@ -219,7 +219,7 @@ it("a typed call that is denied is counted", () =>
     }).pipe(Effect.provideService(Metric.MetricRegistry, new Map()))
   ))
 
-it("the audit log has what the server changes when a user's session ends", () =>
+it("the audit log records the cleanup actions that the server runs when a user's session ends", () =>
   run(
     Effect.gen(function* () {
       const { as, backendOf } = yield* served
@@ -239,7 +239,7 @@ it("the audit log has what the server changes when a user's session ends", () =>
   ))
 
 describe("the command line", () => {
-  it("works with a user's permissions, and names no other collection", () =>
+  it("works with a restricted user's token, and never names a collection that the user may not read", () =>
     run(
       Effect.gen(function* () {
         const { as, weft } = yield* served
@@ -276,7 +276,7 @@ describe("the command line", () => {
       })
     ))
 
-  it("lets no stored text control a terminal, and gives other programs the text itself", () =>
+  it("escapes stored control characters on a terminal, but prints them unchanged into a pipe", () =>
     run(
       Effect.gen(function* () {
         const { as, weft } = yield* served

@@ -1,6 +1,7 @@
 /**
  * In the raw store, sessions, locks and priority cells belong to a user, and other users can't touch them. What a user
- * holds is released when it dies or loses its permission. `send` commits raw writes, as an attacker would.
+ * holds is released when it dies or loses its permission. `send` commits raw writes, as an attacker would. `does` runs
+ * an effect in a user's process, and `below` lists the cells under a prefix.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -52,7 +53,7 @@ const worker: Permissions = {
   coordination: ["shop*"]
 }
 
-/** The server looks for dead sessions four times in this lease. */
+/** The server checks for dead sessions four times per lease. */
 const serverLease = "2 seconds"
 
 /** A server, and a process for the administrator and for each user. */
@@ -123,7 +124,7 @@ const lockShop = (sid: string) => [append(LockCells.actionPrefix(sid), unlock), 
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
 
 describe("a user", () => {
-  it("can't read, end or keep alive the sessions of others, nor move fencing tokens", () =>
+  it("can't read, end or keep alive the sessions of others, nor change the origin of fencing tokens", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, bob } = yield* served(worker, worker)
@@ -140,7 +141,7 @@ describe("a user", () => {
       })
     ))
 
-  it("a user who may only read has no session, no lock and no priority", () =>
+  it("gets no session, no lock and no priority with only read permissions", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served(reader)
@@ -191,7 +192,7 @@ describe("a user", () => {
       })
     ))
 
-  it("leaves no cell of a session that others could not read or remove", () =>
+  it("can't write malformed session cells, nor open more than maxSessions sessions", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served(worker)
@@ -250,7 +251,7 @@ describe("a user", () => {
       })
     ))
 
-  it("locks only the paths and names of its permissions", () =>
+  it("can lock only the paths and coordination primitives that its permissions name", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served(worker)

@@ -58,7 +58,7 @@ const denied = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
 describe("a user", () => {
-  it("a user who may only read can use an index once it is built, also after writes of programs without it", () =>
+  it("with read permission can use a built index, even after writes by processes without that index", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -84,7 +84,7 @@ describe("a user", () => {
       })
     ))
 
-  it("a user who may only read can use a total once it is built, also after writes of programs without it", () =>
+  it("with read permission can use a built total, even after writes by processes without that total", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -173,7 +173,7 @@ describe("a user", () => {
             yield* total.increment
             yield* Effect.gen(function* () {
               const { changes, commit, outcome } = yield* Backend
-              // The user also sees commits of other clients than the one that counts.
+              // The stream also has commits of other clients, so find the commit that incremented the counter.
               const isIncrement = (change: Change) =>
                 change._tag === "Commit" && change.changes.some(({ key }) => key.startsWith(encode([total.name])))
               const seen = yield* Stream.runHead(Stream.filter(changes({ from: 0, values: false }), isIncrement))
@@ -208,7 +208,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can use all that its collections need: sessions, locks and jobs", () =>
+  it("can process items and jobs and take locks, without a separate permission for sessions", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -288,7 +288,7 @@ it("a blind write is refused, too, if the permission was revoked since the user'
         yield* as("admin", permissions.remove("ada"))
         expect(yield* commit(2, write)).toMatchObject({ _tag: "Conflict" })
         expect(yield* commit(3, write)).toMatchObject({ _tag: "Refused", reason: "Denied" })
-        // A copy of the commit that took effect.
+        // A retransmission of the commit that took effect.
         expect(yield* commit(1, write)).toMatchObject({ _tag: "Committed" })
       }).pipe(Effect.provide(backend))
       expect(yield* as("admin", total.get)).toBe(2)
@@ -331,7 +331,7 @@ it("the audit log records * for a deleted range that begins or ends in another c
     })
   ))
 
-describe("names of collections", () => {
+describe("collection patterns in a permission", () => {
   const mayRead = (names: ReadonlyArray<string>, name: string) =>
     new Access("ada", { read: names, write: [] }).unreadableKey({ keys: [encode([name, true, 1])], ranges: [] }) ===
     undefined

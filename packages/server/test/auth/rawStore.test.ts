@@ -43,7 +43,7 @@ const spaceOf = (name: string) => StoreTupleSpace.make(name, { tuple: Schema.Tup
 const offered = {
   mails,
   board: spaceOf("board"),
-  // The name of a query does not offer the queue with that name.
+  // Serving a query named "payouts" must not expose the job queue of the same name.
   size: ServerQuery.make("payouts", { payload: {}, success: Schema.Int, run: () => passwords.size }),
   broken: ServerQuery.make("broken", { payload: {}, success: Schema.Int, run: () => Effect.die("her hash") })
 }
@@ -87,13 +87,13 @@ const payloads: Readonly<Record<string, unknown>> = {
 }
 const raw: RpcGroup.RpcGroup<any> = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
 
-it("this file knows all groups of RPCs", () => {
+it("the sources define no RPC group that this file does not cover", () => {
   const sources = path.join(import.meta.dirname, "../../src")
   const groups = fs
     .globSync("**/*.ts", { cwd: sources })
     .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
-  // `plan.ts` makes the group of an API, and `decoderDefects.ts` a client's copy. Only the dashboard serves
-  // `AdminRpcs`.
+  // `plan.ts` makes the RPC group of an API, and `decoderDefects.ts` the client's variant of that group. Only the
+  // dashboard serves `AdminRpcs`.
   expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
     "AdminRpcs",
     "CatalogRpcs",
@@ -168,7 +168,7 @@ it("an administrator reaches the raw store, and others only with the option rawS
     })
   ))
 
-it("only an administrator learns how full the server of the store is", () =>
+it("only an administrator sees the backend's problems, such as being nearly full", () =>
   run(
     Effect.gen(function* () {
       const [store, problems] = [MemoryBackend.make(), [{ level: "error", message: "It is nearly full" } as const]]

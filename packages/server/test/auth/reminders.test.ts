@@ -1,4 +1,7 @@
-/** The server sweeps the subject of a reminder with its own permissions, so a user may name only its own collections. */
+/**
+ * A reminder asks for the expired values of a collection (its subject) to be deleted. The server does that with full
+ * permissions, so a user may set reminders only for collections that the user may write.
+ */
 import { expect, it } from "vitest"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { encode } from "@weft/domain/core/keys/KeyCodec"

@@ -1,4 +1,7 @@
-/** Follows the run-books of the security guide: tokens and certificates are rotated while a server has busy clients. */
+/**
+ * Follows the run-books of the security guide: tokens and certificates are rotated while a server has busy clients.
+ * `afterChange` changes a credential file, and waits until the server has logged its reaction.
+ */
 import * as fs from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
@@ -34,7 +37,7 @@ const filesIn = Effect.map(directory, (at) => (name: string, text: string | Reda
 })
 
 describe.concurrent("while clients run", { timeout: 120_000 }, () => {
-  it("a user gets a new token, and revoking the old one ends only its connections", () =>
+  it("a user gets a new token, and revoking the old token closes only the connections that use it", () =>
     run(
       Effect.gen(function* () {
         const users = join(yield* directory, "users")
@@ -113,7 +116,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
       })
     ))
 
-  it("clients get a new authority, and removing the old one locks its clients out", () =>
+  it("clients move to a new CA, and removing the old CA locks out the clients that still use it", () =>
     run(
       Effect.gen(function* () {
         const write = yield* filesIn
@@ -159,7 +162,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
     ))
 })
 
-it("a credential update can't add users to a server that checks no permissions, nor drop the authority", () =>
+it("a credential update can't add users to a server that checks no permissions, nor remove the client CA", () =>
   run(
     Effect.gen(function* () {
       const [token, user, last] = [Redacted.make("admin"), Redacted.make("user"), Redacted.make("last")]

@@ -1,4 +1,7 @@
-/** The errors of a store name its hosts, paths and roles. Those are for administrators, and not for end users. */
+/**
+ * The errors of a store name its hosts, paths and roles. Administrators may see these details, but the server must hide
+ * them from end users.
+ */
 import { inspect } from "node:util"
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -82,7 +85,7 @@ const calls: Readonly<Record<string, Effect.Effect<unknown, unknown, Collections
   function: remote.add({}),
   query: remote.open({}),
   "live query": Stream.runDrain(remote.open.live({})),
-  "read of the right": remote.note.get
+  "read of the permissions": remote.note.get
 }
 
 const expectHidden = (error: unknown, name?: string) => {
@@ -95,7 +98,7 @@ it.each([
   Errors.denied(secret, { key: secret }),
   Errors.invalidInput(secret, { cause: new Error(secret) }),
   Errors.corrupt(secret)
-])("no text of the store reaches an end user: $reason._tag", (error) =>
+])("every kind of call hides the message of a store error from an end user: $reason._tag", (error) =>
   run(
     Effect.gen(function* () {
       const { asAdministrator, asEndUser, faults } = yield* served
@@ -106,7 +109,7 @@ it.each([
   )
 )
 
-// Servers and clients retry after most of these, so a call would get them only much later.
+// Servers and clients retry after most of these errors, so the test calls `redactErrors` directly.
 it.each([
   Errors.denied(secret, { code: "Certificate" }),
   Errors.unavailable(secret, { cause: new Error(secret) }),

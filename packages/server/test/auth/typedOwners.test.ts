@@ -1,4 +1,7 @@
-/** The calls, sessions and transactions that a server runs for a user belong to that user. */
+/**
+ * The calls, sessions and transactions that a server runs for a user belong to that user: they give no access to other
+ * users' results, and can't block other users. `direct` runs an effect on the store, bypassing the server.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -97,7 +100,7 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("can't block writers with a query: it gets no priority, and holds no key that they queue for", () =>
+  it("can't block writers with a query: it gets no priority, and holds no hot key's queue", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -144,7 +147,8 @@ describe("a user of typed RPCs", () => {
         })
         expect(yield* holdsKey((yield* typed("ada"))["both.call"]({ args: {} }))).toBe(false)
         expect(yield* holdsKey((yield* typed("admin"))["both.call"]({ args: {} }))).toBe(true)
-        // The key has a queue now. A user's live query runs like this, and its first read is not that of the permissions.
+        // The key has a queue now. A user's live query runs with `IsYielding`, too, but does not read the permissions
+        // first.
         expect(yield* holdsKey(inServer(Effect.provideService(both({}), IsYielding, true)))).toBe(false)
         expect(marks).toBe(0)
       })

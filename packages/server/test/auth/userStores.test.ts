@@ -1,6 +1,6 @@
 /**
- * Tests `withPermissions` and `Access`: what a restricted user can learn and do through each method of `Backend`. They
- * are called directly, because most violations would not be visible through collections.
+ * Tests `withPermissions` and `Access`: what a restricted user can learn and do through each method of `Backend`. The
+ * tests call these methods directly, because most violations would not be visible through collections.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -62,7 +62,7 @@ const keysOf = (changes: Iterable<Change>) =>
   [...changes].flatMap((change) => (change._tag === "Commit" ? change.changes.map(({ key }) => key) : []))
 
 describe("a user of a store", () => {
-  it("commits after it has read expired entries, and removes only those that it may write", () =>
+  it("can commit after reading expired entries, and evicts only entries that it may write", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend } = yield* served
@@ -151,7 +151,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("does not learn which other keys have changed", () =>
+  it("gets only readable keys in the `changed` list of a read", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead } = yield* served
@@ -163,7 +163,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("gets only readable keys of recent commits, and none after its permissions have changed", () =>
+  it("gets only readable keys from recentKeys, and none after its permissions have changed", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, backend, mayRead, set } = yield* served
@@ -232,7 +232,7 @@ describe("a user of a store", () => {
         const commit = { _tag: "Commit", version: 6, id: { client: "", sequence: 0 }, atMillis: 0 } as const
         const { adaOn, mayRead } = yield* served
         const ada = adaOn({
-          // The store gives what it is asked for.
+          // This fake store sends a change only if the requested ranges contain its key.
           changes: ({ ranges = [] }) => {
             const isAsked = ranges.some(({ end, start }) => start <= price && price < end)
             const next = isAsked ? { ...commit, changes: [{ key: price }] } : { _tag: "Progress" as const, version: 6 }
@@ -325,7 +325,7 @@ describe("a user who may write to one collection", () => {
       { kind: "unlock", tree: secret, nodes: [], holding: [], owner: "", nonce: "" },
       { kind: "jobs", name: "secret" },
       { kind: "of a newer version of the application" } as never,
-      // These would put a value where other programs take it for an action.
+      // These would write a value to a key that other processes read as a cleanup action.
       ...[key, prefixes.cleanup, prefixes.cleanup.slice(0, -1)].flatMap((target) => [
         { ...requeue, ready: target },
         { ...requeue, dead: target },
@@ -336,7 +336,7 @@ describe("a user who may write to one collection", () => {
         { ...restore, registry: target },
         { ...restore, index: [target] }
       ]),
-      // The holder of a lock would take these for the cleanup action of its request.
+      // The holder of a lock would mistake these for the cleanup action of its request.
       { kind: "remove", keys: [], tree: secret, nodes: [] } as never,
       { kind: "unlock", tree: own, nodes: [], prefix: secret } as never,
       { ...requeue, backoff: { delayed: null, tail: "", millis: 0 } } as never

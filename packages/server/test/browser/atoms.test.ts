@@ -39,7 +39,7 @@ const blockingCount = 100
 const likes = DCounter.make("likes")
 const posts = DMap.make("posts", { key: Int, value: Int })
 const login = Login.make({
-  // A token is a name, and perhaps an expiry.
+  // A token is a user name, optionally followed by an expiry time.
   authenticate: ({ token = "" }) => {
     const [user, expiry = Infinity] = token.split(" ")
     return Effect.succeed(user ? { user, expiresAtMillis: Number(expiry) } : undefined)
@@ -113,7 +113,7 @@ it.live("an optimistic update is replaced by the real result in one step, in all
   })
 )
 
-it.live("a call whose response is lost counts once", () =>
+it.live("a mutation whose response is lost takes effect once, and its optimistic update stays visible", () =>
   Effect.gen(function* () {
     const { client, like, link, local, registry, watch } = yield* start
     const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
@@ -142,7 +142,7 @@ it.live("a failed call rolls back only its own optimistic update, and a later su
   })
 )
 
-it.live("each of the calls that overlap has its own outcome", () =>
+it.live("overlapping calls of mutation.promise each get their own outcome", () =>
   Effect.gen(function* () {
     const { client, like, registry, watch } = yield* start
     const pending = watch(client.pendingMutations, String)
@@ -157,7 +157,7 @@ it.live("each of the calls that overlap has its own outcome", () =>
   })
 )
 
-it.live("the hooks' promises have the outcomes of their own calls, also at a change of the user", () =>
+it.live("each promise of useAtomSet gets its own call's outcome, even across a runtime refresh", () =>
   Effect.gen(function* () {
     const { client, like, link, local, registry } = yield* start
     let call: (payload: { readonly by: number }) => Promise<number>
@@ -173,7 +173,7 @@ it.live("the hooks' promises have the outcomes of their own calls, also at a cha
   })
 )
 
-it.live("a call that waits keeps the payload with which it was made", () =>
+it.live("a queued mutation is not affected by later changes to its payload object", () =>
   Effect.gen(function* () {
     const { like, registry } = yield* start
     const form = { by: 0 }
@@ -183,7 +183,7 @@ it.live("a call that waits keeps the payload with which it was made", () =>
   })
 )
 
-it.live("payloads share an atom only if the server can't tell them apart", () =>
+it.live("query returns the same atom only for payloads with equal content and key order", () =>
   Effect.gen(function* () {
     const { client, registry } = yield* start
     const keys = (of: Record<string, number>) => client.query("keys", { of })
@@ -195,7 +195,7 @@ it.live("payloads share an atom only if the server can't tell them apart", () =>
   })
 )
 
-it("the copy of a payload shares only instances of classes with it", () => {
+it("copyOf deep-copies a payload, but keeps class instances by reference", () => {
   const make = () => {
     const row = { at: new Date(1), bytes: Uint8Array.of(1), parents: [] as Array<unknown> }
     row.parents.push(row)
@@ -243,7 +243,7 @@ it.live.each(["ada returns", "bob stays"])("a call never runs as another user: %
   })
 )
 
-it.live("calls with one idempotency key show and count once", () =>
+it.live("mutations with the same idempotency key apply their update and their write once", () =>
   Effect.gen(function* () {
     const { client, local, registry, watch } = yield* start
     const form = { id: "first" }
@@ -283,7 +283,7 @@ it.live("an optimistic update stays visible while its query is blocked, unless i
   })
 )
 
-it.live("a query recovers from its error, and from an update that throws", () =>
+it.live("a query recovers from its own error, and from an optimistic update that throws", () =>
   Effect.gen(function* () {
     const { client, local, registry, watch } = yield* start
     const count = watch(client.query("likes", { times: 1 }), textOf)
@@ -347,7 +347,7 @@ it.live("a refresh of the runtime logs in again, and forgets what the previous u
   })
 )
 
-it.live("queries come back when the same user has logged in again", () =>
+it.live("queries resume when the same user has logged in again", () =>
   Effect.gen(function* () {
     const { client, link, user, watch } = yield* start
     const [me, connection] = [watch(client.query("me", {}), textOf), watch(client.connection, String)]

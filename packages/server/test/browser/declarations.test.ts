@@ -71,7 +71,7 @@ const formsOf = ({ requests }: RpcGroup.RpcGroup<any>) =>
     Schema.toJsonSchemaDocument(Schema.Tuple([payloadSchema, successSchema]))
   ])
 
-it("declarations have the calls of the real collections", () => {
+it("declarations produce the same RPCs and Schemas as the real collections", () => {
   assert.deepStrictEqual(formsOf(Collections.rpcs(api)), formsOf(Collections.rpcs(collections)))
 })
 

@@ -61,7 +61,7 @@ const start = Effect.fnUntraced(function* (...ids: ReadonlyArray<number>) {
   return { client, list, local, registry, rows, seen, shows }
 })
 
-it.live("a new row pushes out no other, and the others stay the same objects", () =>
+it.live("an inserted row displaces no loaded row, and unchanged rows keep their object identity", () =>
   Effect.gen(function* () {
     const { client, local, registry, rows, seen, shows } = yield* start(1, 2, 3)
     registry.mount(client.query("all", {}))

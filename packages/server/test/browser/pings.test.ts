@@ -22,7 +22,7 @@ it.effect.each([
   ["nothing", 11, 13],
   ["a call", 4, 5],
   ["online", 4, 5]
-] as const)("an idle client pings every 10 seconds, and detects a dead link in time after %s", ([cause, least, most]) =>
+] as const)("a client pings every 10 seconds, and detects a dead link (trigger: %s)", ([cause, least, most]) =>
   Effect.gen(function* () {
     const port = yield* withLive(start)
     const [line, page] = [yield* proxy(() => port), new EventTarget()]

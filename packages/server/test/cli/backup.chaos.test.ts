@@ -34,7 +34,7 @@ const withBackup = (name: string, body: (file: string, backup: string) => Effect
     )
   )
 
-withBackup("a backup is private, is never overwritten, and can be checked without a store", (file, backup) =>
+withBackup("a backup file has mode 0600, is never overwritten, and can be checked without a store", (file, backup) =>
   Effect.gen(function* () {
     expect(fs.statSync(backup).mode & 0o777).toBe(0o600)
     expect(yield* weft(`file:${file}`, "backup", backup)).toMatchObject(failsWith("already exists"))

@@ -83,7 +83,7 @@ describe("the command line", () => {
     expect((await run("drop", "scratch", "--yes")).exitCode).toBe(2)
   })
 
-  it("clears the reports", async () => {
+  it("clear-reports removes the stored reports, but only with --yes", async () => {
     const visit = Tx.transactWith(Effect.void, { label: "visit" })
     await Effect.runPromise(
       Effect.provide(visit, Store.layer(FileBackend.layer({ path: file }), { reportInterval: 10_000 }))
@@ -116,7 +116,7 @@ describe("the command line", () => {
     expect((await run("export", ...other)).printed).toBe(text)
   })
 
-  it("refuses set on a map with a unique index until that is dropped, and selects keys by --prefix", async () => {
+  it("refuses set on a map until its unique index is dropped, and range selects keys by --prefix", async () => {
     const other = path.join(directory, "indexed.weft")
     const store = ["--store", `file:${other}`]
     const emails = DMap.indexed("emails", {
@@ -179,7 +179,7 @@ describe("the command line", () => {
     expect(await controls("groups")).toEqual({ group: "ada", paused: true, ...counts })
   })
 
-  it("replaces jobs, says why one has no result, and retries or removes all in a state", async () => {
+  it("replaces a job, explains a missing result, and retries or removes all jobs in a state", async () => {
     const added = await run("job", "add", "mails", "a", "b", "--id", "twice", "--on-duplicate", "replace")
     expect(added).toMatchObject({ printed: "twice\ntwice", errors: expect.stringContaining("replaced") })
     await run("job", "cancel", "mails", "twice")
@@ -202,7 +202,7 @@ describe("the command line", () => {
     expect((await run("job", "remove", "mails", "daily", "often")).exitCode).toBe(0)
   })
 
-  it("lists jobs that never start", async () => {
+  it("job list shows a job with an infinite delay as never", async () => {
     await run("job", "add", "mails", "hello", "--id", "never", "--delay", "Infinity")
     expect(await run("job", "list", "mails", "--state", "delayed", "--json")).toEqual({
       exitCode: 0,
@@ -278,7 +278,7 @@ describe("the command line", () => {
     expect(printed).toContain("inproc")
   })
 
-  it("says that a list may not be complete", async () => {
+  it("range warns when it stops at its default limit of 100", async () => {
     const many = DMap.make("many", { key: Schema.Int, value: Schema.Int })
     const entries = Array.from({ length: 101 }, (_, i) => [i, i] as const)
     await Effect.runPromise(Effect.provide(many.setMany(entries), Store.layer(FileBackend.layer({ path: file }))))

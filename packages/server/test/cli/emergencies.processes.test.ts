@@ -46,7 +46,7 @@ const filled = async (name: string) => {
   return { file, weft: runWeft({ WEFT_STORE: `file:${file}` }) }
 }
 
-it("a server exits when its store has stopped, so that its clients fail over", async () => {
+it("a server exits with 1 when the file of its store is removed, so that its clients fail over", async () => {
   const { file } = await filled("served.weft")
   const tokens = path.join(directory, "users")
   fs.writeFileSync(tokens, "ada:secret")
@@ -136,7 +136,7 @@ it("export, backup and check of a corrupted store fail, and name the corrupted k
   expect(await weft("check")).toMatchObject({ exitCode: 1, errors: expect.stringContaining(`bob")`) })
 })
 
-it("lists the locks of all trees, and the machine of a program that holds one", () =>
+it("lock list shows the locks of all trees, and the host name of a holder", () =>
   run(
     Effect.gen(function* () {
       const served = Layer.succeed(Backend, MemoryBackend.make())
@@ -161,14 +161,14 @@ it("lists the locks of all trees, and the machine of a program that holds one", 
     })
   ))
 
-it("commands on the machine of a Raft server ask the servers, and do not start its node again", () => {
+it("inEnvironment turns a raft: URL into the servers' URL, so that commands start no second node", () => {
   expect(inEnvironment("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe("weft://10.0.0.1,[::1]")
   expect(inEnvironment("raft://:secret@?id=d&join=node:7000,other")).toBe("weft://node,other,127.0.0.1")
   expect(inEnvironment("raft:?id=a&path=a.raft")).toBe(ownServer)
   expect(inEnvironment("file:a=b:1")).toBe("file:a=b:1")
 })
 
-it("status asks the next server if one is lost", () =>
+it("status asks the next server of its URL if the first is unreachable", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({})

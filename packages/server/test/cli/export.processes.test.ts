@@ -34,7 +34,7 @@ const storeAt = (name: string) => {
 const key = Schema.String
 const names = DMap.make("names", { key, value: Schema.String })
 
-it("old values are shown, exported and imported with all their fields", async () => {
+it("values of an older Schema are shown, exported and imported with all their fields", async () => {
   const Old = Schema.Struct({ name: Schema.String, phone: Schema.String })
   const users = DMap.make("users", {
     key,
@@ -51,7 +51,7 @@ it("old values are shown, exported and imported with all their fields", async ()
   expect(await copy.run(users.values())).toEqual([{ name: "A", phones: ["123"] }, { name: "B" }])
 })
 
-it("what `get` prints, `set` stores as the same member of a union", async () => {
+it("a union value keeps its type in a round trip through `get` and `set`", async () => {
   const cells = DMap.make("cells", { key, value: Schema.Union([Schema.Date, Schema.String, Schema.BigInt]) })
   const { run, weft } = storeAt("union.weft")
   for (const value of ["007", 7n, "Room 12", new Date(5)]) {
@@ -101,7 +101,7 @@ it("a collection that appears while an export begins is not left out", async () 
   expect(lines).toContain('{"key":"a","value":"Ada"}\n')
 })
 
-it("--replace changes nothing if a line is wrong", async () => {
+it("import --replace changes nothing if a line does not match its Schema", async () => {
   const { run, weft } = storeAt("replace.weft")
   await run(names.set("a", "Ada"))
   const file = path.join(directory, "replace.ndjson")

@@ -19,7 +19,7 @@ function sendMail() {
   return Effect.fail(new Bounced({ code: 552 }))
 }
 
-it("shows a job with the stack and the typed error of each attempt", () =>
+it("job show prints the stack and the typed error of each attempt", () =>
   run(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")
@@ -36,7 +36,7 @@ it("shows a job with the stack and the typed error of each attempt", () =>
     })
   ))
 
-it("shows the group and the flow of a job, and why it is dead without an attempt", () =>
+it("job show prints group, children and parents, and that a job is dead because its child was removed", () =>
   run(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")
@@ -53,7 +53,7 @@ it("shows the group and the flow of a job, and why it is dead without an attempt
     })
   ))
 
-it("lists, retries and cancels the jobs that match, and shortens long values in tables", () =>
+it("job list, retry-all and cancel-all apply their filters, and tables truncate long values", () =>
   run(
     Effect.gen(function* () {
       const file = path.join(yield* directory, "desk.weft")

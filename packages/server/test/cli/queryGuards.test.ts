@@ -19,7 +19,7 @@ import { accepted, refused, usesInDuckDb, usesOfQuotient } from "../support/quot
 const inDatabase = (test: (database: Database) => Promise<void>) =>
   Effect.runPromise(Effect.scoped(Effect.flatMap(open, (database) => Effect.promise(() => test(database)))))
 
-it("gives PostgreSQL's results, and keeps the digits within JSON", () =>
+it("the query database computes as PostgreSQL does, and large JSON integers keep their digits", () =>
   inDatabase(async ({ connection }) => {
     for (const [sql, result] of Object.entries({
       "7 / 2": 3,
@@ -81,7 +81,7 @@ it("comparedQuotientIn finds each comparison of an unrounded quotient, also an i
     }
   }))
 
-it("--to refuses a path with the log of an earlier database, and replaces no file that appears meanwhile", () =>
+it("--to refuses a path with a leftover .wal file, and overwrites no file that appears meanwhile", () =>
   Effect.gen(function* () {
     const root = yield* privateFolder(os.tmpdir())
     const [earlier, taken] = [path.join(root, "earlier"), path.join(root, "taken")]

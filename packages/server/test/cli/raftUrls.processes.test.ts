@@ -1,6 +1,6 @@
 /**
  * Tests commands with `raft:` URLs. A command may open the log of a single node, but must never become a node of a
- * larger cluster. It reaches those through a server.
+ * larger cluster. It reaches such clusters through a server.
  */
 import * as fs from "node:fs"
 import { tmpdir } from "node:os"
@@ -39,14 +39,14 @@ it.each([
   "raft://:secret@?id=d&multicast.ttl=1",
   "raft://a=127.0.0.1:0,b=127.0.0.1:1?id=a",
   "raft://?id=a&members.a=127.0.0.1:0&members.b=127.0.0.1:1&founding=majority"
-])("no command opens %s", async (url) => {
+])("every command refuses to become a node of a cluster: %s", async (url) => {
   fs.writeFileSync(join(folder, "backup"), "")
   for (const command of ["list", "problems", "backup ~/new", "restore ~/backup", "set --create notes a b"])
     expect(await weft(`${command} --store ${url}&path=~/log`), command).toMatchObject(noNode)
   expect(fs.readdirSync(folder)).toEqual(["backup"])
 })
 
-it("only a command that creates stores founds a cluster, which has one node and a log", async () => {
+it("restore founds a single-node cluster if the URL has a path, but list, backup and lock run don't", async () => {
   await makeBackup()
   const store = "--store raft://a=127.0.0.1:1?id=a&path=~/log"
   for (const command of [`list ${store}`, `backup ~/new ${store}`, `lock run ${store} /a -- true`])
@@ -58,13 +58,13 @@ it("only a command that creates stores founds a cluster, which has one node and 
   expect(await weft(`get notes a ${store}`)).toMatchObject({ printed: "b" })
 })
 
-it("a command founds no cluster on the log of a node that has never joined its own", async () => {
+it("a command does not found a cluster on the log of a node whose join has failed", async () => {
   const options = { transport: new LocalNetwork(), openTimeout: 0, leaderWaitTimeout: 0 }
   await run(Effect.flip(RaftBackend.make({ ...options, id: "a", join: ["b"], path: join(folder, "log") })))
   expect(await weft("list --store raft:?id=a&path=~/log")).toMatchObject(failure("does not exist"))
 })
 
-it("a command opens no port, so no cluster can call its node", () =>
+it("a command does not listen on its node's port, so it works while that port is in use", () =>
   run(
     Effect.gen(function* () {
       const line = `set --create notes a b --store raft://a=127.0.0.1:${yield* serve({})}?id=a&path=~/log`
@@ -85,7 +85,7 @@ it("a command refuses a log that is in use, or that other nodes have joined", as
   expect(await list()).toMatchObject(failure('The log of node "a" has the members a, b'))
 })
 
-it("a command joins no cluster that a module names", async () => {
+it("a command refuses to join a cluster whose URL comes from --module", async () => {
   const source = (name: string) => JSON.stringify(import.meta.resolve(name))
   fs.writeFileSync(
     join(folder, "tenants.mjs"),
@@ -98,7 +98,7 @@ it("a command joins no cluster that a module names", async () => {
   expect(await weft("backup ~/new --module ~/tenants.mjs")).toMatchObject(noNode)
 })
 
-it("a command follows a move to the servers of a cluster, but not as its node", () =>
+it("after a move to a cluster, a command can use its servers, but refuses to join it as a node", () =>
   run(
     Effect.gen(function* () {
       const [node] = yield* makeCluster(["a", "b", "c"], () => ({ tickInterval: 10 }))
@@ -112,7 +112,7 @@ it("a command follows a move to the servers of a cluster, but not as its node", 
     })
   ))
 
-it("a server inside one node's process serves a backup, and lists the limits that any node is near", () =>
+it("backup works through one node's server, and problems reports another node's expired certificate", () =>
   run(
     Effect.gen(function* () {
       const network = new LocalNetwork()

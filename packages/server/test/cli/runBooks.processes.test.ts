@@ -49,7 +49,7 @@ const cluster = Effect.fnUntraced(function* (url = "weft://10.0.0.1,10.0.0.2,10.
 })
 
 describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 }, () => {
-  it.live("lost disk", () =>
+  it.live("lost disk: replacing the node loses no acknowledged write", () =>
     Effect.gen(function* () {
       const { a, c, follow, program } = yield* cluster()
       yield* c.loseDisk
@@ -61,7 +61,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     }).pipe(Effect.scoped)
   )
 
-  it.live("lost majority", () =>
+  it.live("lost majority: recovery from the surviving node keeps the writes that it had", () =>
     Effect.gen(function* () {
       const { a, b, c, follow, local, program } = yield* cluster()
       const safe = yield* program.continues
@@ -78,7 +78,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     }).pipe(Effect.scoped)
   )
 
-  it.live("new addresses", () =>
+  it.live("new addresses: moving all nodes loses no acknowledged write", () =>
     Effect.gen(function* () {
       const { follow, program } = yield* cluster("weft://10.0.0.1,10.0.0.2,10.0.0.3,10.0.1.1,10.0.1.2,10.0.1.3")
       yield* follow("New addresses")

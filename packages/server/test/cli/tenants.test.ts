@@ -1,4 +1,7 @@
-/** `weft backup`, `restore` and `problems` with `--module`, on tenants in files. */
+/**
+ * Tests `weft backup`, `restore` and `problems` with `--module`, on tenants in files. The store `Shared` has the
+ * directory of tenant names, and the wake-up jobs that open a closed tenant.
+ */
 import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { Effect, Layer, Schema, Stream } from "effect"
@@ -52,7 +55,7 @@ const setUp = Effect.gen(function* () {
   return { at, backend, drop, instead, inTenant, notes, script, Orgs, weft, write }
 })
 
-it("restores all tenants, keeps a newer one, and revives no removed one", () =>
+it("restore keeps a tenant that was created after the backup, and does not revive a removed tenant", () =>
   run(
     Effect.gen(function* () {
       const { at, drop, notes, script, Orgs, weft, write } = yield* setUp
@@ -99,7 +102,7 @@ it("restore refuses another tenant's store, keeps a tenant created meanwhile, an
     })
   ))
 
-it("restores into new stores, wakes each tenant, and refuses what is incomplete", () =>
+it("restore into new stores adds a wake-up job for each tenant, and refuses an incomplete backup", () =>
   run(
     Effect.gen(function* () {
       const { at, drop, notes, weft, write } = yield* setUp
@@ -117,7 +120,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
       drop("shared")
       expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
       expect(existsSync(at("data/shared.weft"))).toBe(false)
-      // The store of Globex is not empty, so that of Acme must stay empty.
+      // Globex's store is not empty, so the restore must fail before it writes to Acme's store.
       expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex" .* not empty.* add --replace/)
       drop("globex")
       expect((yield* weft("restore", at("monday"))).exitCode).toBe(0)
@@ -150,7 +153,7 @@ it("problems lists failing tenants, and reports no missing worker for a closed t
           /^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/
         )
       ])
-      // An open tenant does lack a worker.
+      // While the tenant is open, its late job does count as a missing worker.
       class Idle extends Tenants.Service<Idle>()("Tenants", { backend, directory: Shared }) {}
       const whileOpen = yield* script(
         weft("problems").pipe(Effect.provide(Layer.provide(Idle.get("woken"), Idle.layer)))

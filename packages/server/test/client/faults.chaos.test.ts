@@ -129,7 +129,7 @@ describe.for(clients)("$name", ({ name, open }) => {
             if (fault === "is silent") first.isSilent = true
             else commits.closeUnsafe()
             if (fault === "has lost its store") reads.closeUnsafe()
-            // These responses must not keep the client at the server.
+            // Successful reads must not keep the client from failing over.
             const reader = yield* Effect.forkChild(
               Effect.forever(Effect.delay(Effect.forkChild(old.use(old.handles.total.get)), 100))
             )
@@ -166,7 +166,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         reads.openUnsafe()
         commits.openUnsafe()
         yield* Fiber.join(writing)
-        // Each client may have asked once, on a second connection, whether its first is silent.
+        // Each client may have opened a second connection, to check whether its first connection is dead.
         expect(first.opened).toBeLessThanOrEqual(4)
       }),
       20
@@ -200,7 +200,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       })
     ))
 
-  it("keeps its lock during its own burst on a slow link", () =>
+  it("keeps its lock while its own burst of writes fills a slow link", () =>
     simulated(
       Effect.gen(function* () {
         // A raw client sizes its batches by this setting, so the server must have its default.
@@ -220,7 +220,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       50
     ))
 
-  it.runIf(name.startsWith("typed"))("a burst that is too long for its time limit leaves no outcome unknown", () =>
+  it.runIf(name.startsWith("typed"))("a burst that outlasts the timeout gets Overloaded, never CommitUnknown", () =>
     simulated(
       Effect.gen(function* () {
         const link = yield* linkTo(yield* serveDesk())
@@ -381,7 +381,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         yield* Effect.andThen(Effect.sync(link.cut), Effect.sleep(500))
         const taking = yield* Effect.forkChild(use(handles.inbox.take))
         yield* Effect.sleep(500)
-        // The engine waits 5 seconds for a commit that it has handed over.
+        // The engine of a raw client waits 5 seconds for a commit that it has passed to its backend.
         expect(yield* millisOf(Fiber.interrupt(taking))).toBeLessThan(5_500)
         expect(Exit.hasFails(yield* Fiber.await(taking))).toBe(false)
         link.isDown = false
@@ -390,7 +390,8 @@ describe.for(clients)("$name", ({ name, open }) => {
       50
     ))
 
-  // The engine has handed its commit over by then, and waits 5 seconds for it.
+  // Only for typed clients. The engine of a raw client has already passed the commit to its backend, and waits 5
+  // seconds for it.
   it.runIf(name.startsWith("typed"))("an interrupted write waits for its outcome only if it was sent", () =>
     simulated(
       Effect.gen(function* () {
@@ -502,7 +503,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       )
   )
 
-  it("a quiet stream reports no gap after others have filled the log", () =>
+  it("an idle stream resumes without a Gap after unrelated commits have overflowed the log", () =>
     simulated(
       Effect.gen(function* () {
         const store = MemoryBackend.make({ limits: { recentCommits: 16 } })
@@ -556,7 +557,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     "a Raft cluster": () => Layer.orDie(RaftBackend.layer({ id: "a" }))
   }
 
-  // At first the waits have just begun. After a while, all of them wait.
+  // At 0 ms the waiting calls are still starting. At 300 ms all of them are blocked.
   it.for([
     ["memory", 0],
     ["memory", 300],
@@ -585,7 +586,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       )
   )
 
-  it("continues if another server has the same store", () =>
+  it("continues after it reconnects to another server of the same store", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()

@@ -97,7 +97,7 @@ test(
   }
 )
 
-test("a waiting `process` finds a row", true, function* ({ client, delayOfRow, handler }) {
+test("a waiting `process` finds a row within 3 seconds", true, function* ({ client, delayOfRow, handler }) {
   yield* Effect.forkScoped(Effect.provideContext(mails.process(handler), client))
   yield* untilIdle
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
@@ -117,7 +117,7 @@ test("a parked worker polls only while the store of its server has an inbox", fa
   expect(yield* callsIn30Seconds(calls)).toBe(0)
 })
 
-test("a parked worker finds a row after a move that its client first learned of by a commit", false, function* (site) {
+test("a parked worker starts polling after a commit reveals a move to a store with an inbox", false, function* (site) {
   const { client, delayOfRow, handler, moveTo } = site
   const write = Operation.make(Store, "write", (tx) => tx.set(encodePart("other"), InboxCells.idValue()))
   yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
@@ -127,7 +127,7 @@ test("a parked worker finds a row after a move that its client first learned of 
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
-test("a `process` that has lost its first job to another worker finds a row", true, function* (site) {
+test("a `process` still finds a row after it has lost the lease of its first job", true, function* (site) {
   const { client, delayOfRow, handler, moveTo, sql } = site
   yield* Effect.provideContext(mails.add("first"), sql)
   const process = mails.process((mail) => (mail === "first" ? Effect.never : handler()))

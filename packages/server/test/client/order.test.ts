@@ -1,6 +1,7 @@
 /**
  * The writes of a typed client to one collection, and its calls of one function, take effect in the order of the calls
- * (a pipeline). Only a call that waits for data may be overtaken. Runs in simulated time.
+ * (a pipeline). Only a call that waits for data may be overtaken. A "copy" is one transmission of a call. Runs in
+ * simulated time.
  */
 import * as Array from "effect/Array"
 import * as Clock from "effect/Clock"
@@ -179,7 +180,8 @@ it("a stalled write that ended with CommitUnknown does not overwrite a later wri
       expect((yield* Effect.flip(use(remote.draft.set(2)))).reason._tag).toBe("CommitUnknown")
       link.target = second
       link.cut()
-      // The id of the stalled call must not be what stops it, so another call takes its series first.
+      // The pipeline order must stop the stalled call, not a reused series. So a call of another collection takes that
+      // series first.
       yield* use(Effect.all([remote.cells.set(1, 1), remote.draft.set(3)], { concurrency: 2 }))
       yield* stalled.open
       yield* Effect.andThen(
@@ -215,7 +217,7 @@ it("a stalled write does not overwrite a later one, even after a call deduplicat
     })
   ))
 
-it("if the store fails at one call, later ones do not pass it while it is retried", () =>
+it("later calls don't overtake a call that is retried after a store error", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, start, state, use } = yield* setUp()
@@ -235,7 +237,7 @@ it("if the store fails at one call, later ones do not pass it while it is retrie
     })
   ))
 
-it("on a store in memory, a late copy does nothing, and a copy of a call that has run gets its result", () =>
+it("in memory, a write that arrives after a later write is refused, and a duplicate is deduplicated", () =>
   simulated(
     Effect.gen(function* () {
       const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
@@ -266,7 +268,7 @@ it("on a store in memory, a late copy does nothing, and a copy of a call that ha
     })
   ))
 
-it("a copy of a mutation runs only when it is next, whatever its connection has seen", () =>
+it("a mutation is refused if its predecessor has not run, or if a later mutation has run", () =>
   simulated(
     Effect.gen(function* () {
       const { port } = yield* serveApi(api, MemoryBackend.layer(), { rawStore: false })
@@ -288,7 +290,7 @@ it("a copy of a mutation runs only when it is next, whatever its connection has 
     })
   ))
 
-it("the stored result of a later call does not take an earlier one out of the order", () =>
+it("a refused call does not run on retry if a later call has committed and its response was lost", () =>
   simulated(
     Effect.gen(function* () {
       const { link, local, start, use } = yield* setUp()
@@ -301,7 +303,7 @@ it("the stored result of a later call does not take an earlier one out of the or
       while (!(yield* local(log.values())).includes(2)) yield* Effect.sleep(10)
       yield* local(draft.set(0))
       link.cut()
-      // If the second result came before the end of the first call, this would lose that call's second copy.
+      // If the second call returned before the first call had ended, the cut below would lose the first call's retry.
       yield* Fiber.join(committed)
       link.cut()
       expect((yield* Effect.flip(Fiber.join(refused))).message).toContain("a later call of this client")
@@ -309,7 +311,7 @@ it("the stored result of a later call does not take an earlier one out of the or
     })
   ))
 
-it("a call sees the writes of the call before it, and does not fail without them", () =>
+it("concurrent calls of a function each see the writes of the previous call", () =>
   simulated(
     Effect.gen(function* () {
       const { local, start } = yield* setUp()

@@ -71,7 +71,7 @@ it("concurrent reads share one call, and a read at a cached version needs none",
     })
   ))
 
-it("a conflict drops the cells that others have changed, and no others", () =>
+it("a conflict evicts only the cached cells that other processes have changed", () =>
   run(
     Effect.gen(function* () {
       const { calls, port, store } = yield* serve()
@@ -107,7 +107,7 @@ it("a read does not join a call that was sent, and a late response puts no stale
     })
   ))
 
-it("a read that the server denies fails alone", () =>
+it("a denied read does not fail the other reads of its batch", () =>
   run(
     Effect.gen(function* () {
       const denied = storeError(new StoreError.Denied({ message: "no right" }))
@@ -139,7 +139,7 @@ it("the cache survives neither a switch to another store with the same versions,
     })
   ))
 
-it("a cached get takes one round trip despite other commits, and never returns what they have replaced", () =>
+it("a cached get takes one round trip despite other commits, and never returns a stale value", () =>
   run(
     Effect.gen(function* () {
       const { calls, port, store } = yield* serve()
@@ -180,7 +180,7 @@ it("the chunks of a large reply are joined to the same cells and ranges", () =>
     })
   ))
 
-it("a client that sends an id again with other writes does not change the cache of a server", () =>
+it("a commit id that is reused with other writes does not poison the cache of an intermediate server", () =>
   run(
     Effect.gen(function* () {
       const { port, store } = yield* serve()
@@ -194,7 +194,7 @@ it("a client that sends an id again with other writes does not change the cache 
     })
   ))
 
-it("a cache keeps the writes of a request only if the call has committed them", () => {
+it("addCommits caches a request's writes only if this call, not an earlier one, has committed them", () => {
   const sizeAfter = (missedUpTo: number) => {
     const cache = new ReadCache()
     const id = { client: "test", sequence: 1 }

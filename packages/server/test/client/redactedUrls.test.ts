@@ -62,7 +62,7 @@ it.effect("each URL, password and key among the settings may be Redacted", () =>
   })
 )
 
-it.effect("a setting that is not set is left out, also in a group", () =>
+it.effect("an undefined setting is omitted, also in a nested object such as limits", () =>
   Effect.gen(function* () {
     const unset = Config.withDefault(Config.Int("UNSET"), undefined)
     const [_tag, url] = [Config.succeed("redis" as const), Config.Redacted("S_url")]
@@ -104,7 +104,7 @@ const refusals: ReadonlyArray<readonly [expected: string, Layer.Layer<never, Err
 ]
 
 it.effect.each(refusals.map(([expected, layer]) => ({ expected, layer })))(
-  "a refusal says $expected, and shows no secret",
+  "the error for an invalid URL or setting says $expected, and shows no secret",
   ({ expected, layer }) =>
     Effect.map(Effect.flip(Layer.build(layer)), (error) => {
       assert.include(error.message, expected)

@@ -74,7 +74,7 @@ describe("a remote store whose connections break", () => {
     expect(found).toBe(8 * round)
   })
 
-  it("continues a stream of changes where it was", async () => {
+  it("resumes a stream of changes without a gap or a duplicate", async () => {
     const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
     const heard = await behindProxy((between) =>
       Effect.gen(function* () {
@@ -97,7 +97,7 @@ describe("a remote store whose connections break", () => {
     expect(keys).toEqual(keys.map((_, i) => keys[0]! + i))
   })
 
-  it("continues a stream without changes whose connection breaks now and then", async () => {
+  it("keeps an idle stream open, although its connection breaks once an hour", async () => {
     const total = DRef.make("total", { value: Schema.Int, initial: 0 })
     const heard = await behindProxy((between) =>
       Effect.gen(function* () {
@@ -182,7 +182,7 @@ it("a response that is too long for a message arrives in chunks, and other calls
   }).pipe(Effect.provide(MemoryBackend.layer()), Effect.scoped, Effect.runPromise)
 })
 
-it("commits that are too long for one message only together fail as a whole, so that each is sent alone", async () => {
+it("a batch of commits that exceeds one message fails with LimitExceeded, so that it can be split", async () => {
   const value = new Value(new Uint8Array(40 * 1024 * 1024))
   const rest = { resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [] }
   const commits = ["a", "b"].map((client) => ({
@@ -205,7 +205,7 @@ describe("a server that a client does not understand", () => {
       return yield* Effect.flip(Layer.build(backend))
     }).pipe(Effect.provide(MemoryBackend.layer()), Effect.scoped, Effect.runPromise)
 
-  it("another protocol is named in the error", async () => {
+  it("is reported with Denied if it speaks another protocol version", async () => {
     const newer = StoreRpcs.toLayerHandler("Store.open", () =>
       Effect.fail(storeError(new StoreError.Denied({ message: "The client speaks protocol 1 and the server 2" })))
     )
@@ -214,7 +214,7 @@ describe("a server that a client does not understand", () => {
     expect(error.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining("protocol") })
   })
 
-  it("a server of other RPCs is named in the error", async () => {
+  it("is reported with Unavailable if it serves other RPCs than those of a store", async () => {
     const Other = RpcGroup.make(Rpc.make("hello"))
     const other = RpcServer.layer(Other).pipe(Layer.provide(Other.toLayer({ hello: () => Effect.void })))
     const error = await open(listen(other, "binary"))

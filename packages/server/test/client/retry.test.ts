@@ -1,6 +1,6 @@
 /**
  * Tests `untilResponse`, the retry loop of a client. A call that one of several servers refuses goes to the next one.
- * Its error must not hide that a copy took effect.
+ * If any transmission ("copy") of the call may have taken effect, its error must be `CommitUnknown`.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -85,7 +85,7 @@ it("a call whose response is missing fails with CommitUnknown", async () => {
 })
 
 it.each([
-  // is a mutation, the pause from `setAside`, the copies in a second
+  // Columns: whether the call is a mutation, the backoff that `setAside` returns, and the copies sent in a second.
   [false, 200, 4],
   [false, undefined, 1],
   [true, undefined, 10]

@@ -1,6 +1,6 @@
 /**
- * Tests when `SendQueue` takes a call out of its pipeline, so that its retries are unordered. That happens if a later
- * call has overtaken it, or if it is set aside because its partition is down.
+ * Tests when `SendQueue` takes a call out of its pipeline (the ordered writes of a client), so that its retries are
+ * unordered. That happens if a later call has overtaken it, or if it is set aside because its partition is down.
  */
 import { expect, it } from "vitest"
 import { SendQueue, type QueuedCall } from "../../src/client/calls/SendQueue.ts"
@@ -28,20 +28,20 @@ const twoCalls = () => {
   return { first, second, sendQueue, retryFirst, succeedSecond: () => sendQueue.remove(second, "succeeded") }
 }
 
-it("a call leaves its pipeline if one that was sent after it succeeds", () => {
+it("a call leaves its pipeline if a call that was sent later succeeds", () => {
   const { retryFirst, succeedSecond } = twoCalls()
   succeedSecond()
   expect(retryFirst()).toBe(false)
 })
 
-it("a call stays in its pipeline if the one that succeeds was sent before its last copy", () => {
+it("a call stays in its pipeline if it was retransmitted after the successful call was sent", () => {
   const { retryFirst, succeedSecond } = twoCalls()
   retryFirst()
   succeedSecond()
   expect(retryFirst()).toBe(true)
 })
 
-it("a call that is set aside holds up no later one, and leaves its pipeline", () => {
+it("a call that is set aside blocks no later call, and leaves its pipeline", () => {
   const { first, retryFirst, sendQueue } = twoCalls()
   sendQueue.hold(first)
   const later = sendQueue.add(100, "pay")

@@ -69,7 +69,7 @@ it("a long response arrives, however slow the link is, and a silent connection i
       const link = yield* slowLink(yield* TestClock.withLive(serve({})))
       const program = Effect.gen(function* () {
         const { commit, read } = yield* Backend
-        // A longer one would come in chunks.
+        // A longer value would be sent in chunks.
         const value = new Value(new Uint8Array(60_000))
         const write = { _tag: "Set", key: "a", value } as const
         const id = { client: "s", sequence: 1 }
@@ -91,13 +91,13 @@ it("a long response arrives, however slow the link is, and a silent connection i
       })
       const url = `weft://127.0.0.1:${link.port}`
       const opening = yield* Effect.forkScoped(Layer.build(RemoteStore.layer({ url, timeout: "10 minutes" })))
-      // A second handshake begins after two seconds, so a pause must be a small part of them.
+      // A second handshake begins after two seconds, so each step advances the clock by much less.
       while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("5 millis"))
       yield* Effect.provideContext(program, yield* Fiber.join(opening))
     }).pipe(Effect.provide(TestClock.layer()))
   ))
 
-it.runIf(fs.existsSync("/proc/net/tcp"))("a server notices that the machine of a client is gone", () =>
+it.runIf(fs.existsSync("/proc/net/tcp"))("a server enables TCP keep-alive, to detect dead clients", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({})

@@ -1,6 +1,7 @@
 /**
  * A client remembers the identity and the latest version of its store (`SeenStore`). A server compares these with its
- * own store (`StoreCheck`), to detect another store or lost commits ("wentBack"). `test/identity` tries real servers.
+ * own store (`StoreCheck`), to detect another store or lost commits ("wentBack"). `test/identity` tests this with real
+ * servers. Clients of the raw store are "raw", and those of an API are "typed" or "endUser".
  */
 import { make as v } from "@weft/domain/core/commits/Version"
 import { lossKey, predecessorsKey, type Seen } from "@weft/domain/core/StoreIdentity"
@@ -39,6 +40,7 @@ const serve = (capabilities: { readonly reads?: "local" } = {}) => {
 }
 
 it.for<[Client, string, Partial<Seen>, string, boolean]>([
+  // Columns: the client, a label, what the client has seen, the verdict, and whether the store records a loss.
   ["raw", "the same", {}, "same", false],
   ["raw", "less", { version: v(1, 49) }, "same", false],
   ["raw", "more", ahead, "Denied", true],
@@ -47,14 +49,14 @@ it.for<[Client, string, Partial<Seen>, string, boolean]>([
   ["raw", "another store", foreign, "Denied", false],
   ["typed", "another store", foreign, "Denied", false],
   ["endUser", "another store", foreign, "Denied", false]
-])("the verdict for a %s client that has seen %s", async ([client, , changes, verdict, isRecorded]) => {
+])("identify gives the verdict for a %s client that has seen %s", async ([client, , changes, verdict, isRecorded]) => {
   const { admits, ask, store } = serve()
   expect(await ask(client, changes)).toBe(verdict)
   expect(store.sync!.cell(lossKey) !== undefined).toBe(isRecorded)
   expect(await admits(client, changes)).toBe(verdict !== "Denied")
 })
 
-it("a raw client is refused by an older copy that has passed its version, until a new epoch", async () => {
+it("after lost commits, a raw client is denied until a new epoch, even if the version catches up", async () => {
   const { admits, ask, store } = serve()
   await ask("raw", ahead)
   expect([await ask("raw", ahead), store.sync!.version]).toEqual(["Denied", ahead.version])
@@ -62,7 +64,7 @@ it("a raw client is refused by an older copy that has passed its version, until 
   expect([await ask("raw", ahead), await admits("raw", ahead)]).toEqual(["wentBack", true])
 })
 
-it("a copy admits only the clients of its source, and reports wentBack to those that have seen a later version", async () => {
+it("a copied store admits only its source's clients, with wentBack if they have seen a later version", async () => {
   const { ask, store } = serve()
   const value = jsonValue([{ identity: "source", upTo: seen.version }])
   const writes = [{ _tag: "Set", key: predecessorsKey, value }] as const
@@ -74,7 +76,7 @@ it("a copy admits only the clients of its source, and reports wentBack to those 
   expect(await Promise.all(verdicts)).toEqual(["same", "wentBack", "Denied"])
 })
 
-it("a server with local reads may be behind its client", async () => {
+it("a server that reads from a replica reports no loss to a client that is ahead of it", async () => {
   expect(await serve({ reads: "local" }).ask("raw", ahead)).toBe("same")
 })
 
@@ -92,7 +94,7 @@ it.for<[string, (client: SeenStore) => unknown, Partial<Seen>]>([
   ["an epoch that it has not asked about", (client) => client.note(v(2, 0), 2000), {}],
   ["a server that is behind", (client) => client.accept({ seen: older, verdict: "same" }), { atMillis: 2000 }],
   ["a loss", (client) => client.accept({ seen: older, verdict: "wentBack" }), older]
-])("what a client has seen after %s", ([, step, changes]) => {
+])("SeenStore has the right version and time after %s", ([, step, changes]) => {
   const client = new SeenStore()
   client.seen = seen
   step(client)

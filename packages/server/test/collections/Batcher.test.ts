@@ -86,7 +86,8 @@ const count = 12
 const burst = (call: (i: number) => Work) => together(Array.makeBy(count, (i) => outcomeOf(call(i))))
 
 /**
- * The calls under test, by the tag of their operation, in the order in which they run. Further words mark a variant.
+ * The calls under test, by the tag of their operation, in the order in which they run. A key with more words after the
+ * tag is a variant of that operation.
  */
 const rows: Readonly<Record<string, (i: number) => Work>> = {
   "map.set": (i) => map.set(i, i),
@@ -195,7 +196,7 @@ let played: ReturnType<typeof play> | undefined
 const alone = () => (played ??= play(oneByOne))
 
 describe("each operation that has batches", () => {
-  it("is covered by this file's table `rows`", () => {
+  it("has a row in this file's table of calls", () => {
     const tags = planOf(api).members.flatMap(([tag, { table }]) =>
       Object.keys(table).flatMap((name) => (tag !== "texts" && table[name]!.batchBy ? [`${tag}.${name}`] : []))
     )
@@ -207,7 +208,7 @@ describe("each operation that has batches", () => {
   })
 
   it.each<Setting>([{}, { storeMillis: 1 }])(
-    "has the results and the effect of single calls, with %o",
+    "gives the same results and data in batches as in single calls, with %o",
     async (setting) => {
       const [expected, { contents, results, sent }] = [await alone(), await play(burst, setting)]
       expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
@@ -220,7 +221,7 @@ describe("each operation that has batches", () => {
     }
   )
 
-  it.each([{ requestWrites: 12 }, { requestBytes: 700 }])("succeeds as it would alone, with %o", async (limits) => {
+  it.each([{ requestWrites: 12 }, { requestBytes: 700 }])("succeeds if a batch exceeds %o", async (limits) => {
     const [expected, { contents, results, sent }] = [await alone(), await play(burst, { limits })]
     expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
     expect(sent["map.set"]!.filter((tag) => tag === "map.set")).toHaveLength(count)
@@ -244,7 +245,7 @@ describe("a call in a batch", () => {
       expect(sent.filter((tag) => tag === "map.remove")).toHaveLength(2)
     }))
 
-  it("stores or refuses a value that JSON can't hold, as it would alone", () =>
+  it("treats a value that JSON can't hold as an unbatched call does", () =>
     withClient(function* ({ use }) {
       const values = [0, 1, 2, 3, -0, Number.NaN, { a: undefined }, [undefined], new Date(0), 1n, "\uD800", null]
       const play = (run: typeof burst, from: number) =>
@@ -260,7 +261,7 @@ describe("a call in a batch", () => {
       expect(found).toEqual(Array.makeBy(count, (i) => Option.some(new Set([`${i}${i}`]))))
     }))
 
-  it("does not inherit the context of the finalizer of an interrupted call that began its batch", () =>
+  it("gets no headers from the finalizer of the batch's first call if that call is interrupted", () =>
     withClient(function* ({ sent, start }) {
       const finalizer = RpcClient.withHeaders(Effect.sleep(1), { [fencesHeader]: "not a lock" })
       const add = (i: number) => start(Effect.onInterrupt(outcomeOf(set.add(i)), () => finalizer))
@@ -269,7 +270,7 @@ describe("a call in a batch", () => {
       expect([yield* Fiber.joinAll(fibers.slice(5)), batchesIn(sent)]).toEqual([Array.replicate(true, count - 5), 1])
     }))
 
-  it("is resent alone after one refusal, however many earlier batches would be refused, and uses no retry", () =>
+  it("is resent unbatched after a batch is refused, without using up the client's retries", () =>
     withClient(function* ({ connect }) {
       const { sent, use } = yield* connect("server", { retry: Schedule.recurs(0), timeout: 200 })
       yield* use(set.size)
@@ -315,7 +316,7 @@ describe("a call in a batch", () => {
     })
   )
 
-  it("is never sent if it is interrupted before, and otherwise waits for its outcome", () =>
+  it("is dropped if interrupted before it is sent, and waits for its outcome if interrupted later", () =>
     withClient(function* ({ host, network, start, use }) {
       network.latencies.set(host.name, 50)
       const fibers = yield* Effect.forEach(Array.range(0, count - 1), (i) => start(set.add(i)))
@@ -336,7 +337,7 @@ describe("a call in a batch", () => {
       expect([yield* local(api.queue.values()), batchesIn(sent)]).toEqual([Array.range(0, count - 1), 2])
     }))
 
-  it("gets a result that is too long for the batch, or its own error for one that it can't read", () =>
+  it("gets its result even if that is too long for the batch, and fails alone if it is undecodable", () =>
     withClient(function* ({ connect, use }) {
       const values = Array.makeBy(count, (i) => (i === 5 ? "" : "x".repeat(20_000 + i)))
       yield* use(texts.setMany(values.map((value, i) => [`${i}`, value])))

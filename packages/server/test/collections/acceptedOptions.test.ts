@@ -44,7 +44,7 @@ describe.each([
   // The handles differ only in the service that they need, and `served` provides both.
   ["remote handles", remote as unknown as typeof local]
 ])("%s", (_, { bookings, jobs, queue, set }) => {
-  it("a write can be a handler", () =>
+  it("`offer` and `add` can be passed directly as the handler of `process`", () =>
     Effect.gen(function* () {
       yield* jobs.add("a")
       yield* jobs.process(queue.offer)
@@ -88,7 +88,7 @@ describe.each([
     }).pipe(served))
 })
 
-it("a write can be `onDead`", () =>
+it("`offer` can be passed directly as `onDead`", () =>
   Effect.gen(function* () {
     const jobs = DJobs.make("failing", { value, retry: Schedule.recurs(0), onDead: local.queue.offer })
     yield* jobs.add("a")
@@ -96,7 +96,7 @@ it("a write can be `onDead`", () =>
     expect(yield* local.queue.take).toBe("a")
   }).pipe(Effect.provide(Store.layerMemory), run))
 
-it("a store takes the limits of another, but not `recentMillis` alone", () => {
+it("MemoryBackend accepts the complete limits of another store, but not `recentMillis` alone", () => {
   const { limits } = MemoryBackend.make({ limits: { logRetention: "1 hour" } }).capabilities
   expect(MemoryBackend.make({ limits }).capabilities.limits).toEqual(limits)
   expect(() => MemoryBackend.make({ limits: { recentMillis: 5 } as {} })).toThrow("no option `limits.recentMillis`")

@@ -1,6 +1,6 @@
 /**
- * Remote handles and servers refuse invalid arguments with `InvalidInput`. A "foreign client" calls the RPCs directly,
- * without the checks of Weft's own client.
+ * Remote handles and servers refuse invalid arguments with `InvalidInput`. A "third-party client" calls the RPCs
+ * directly, without the checks of Weft's own client.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -41,7 +41,7 @@ it("an invalid value, limit or version is InvalidInput, and nothing is sent", ()
     }).pipe(Effect.provide(Collections.layerRemote(collections).pipe(Layer.provide(protocol(port)))))
   }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise))
 
-it("a bad number of a coordination tool throws in a client, and is InvalidInput if a foreign client sends it", () =>
+it("an invalid permits, count or parties throws in a client, and a server responds with InvalidInput", () =>
   Effect.gen(function* () {
     const members = { tools: Coordination.make() }
     expect(() => Collections.remote(members).tools.semaphore("a", { permits: 0 })).toThrow(RangeError)
@@ -56,7 +56,7 @@ it("a bad number of a coordination tool throws in a client, and is InvalidInput 
     }
   }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise))
 
-it("a server refuses keys and numbers that only a foreign client sends, because they could harm the store", () =>
+it("the raw store refuses malformed keys and numbers from a third-party client with InvalidInput", () =>
   served.run(
     Effect.gen(function* () {
       const url = `weft://127.0.0.1:${yield* served.serve({})}`
@@ -66,7 +66,7 @@ it("a server refuses keys and numbers that only a foreign client sends, because 
       )
       const refused = (call: Effect.Effect<unknown, StoreError>) =>
         Effect.map(Effect.flip(call), ({ reason }) => expect(reason._tag).toBe("InvalidInput"))
-      // On disk, it would be the key "k".
+      // Keys are byte strings, so this character would be truncated to the key "k" on disk.
       const key = "\u016b"
       const id = { client: "s", sequence: 1 }
       const empty = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [] }

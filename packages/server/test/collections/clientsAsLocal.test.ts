@@ -28,7 +28,7 @@ import { protocol, serve } from "../support/connection.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
 
-it("callers of one client change a key one at a time, and an interrupted one holds up no other", () =>
+it("concurrent updates of one key in a client run in turn, and an interrupted update blocks no other", () =>
   run(
     Effect.gen(function* () {
       const shop = {
@@ -55,7 +55,7 @@ it("callers of one client change a key one at a time, and an interrupted one hol
 
 class Seat extends Schema.Class<Seat>("Seat")({ row: Schema.Int }) {}
 
-it("a template may have any value of the space's Schema", () =>
+it("a tuple template can match dates, bytes, classes and structs, also after a failover", () =>
   run(
     Effect.gen(function* () {
       const fields = [
@@ -178,7 +178,7 @@ it("a client can't override the limits of a declared semaphore or latch through 
     })
   ))
 
-it("a caller without a token can't end the session that it sees at a job", () =>
+it("a caller without a token can't close a session by the id that a job shows", () =>
   run(
     Effect.gen(function* () {
       const served = { jobs: DJobs.make("jobs", { value: Schema.Int }) }
@@ -201,7 +201,7 @@ it("a caller without a token can't end the session that it sees at a job", () =>
     }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
   ))
 
-it("the spans that a server shows without a login name no lock, tool or job", () =>
+it("the spans that a server shows without a login name no lock, coordination primitive or job", () =>
   run(
     Effect.gen(function* () {
       const spans = new RecentSpans()
@@ -229,7 +229,7 @@ it("the spans that a server shows without a login name no lock, tool or job", ()
     })
   ))
 
-it("collect refuses a space of another server, and one that is not a remote handle", () =>
+it("collect refuses a target space that is of another server, or is a local handle", () =>
   run(
     Effect.gen(function* () {
       const open = Effect.fnUntraced(function* () {

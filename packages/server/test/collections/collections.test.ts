@@ -72,7 +72,7 @@ const connected = <A, E>(
     Effect.runPromise
   )
 
-it("a client reads when an entry expires", () =>
+it("getVersioned gives a client the expiry time of an entry", () =>
   connected(() =>
     Effect.gen(function* () {
       const key = ["a", 1n] as const
@@ -85,7 +85,7 @@ it("a client reads when an entry expires", () =>
 
 describe("over every format", () => {
   for (const format of ["ndjson", "binary"] as const) {
-    it(`${format}: keys, values, ranges, changes and errors`, () =>
+    it(`${format}: keys, values, ranges, changes and errors round-trip`, () =>
       connected(
         () =>
           Effect.gen(function* () {
@@ -169,7 +169,7 @@ describe("calls take effect exactly once", () => {
           )
         })
         const faults = yield* throughCuts(round, { cut, swallowResponses }, random, faultsMin)
-        // Its last connection may still swallow responses.
+        // The client's last connection may still swallow responses.
         cut()
         expect(yield* client.total.get, replay).toBe(asked)
         expect(
@@ -249,7 +249,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
     )
   )
 
-  it("a call that comes after it was requeued does nothing", () =>
+  it("a poll that arrives after its own requeue fails with CommitUnknown, and takes nothing", () =>
     connected(({ port }) =>
       Effect.gen(function* () {
         const raw = yield* RpcClient.make(group)
@@ -332,7 +332,7 @@ describe("errors say what happened", () => {
       }).pipe(Effect.provide(remote))
     }).pipe(Effect.provide(Store.layer(MemoryBackend.layer())), Effect.scoped, Effect.runPromise))
 
-  it("a remote handle inside of a transaction is a named defect", () =>
+  it("a remote handle inside a local transaction dies, and says that it belongs to another store", () =>
     connected(() =>
       Effect.gen(function* () {
         const inside = Tx.transact(
@@ -344,7 +344,7 @@ describe("errors say what happened", () => {
       })
     ))
 
-  it("a member that is not a collection is refused", () => {
+  it("Collections.rpcs throws for an entry that is not a collection", () => {
     expect(() => Collections.rpcs({ wrong: 5 as never })).toThrow("not a collection")
   })
 })

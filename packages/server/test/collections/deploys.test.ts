@@ -74,7 +74,7 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
       })
     ))
 
-  it("a client of an older release leaves what it can't decode to a newer one, and continues", () =>
+  it("an older client leaves a value that it can't decode to a newer client, and continues", () =>
     run(
       Effect.gen(function* () {
         const connect = yield* serve

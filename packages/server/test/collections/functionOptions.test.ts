@@ -68,7 +68,7 @@ const connect = (scheme: string, options?: StoreServer.OptionsWithCollections) =
     )
   )
 
-it("each option adds its error to the type", () => {
+it("`retry` adds RetriesExhausted to a function's error type, and `timeout` adds TransactionTimeout", () => {
   type ErrorOf<F extends (...args: any) => any> = Exclude<Effect.Error<ReturnType<F>>, StoreError>
   expectTypeOf<ErrorOf<typeof remote.signUp>>().toEqualTypeOf<never>()
   expectTypeOf<ErrorOf<typeof remote.raise>>().toEqualTypeOf<Tx.RetriesExhausted>()
@@ -79,7 +79,7 @@ it("each option adds its error to the type", () => {
 })
 
 describe.each(["weft", "ws"])("over %s", (scheme) => {
-  it.each(["raise", "raiseNested"] as const)("%s gives up as its schedule says", (name) =>
+  it.each(["raise", "raiseNested"] as const)("%s fails with RetriesExhausted when its retry Schedule ends", (name) =>
     Effect.gen(function* () {
       const error = yield* Effect.flip(remote[name]({}))
       expect(error).toBeInstanceOf(Tx.RetriesExhausted)
@@ -88,7 +88,7 @@ describe.each(["weft", "ws"])("over %s", (scheme) => {
     }).pipe(Effect.provide(connect(scheme)), run)
   )
 
-  it("a timeout ends a wait, and leaves the idempotency key free", () =>
+  it("a waiting function fails with TransactionTimeout, and its idempotency key can be used again", () =>
     Effect.gen(function* () {
       const call = remote.awaitPrice({}, { idempotencyKey: "once" })
       expect(yield* Effect.flip(call)).toBeInstanceOf(Tx.TransactionTimeout)

@@ -119,7 +119,7 @@ it("a payload may be absent, a struct or a class, in remote and in direct calls"
     })
   ))
 
-it("applies the constructor defaults of fields and structs", () =>
+it("a call applies the constructor defaults of its payload's Schema", () =>
   run(
     Effect.gen(function* () {
       const { services } = yield* start()
@@ -134,7 +134,7 @@ it("applies the constructor defaults of fields and structs", () =>
     })
   ))
 
-it("passes the instance of a subclass to a direct call as it is", async () => {
+it("a direct call passes an instance of a payload's subclass unchanged", async () => {
   class Named extends Span.extend<Named>("Named")({ name: Schema.String }) {}
   const echo = ServerFunction.make("echo", { payload: Span, success: Span, run: (span) => Effect.succeed(span) })
   const named = new Named({ ...range, name: "a" })
@@ -161,7 +161,7 @@ it("a declaration throws if its payload is neither fields, a struct nor a class"
 const located =
   /at inner \(definition\) \(.*functionPayloads\.test\.ts.*at (write|read) \(definition\) \(.*functionPayloads\.test\.ts/s
 
-it.each([false, true])("logs the frames of a failure. The caller may see defects: %s", (seesDefects) =>
+it.each([false, true])("a failure's stack is logged, and sent only to a trusted caller (%s)", (seesDefects) =>
   run(
     Effect.gen(function* () {
       const { log, services } = yield* start(seesDefects)

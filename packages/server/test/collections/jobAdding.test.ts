@@ -28,7 +28,10 @@ const collections = {
 const { jobs, plain } = Collections.remote(collections)
 const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
 
-/** Serves the queues. Returns a client of a user who may write `jobs`, and only read `plain`, and one with all permissions. */
+/**
+ * Serves the queues. Returns two clients: `user` may write `jobs` and only read `plain`, and `admin` has all
+ * permissions.
+ */
 const serve = Effect.gen(function* () {
   const served = StoreServer.layerWith(collections, { port: 0, token, users: { ada } })
   const { address } = Context.get(
@@ -44,7 +47,7 @@ const serve = Effect.gen(function* () {
 const expectDenied = <A, R>(self: Effect.Effect<A, unknown, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
-it("a client reschedules a job if it may write, and is refused an option that would be ignored", () =>
+it("rescheduling a job needs the write permission, and options that don't apply are rejected", () =>
   run(
     Effect.flatMap(serve, ({ user }) =>
       Effect.gen(function* () {
@@ -86,7 +89,7 @@ it("a client replaces a job, learns that it is dead, retries it and waits for it
     )
   ))
 
-it("a user who may only read waits for a job, but changes none", () =>
+it("a read-only user can call awaitResult, but not retryAll or removeAll", () =>
   run(
     Effect.gen(function* () {
       const { admin, user } = yield* serve
@@ -102,7 +105,7 @@ it("a user who may only read waits for a job, but changes none", () =>
     })
   ))
 
-it("a client cancels jobs in steps, but can't send `where`, nor change a flow beyond its permissions", () =>
+it("cancelAll reports progress and needs permission for a whole flow, and `where` is rejected", () =>
   run(
     Effect.gen(function* () {
       const { admin, user } = yield* serve

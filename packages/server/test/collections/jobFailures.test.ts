@@ -26,7 +26,7 @@ function renderTemplate(): never {
   throw new TypeError("no template", { cause: new RangeError("disk is gone") })
 }
 
-it("the failures of a client's handlers say why, and a client sees events and linked spans", () =>
+it("a failure in a client's handler is stored with its cause, and has events and linked spans", () =>
   run(
     Effect.gen(function* () {
       const served = StoreServer.layerWith(collections, { port: 0, rawStore: true })
@@ -63,7 +63,7 @@ it("the failures of a client's handlers say why, and a client sees events and li
   ))
 
 it.each(["process", "worker"] as const)(
-  "for a client's %s, the server names jobs, retries them by name, and runs onDead",
+  "for a client's %s, the server picks the retry Schedule by job name, and runs onDead",
   (how) =>
     run(
       Effect.gen(function* () {

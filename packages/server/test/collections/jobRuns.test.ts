@@ -31,7 +31,7 @@ const store = ServerFunction.make("store", {
 const all = { jobs, store }
 const remote = Collections.remote(all)
 
-it("a client saves checkpoints, also in the function that stores its work, and only while it has the job", () =>
+it("a client saves checkpoints directly or in a server function, and gets LeaseLost after its run", () =>
   run(
     Effect.gen(function* () {
       const { client, local } = yield* twoServers(all)

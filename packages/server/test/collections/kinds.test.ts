@@ -33,7 +33,7 @@ const { alarms, jobs, news, settings, users } = Collections.remote(collections)
 const day = new Date(0)
 
 for (const format of ["ndjson", "binary"] as const) {
-  it(`${format}: clients use all kinds of collections`, () =>
+  it(`${format}: documents, topics, jobs, priority queues and indexes work through a client`, () =>
     Effect.gen(function* () {
       const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), format)
       const use = Effect.gen(function* () {

@@ -71,7 +71,7 @@ describe("a tuple space in a store", () => {
       })
     ))
 
-  it("takers keep their positions when their clients go to another server", () =>
+  it("waiting takes keep their order when their clients fail over", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -91,7 +91,7 @@ describe("a tuple space in a store", () => {
       })
     ))
 
-  it("a reader gets a tuple that came and was taken while it had no connection", () =>
+  it("a waiting read gets a tuple that was added and taken while its client was disconnected", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -106,7 +106,7 @@ describe("a tuple space in a store", () => {
       })
     ))
 
-  it("a user needs permission for both spaces of a move, and can't end a lease by another space", () =>
+  it("collect needs permission for both spaces, and a lease can't be ended through another space", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("ada")
@@ -132,7 +132,10 @@ describe("a tuple space in a store", () => {
     ))
 })
 
-/** Each kind adds a number, and runs a handler with one. `left` counts those that nobody holds. */
+/**
+ * For tuples, queue items and jobs: `add` adds a number, `process` runs a handler on one number, and `left` counts the
+ * numbers that nobody holds.
+ */
 const kinds = {
   tuple: {
     add: (n: number) => all.space.out(["n", n]),
@@ -197,7 +200,7 @@ describe.each(Object.entries(kinds))("a leased %s", (_, kind) => {
     ))
 })
 
-it("`process` fails if the store refuses its result, and so does the run", () =>
+it("`process` fails with LimitExceeded if its result is too large, and the job records a failure", () =>
   run(
     Effect.gen(function* () {
       const reports = DJobs.make("reports", { value: Schema.Int, result: Schema.String })
@@ -244,7 +247,7 @@ it("a take from a queue that the server does not offer fails, and the client kee
   ))
 
 describe("a worker in a client", () => {
-  it("obeys the limit and the schedule of its queue, and reports progress and results", () =>
+  it("obeys maxActive and the retry Schedule of its queue, and reports progress and results", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)
@@ -275,7 +278,7 @@ describe("a worker in a client", () => {
       })
     ))
 
-  it("completes a job in the function that stores its work, once", () =>
+  it("can complete a job inside a server function, and a second completion gets LeaseLost", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* twoServers(all)

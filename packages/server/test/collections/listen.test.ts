@@ -1,4 +1,7 @@
-/** `Changes.listen` works for the streams of remote handles. */
+/**
+ * Tests `Changes.listen` on the streams of remote handles: once it has returned, the stream must have every later
+ * write.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { it } from "vitest"
@@ -10,7 +13,7 @@ import * as Collections from "../../src/Collections.ts"
 import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
-it("a client of a slow server misses nothing that a client of another server writes", () =>
+it("after listen on a slow server, a client receives every write made through another server", () =>
   Effect.gen(function* () {
     const store = MemoryBackend.make()
     const connect = (backend: typeof store) =>

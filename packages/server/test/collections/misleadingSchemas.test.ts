@@ -50,7 +50,7 @@ const withClient = (
     }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
   )
 
-withClient("an update of a document terminates, and loses no write that came in between", function* () {
+withClient("DDoc.update detects a concurrent write that equality by id or a private field would hide", function* () {
   const run = Effect.runSyncWith(yield* Effect.context<Store>())
   yield* remote.doc.update(({ owner }) => {
     run(doc.set({ owner: entity("b") }))
@@ -63,7 +63,7 @@ withClient("an update of a document terminates, and loses no write that came in 
   expect([(yield* doc.get).owner.card, (yield* api.opaque.get).card.text]).toEqual(["b!", "b!"])
 })
 
-withClient("an idempotency key recognizes its payload, and refuses another", function* () {
+withClient("an idempotency key is refused with another payload, even if the entities have the same id", function* () {
   const pay = (card: string) => remote.pay({ owner: entity(card) }, { idempotencyKey: "order" })
   expect([yield* pay("a"), yield* pay("a")]).toEqual([1, 1])
   expect(String(yield* Effect.flip(pay("b")))).toContain("a different payload")
@@ -84,7 +84,7 @@ for (const [where, query] of Object.entries({ server: api.owner, client: remote.
     expect(seen.map(({ card }) => card)).toEqual(["a", "b"])
   })
 
-it("a live query has one key for each payload", () => {
+it("equal payloads give a live query the same key, although they encode differently each time", () => {
   expect(new Set(["a", "a", "b"].map((token) => remote.owner.with({ token }).key)).size).toBe(2)
 })
 

@@ -1,6 +1,7 @@
 /**
- * Runs the models of all collections (`CollectionSuite.subjects`) through typed handles. Between the steps come calls with
- * bad input, and callbacks that throw. The remote handle must refuse what the local one refuses, and change nothing.
+ * Model-based test of remote handles: runs random steps on each kind of collection (a "subject" of `CollectionSuite`),
+ * and compares them with its reference model. Some steps are replaced by calls with invalid arguments (`spoilt`), or
+ * with callbacks that throw. The remote handle must refuse what the local one refuses, and change nothing.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -72,7 +73,7 @@ describe.for(schemes)("%s", (scheme) => {
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
-        // The types of one kind stand for all.
+        // The cast picks one kind of collection to stand for all kinds.
         const api = { it: subject.make() as DRef.DRef<number> }
         // The models run on a clock that stands still.
         yield* TestClock.setTime(startMillis)

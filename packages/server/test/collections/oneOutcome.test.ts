@@ -128,7 +128,7 @@ describe("a call has one outcome", () => {
       })
     ))
 
-  it("a bug is logged, changes nothing, and is a defect in the client", () => {
+  it("a defect in a function or query is logged, changes nothing, and dies as ServerDefect in the client", () => {
     const logged: Array<string> = []
     const test = Effect.gen(function* () {
       const { use } = yield* (yield* served).client
@@ -148,7 +148,7 @@ describe("a call has one outcome", () => {
   })
 
   it.each(["knows", "does not know"])(
-    "a client that is suspended for hours during a call, and %s it, pays once",
+    "a call takes effect once if its client is suspended for hours, and %s that",
     (knows) =>
       withStore(
         Effect.gen(function* () {
@@ -216,7 +216,7 @@ describe("a call has one outcome", () => {
     ))
 })
 
-it("the store has neither a Redacted result nor what decrypts it, and a copy still gets it", () =>
+it("a Redacted result is stored encrypted without its key, and a retry still gets the result", () =>
   withStore(
     Effect.gen(function* () {
       const { raw } = yield* served
@@ -246,7 +246,7 @@ it("hasRedacted finds a Redacted wherever a Schema has one", () => {
   expect(hasRedacted(treeOf(Schema.String).ast)).toBe(false)
 })
 
-it("an idempotency key belongs to its user, holds on every server, and needs the permission", () =>
+it("an idempotency key belongs to its user, is valid on every server, and needs the permission", () =>
   run(
     Effect.gen(function* () {
       const users = { ada: Redacted.make("the token of ada"), bob: Redacted.make("the token of bob") }

@@ -24,7 +24,7 @@ const index = { key: value, of: (text: string) => [text] }
 const call = { payload: {}, success: Schema.Void, run: () => Effect.void }
 const tuple = Schema.Tuple([value])
 
-/** Each declares something with valid options, and the given ones on top. */
+/** Each function calls a constructor with valid options, overridden by the given options. */
 const declarations: Record<string, (options: any) => unknown> = {
   "DBytes.make": (options) => Weft.DBytes.make("a", options),
   "DCounter.make": (options) => Weft.DCounter.make("a", options),

@@ -1,6 +1,7 @@
 /**
- * Tests `Paging`, which joins live pages of a query into one list. The list must match the store, without gaps or
- * duplicates, while a writer makes pages grow or become empty, and while pages load late.
+ * Tests `Paging`, which joins live pages of a query into one list. A "span" is the cursor range of one page. The list
+ * must match the store, without gaps or duplicates, while a writer makes pages grow or become empty, and while pages
+ * load late.
  */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
@@ -157,7 +158,7 @@ for (const order of orders) {
   )
 }
 
-it.effect("an entry stays in a list, as the same object, until it changes; a complete list stays complete", () =>
+it.effect("an unchanged entry keeps its object identity, and a fully loaded list stays fully loaded", () =>
   Effect.gen(function* () {
     const random = Prng.make(Prng.chooseSeed())
     const replay = `Replay: WEFT_SEED=${random.seed}`
@@ -203,7 +204,7 @@ it.effect("a list keeps all entries while it splits a page, and joins pages that
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a list keeps its entries when a page is cut, and drops its last pages when it grows without bound", () =>
+it.effect("a list keeps its entries when a page overflows, and drops its last pages at its limit of pages", () =>
   Effect.gen(function* () {
     const client = listOf(newest)
     yield* fill(0, 6)

@@ -2,7 +2,7 @@
  * A handler or a body that returns a promise does not compile, and dies. Otherwise a job or a commit would count as
  * done while the promise is still pending.
  */
-// These tests make the mistakes that the two rules report.
+// These tests make the mistakes that the two lint rules below report.
 // @effect-diagnostics promiseInEffectSuccess:off lazyPromiseInEffectSync:off
 import { Cause, Context, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
@@ -51,7 +51,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
       )
     })
 
-  test("a promise fails the attempt of a job, by process and by each kind of worker", function* () {
+  test("fail the job's attempt if they return a promise, in process and in each kind of worker", function* () {
     // @ts-expect-error the result is a promise
     const worker = jobs.worker(() => sent)
     // @ts-expect-error each outcome is a promise
@@ -72,7 +72,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
     }
   })
 
-  test("a promise leaves the item in its queue, and the message in its subscription", function* () {
+  test("die if they return a promise, and the queue item or topic message is delivered again", function* () {
     const subscription = yield* topic.subscribe("mail")
     yield* Effect.all([queue.offer("ada"), topic.publish("ada")])
     // @ts-expect-error the result is a promise
@@ -84,7 +84,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
   })
 })
 
-it("a transaction that returns a promise writes nothing, and work under a lock dies", () =>
+it("the body of a transaction or of withLock dies if it returns a promise, and commits nothing", () =>
   Effect.gen(function* () {
     const count = DCounter.make("count")
     const body = Effect.andThen(count.increment, sent)
@@ -122,7 +122,7 @@ it.each(["store", "connection"])("a worker logs nothing when its program closes 
   expect(log).toEqual([])
 })
 
-it("a worker that ends by an error says so in the log, and one that is interrupted does not", async () => {
+it("a worker logs an error when it fails, but not when it is interrupted", async () => {
   const log: Array<string> = []
   const logger = Logger.make(({ cause, logLevel, message }) =>
     log.push(`${logLevel} ${String(message)} ${Cause.pretty(cause)}`)

@@ -63,7 +63,7 @@ const connected = <A, E, R>(program: Effect.Effect<A, E, R>, user?: string) =>
     Effect.provide(Store.layerMemory)
   )
 
-it.live("a client runs a query once or follows it, and gets its typed errors", () =>
+it.live("a client runs a query once or as a live query, and gets its typed errors", () =>
   connected(
     Effect.gen(function* () {
       yield* scores.setMany(Object.entries({ a: 1, b: 20 }))
@@ -100,7 +100,7 @@ it.live("a slow client gets the newest result, and no backlog", () =>
     Effect.gen(function* () {
       const next = yield* nextOf(remote.above.live({ points: 0 }))
       yield* next
-      // The server runs the query again only after the client has the result before.
+      // The server runs the query again only after the client has the previous result.
       for (const name of ["a", "b", "c", "d", "e", "f"]) {
         const before = runs
         yield* Tx.transact(Effect.andThen(scores.clear, scores.set(name, 1)))
@@ -112,7 +112,7 @@ it.live("a slow client gets the newest result, and no backlog", () =>
   )
 )
 
-it.live("a query needs the permission for its name before it runs, and emits nothing after that is revoked", () =>
+it.live("a query does not run without permission to call it, and emits nothing after that is revoked", () =>
   connected(
     Effect.gen(function* () {
       yield* permissions.set("ada", { read: ["*"], write: ["*"] })
@@ -126,7 +126,8 @@ it.live("a query needs the permission for its name before it runs, and emits not
       assert.deepStrictEqual(yield* next, [])
       yield* Tx.transact(Effect.andThen(scores.set("secret", 1), permissions.remove("ada")))
       assert.include(String(yield* Effect.flip(next)), "Denied")
-      // Permissions are checked outside of a run, so that commit may have caused one more. No later one does.
+      // Permissions are checked outside of a run, so that commit may have caused one more run. Later commits cause
+      // none.
       const denied = runs
       yield* scores.set("secret", 2)
       yield* remote.scores.size.pipe(Effect.ignore)
@@ -136,7 +137,7 @@ it.live("a query needs the permission for its name before it runs, and emits not
   )
 )
 
-it.live("follow takes a range of keys or of an index", () =>
+it.live("follow emits a snapshot and then the changes of a key range or an index range", () =>
   connected(
     Effect.gen(function* () {
       yield* scores.setMany(Object.entries({ a: 1, b: 20 }))
@@ -154,7 +155,10 @@ it.live("follow takes a range of keys or of an index", () =>
 
 let reads = 0
 
-/** Two servers of one store. The reads of the second may lag: it has a store of its own, which the test brings up to date. */
+/**
+ * Simulates two replicas of one store by two stores with the same identity. The second lags until the test repeats a
+ * write there.
+ */
 const twoServers = Effect.gen(function* () {
   const member = Effect.gen(function* () {
     const memory = MemoryBackend.make()
@@ -178,7 +182,7 @@ const twoServers = Effect.gen(function* () {
   return { first, second, failOver, client: yield* Layer.build(connect(between.port)) }
 })
 
-it.live("a live query resumes at another server, never back in time, and without a repeated result", () =>
+it.live("a live query resumes at another server, with monotonic results and no duplicate", () =>
   Effect.gen(function* () {
     const { client, failOver, first, second } = yield* twoServers
     for (const server of [first, second]) yield* server.set("a", 1)

@@ -40,7 +40,10 @@ const ways: Record<string, (queue: Runner, handle: Handle) => Effect.Effect<unkn
   "a batch that waits": inBatches({ size: 8, wait: "5 seconds" })
 }
 
-/** A worker that runs. The rule sets how long its calls take. `starts` has the time of each job's start. */
+/**
+ * The state of a running worker. The rule under test sets how long each handler call takes. `starts` has the time of
+ * each job's start.
+ */
 interface Work {
   callMillis: number
   readonly starts: Array<number>
@@ -54,7 +57,10 @@ const add = (count: number, options?: DJobs.JobOptions) =>
 const group = { key: "ada", concurrency: 8 }
 const rateLimit = { max: 2, per: "1 second" } as const
 
-/** The second job comes while the call of the first one runs, or waits. */
+/**
+ * Checks that no job starts between `stop` and `resume`. The second job is added while the first job runs, or waits for
+ * its batch.
+ */
 const stops = (stop: Effect.Effect<unknown, unknown, any>, resume: typeof stop): Rule =>
   Effect.fnUntraced(function* (work) {
     work.callMillis = 2_000
@@ -75,7 +81,10 @@ const limits = (begin: Effect.Effect<unknown, unknown, any>): Rule =>
     for (const [i, millis] of work.starts.slice(2).entries()) expect(millis - work.starts[i]!).toBeGreaterThan(850)
   })
 
-/** All jobs but the last of each group must not wait for a batch to fill. */
+/**
+ * Checks that jobs don't wait for a batch to fill while other jobs are blocked behind them. Only the last jobs may
+ * wait.
+ */
 const startsPromptly =
   (begin: Effect.Effect<unknown, unknown, any>): Rule =>
   (work) =>
@@ -168,7 +177,7 @@ it.each(["process", "client"])("a worker in a %s logs the jobs that delay its sh
   return sim.run(Effect.provide(Effect.scoped(program), Logger.layer([logger])) as Effect.Effect<void, unknown>)
 })
 
-it("if a client adds a duplicate of an expired job, a worker runs `onDead` for the old one, then the new one", () => {
+it("if a client reuses the id of an expired job, a worker runs `onDead` for the old job, then the new job", () => {
   const [sim, log] = [new Sim({ seed: 1 }), [] as Array<string>]
   const note = (what: string) => (value: number) => Effect.sync(() => void log.push(`${what} ${value}`))
   const program = Effect.gen(function* () {

@@ -38,7 +38,7 @@ describe.for(["weft", "ws"])("%s", (scheme) => {
 
   it("generated reads of a map and its indexes equal a model", () => asClient(readModelLaw.runThrough(remote.tasks)))
 
-  it("the first parts of a key keep their types", () =>
+  it("a key prefix in a range bound keeps its types, such as Date and bigint", () =>
     asClient(
       Effect.gen(function* () {
         const id = "5f0c2b3e-8a51-4c0e-9d55-0b6f1f6a7c11"

@@ -38,7 +38,7 @@ it.each([
   ["an equal Schema", Schema.Int, [1, 1]],
   ["a Schema that reads all of the server's values", Schema.Finite, [2, 1]],
   ["a narrower Schema", Small, [2, 2]]
-])("round trips of two removals with %s", (_, value, expected) =>
+])("two removals need the expected number of round trips if the client has %s", (_, value, expected) =>
   run(
     Effect.gen(function* () {
       const { hook, schema } = watched(value)
@@ -57,7 +57,7 @@ it.each([
 describe.each([
   ["wider", Schema.Finite],
   ["narrower", Small]
-])("with a %s Schema, later writes do not overtake one that reads first", (_, schema) => {
+])("with a %s Schema, later writes do not overtake a write that must read first", (_, schema) => {
   it.each(["calls", "mutations"])("%s", (way) =>
     run(
       Effect.gen(function* () {
@@ -86,7 +86,7 @@ describe.each([
           expect(yield* local(server.map.get(key))).toEqual(some(4))
         }
         if (schema !== Small) return
-        // A call that the client gives up holds nothing back.
+        // A removal that fails after its read does not block later writes.
         yield* local(server.map.set("unreadable", 100))
         expect(yield* inOrder(map.remove("unreadable"), map.set("next", 1))).toEqual(["Undecodable", undefined])
       })
@@ -131,7 +131,7 @@ it("concurrent takes get each item once", () =>
     })
   ))
 
-it("a value whose JSON differs each time is confirmed by its content", () =>
+it("a removal succeeds for a value whose JSON differs each time, by comparing decoded values", () =>
   run(
     Effect.gen(function* () {
       let nonce = 0

@@ -20,7 +20,10 @@ const transfer = Tx.transact(Effect.all([accounts.update(0, (n) => n - 1), accou
 const views = { "in memory": (store: Backend["Service"]) => store, "far away": FarStore.remote }
 
 describe.for(Object.entries(views))("%s", ([, view]) => {
-  /** `between` runs in the middle of each run of `report`. With `deposits`, it only waits for `gate`, and writes. */
+  /**
+   * Serves `report`, which sums the accounts in two reads. `between` runs between these reads, and gets an effect that
+   * commits a conflicting transfer. With `deposits`, `report` only waits for `gate`, and writes.
+   */
   const bank = Effect.fnUntraced(function* (between: (overtake: Effect.Effect<void>) => Effect.Effect<unknown>) {
     const counts = { runs: 0, hooks: 0 }
     const gate = Latch.makeUnsafe()
@@ -45,7 +48,7 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
     return { counts, gate, local, remote: Collections.remote({ report }), use: (yield* client()).use }
   })
 
-  it("a long function that only reads ends, although a writer commits during each run, and runs its hook once", () =>
+  it("a read-only function completes although a writer commits during each run, and runs onCommit once", () =>
     run(
       Effect.gen(function* () {
         const { counts, remote, use } = yield* bank((write) => write)
@@ -57,7 +60,7 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
       })
     ))
 
-  it("concurrent calls of one client don't make each other writers", () =>
+  it("concurrent read-only calls of one client all complete, with few reruns", () =>
     run(
       Effect.gen(function* () {
         const { counts, remote, use } = yield* bank((write) => write)
@@ -67,7 +70,7 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
       })
     ))
 
-  it("the same function with a write is validated", () =>
+  it("a function that also writes runs again after a conflicting commit", () =>
     run(
       Effect.gen(function* () {
         let writes = 0

@@ -26,7 +26,7 @@ const local = {
   topic: DTopic.make("topic", { value })
 }
 
-/** What a failed lookup gives. */
+/** An accidental `undefined`, as from a failed lookup. */
 const missing = undefined as never
 
 const misspelt: {} = { tll: 1 }
@@ -82,7 +82,7 @@ class Other extends Store.named<Other>()("other") {}
 it.each<[string, Calls]>([
   ["local handles", callsOf(local)],
   ["remote handles", callsOf(Collections.remote(local))],
-  ["upkeep", [DMap.dropUnusedIndexes(local.map, { id: missing }), Migrations.drop(local.map, { store: Other })]],
+  ["maintenance", [DMap.dropUnusedIndexes(local.map, { id: missing }), Migrations.drop(local.map, { store: Other })]],
   [
     "a client that checks nothing",
     [

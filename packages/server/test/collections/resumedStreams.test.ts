@@ -34,7 +34,7 @@ const subjects: Record<string, Subject> = {
 }
 
 it.each(Object.entries(subjects))(
-  "%s misses and repeats nothing, also before its first element",
+  "%s misses and repeats nothing across failovers, even before its first element",
   (_, { add, numbers }) =>
     run(
       Effect.gen(function* () {

@@ -1,7 +1,7 @@
 /**
  * Remote handles are a second implementation of each collection. This file makes each call below on a local and on a
- * remote handle, as it is and with one invalid argument at a time. Both must end alike, call the same callbacks, and
- * leave the same content.
+ * remote handle, as it is and with one invalid argument at a time. Both must have the same outcome, call the same
+ * callbacks, and leave the same content.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -230,7 +230,7 @@ const observe = Effect.fnUntraced(function* (handle: object, { content, prepare 
 
 it.each(Object.entries(kinds))("%s: remote and local handles behave alike", (_, kind) =>
   Effect.gen(function* () {
-    // The types of one kind stand for all.
+    // The cast picks one kind of collection to stand for all kinds.
     const api = { it: kind.make() as DRef.DRef<number> }
     const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
     const port = yield* Effect.provideContext(

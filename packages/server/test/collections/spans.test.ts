@@ -1,5 +1,6 @@
 /**
- * Tests the tracing spans of calls to a store and to a server. Each request has one, and none records keys or values.
+ * Tests the tracing spans of calls to a store and to a server. Each request has a span, and none records keys or
+ * values.
  */
 import { inspect } from "node:util"
 import { Effect, Fiber, Layer, Option, Schema, Stream, Tracer } from "effect"

@@ -1,6 +1,6 @@
 /**
  * Runs the tuple space suite through a typed client. Two processes of `weft serve --module` share a file. In the middle
- * of a test, the one that the client uses is killed: in every test with `WEFT_SCALE=full`, else in some.
+ * of a test, the server that the client uses is killed: in every test with `WEFT_SCALE=full`, else in some.
  */
 import type { ChildProcess } from "node:child_process"
 import { once } from "node:events"
@@ -32,23 +32,23 @@ const scope = Scope.makeUnsafe()
 const remote = Collections.remote(spaces)
 let file: string
 let servers: Array<{ readonly port: number; readonly process: ChildProcess }>
-/** It lasts until the next kill, so that it always uses the first server. */
+/** The client's connection. It is replaced after each kill, so that it always goes to the first server. */
 let connection: { readonly context: Context.Context<Collections.Remote>; readonly scope: Scope.Closeable } | undefined
 let [tests, kills, aheadMillis] = [0, 0, 0]
 
 const start = (port?: number) =>
   weftServe(`file:${file}`, port, ["--module", path.join(import.meta.dirname, "spacesWorker.ts")])
 
-/** Replaces the file atomically, because servers read it at any time. */
+/** Sets the servers' clocks ahead through a file. The file is replaced atomically, because they read it at any time. */
 const setClocksAhead = (millis: number) => {
   fs.writeFileSync(`${file}.next`, `${(aheadMillis = millis)}`)
   fs.renameSync(`${file}.next`, `${file}.ahead`)
 }
 
-/** Alternately by TCP and by WebSockets. */
+/** Connects a client, alternately by TCP and by WebSockets. */
 const connect = Effect.fnUntraced(function* () {
   const urls = servers.map(({ port }) => `${kills % 2 === 0 ? "weft" : "ws"}://127.0.0.1:${port}`)
-  // A busy machine must not make it leave a server that lives, or lose its session.
+  // A busy machine must not make the client fail over from a healthy server, or lose its session.
   const client = Client.layer(spaces, urls, { failoverTimeout: 20_000 })
   const scope = Scope.makeUnsafe()
   const context = yield* Layer.buildWithScope(Layer.provide(client, longLease), scope)
@@ -92,7 +92,7 @@ const clear = (space: TupleSpaceSuite.SuiteSpace) => {
 
 const make = Effect.fnUntraced(function* (definition: TupleSpaceSuite.SuiteDefinition) {
   const [first, second] = servers as [(typeof servers)[0], (typeof servers)[0]]
-  // Each server counts its own waiters, and the others need a moment to come back after a kill.
+  // No kill in tests of `maxWaiters`: each server counts its own waiters, and these take a moment to reconnect.
   const isKilled = (++tests + seed) % testsPerKill === 0 && definition.maxWaiters === undefined
   let callsUntilKill = Number.POSITIVE_INFINITY
   let killed: Promise<unknown> | undefined

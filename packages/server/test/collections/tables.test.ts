@@ -17,7 +17,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 
 class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
 
-it("the compiler rejects an operation that does not match its Schemas, and a call that does not match it", () => {
+it("the compiler rejects an operation, or a call of it, that does not match the operation's Schemas", () => {
   const counter = DCounter.make("counter")
   // @ts-expect-error The result is a number.
   rpc("read", {}, Schema.String, () => counter.get)

@@ -31,7 +31,7 @@ const throwingSchema = (unknown: string, stored = Schema.String) => {
   )
 }
 
-/** The Schemas of the older and the newer release. The check shows a server that they differ. */
+/** The Schemas of the older and the newer release. The length check lets a server detect that they differ. */
 const releases = {
   fails: [Old, New],
   throws: [throwingSchema("wasm", Schema.String.check(Schema.isMaxLength(4))), throwingSchema("")]
@@ -54,7 +54,7 @@ interface Kind {
   readonly works: Record<string, Call>
   /** A local handle returns a marker in place of the value. A client decodes the whole response at once, and fails. */
   readonly failsOnlyRemotely?: Record<string, Call>
-  /** It returns no value, but must decode some. For a client, the server does that. */
+  /** Operations that return no value, but must decode values. For a client, the newer server decodes them. */
   readonly failsOnlyLocally?: Record<string, Call>
   /** Members that are not operations, or never decode a stored value. */
   readonly others: string

@@ -107,7 +107,7 @@ it.each(Object.entries(setups))("a write reruns the query once, and reruns no `a
 const seed = Prng.chooseSeed()
 
 it.each(Object.entries(setups))(
-  `a subscriber gets only versions at which it is a member: %s (WEFT_SEED=${seed})`,
+  `a subscriber gets results only from versions at which it is a member: %s (WEFT_SEED=${seed})`,
   (_, setup) =>
     run(
       Effect.gen(function* () {
@@ -133,7 +133,7 @@ it.each(Object.entries(setups))(
     )
 )
 
-it("a refused subscriber causes no runs", () =>
+it("a subscriber that `authorize` denies causes no runs of the query", () =>
   run(
     Effect.gen(function* () {
       const { counts, local, visit } = yield* team()

@@ -13,7 +13,7 @@ import { world } from "./world.ts"
 
 const edits = DCounter.make("edits")
 
-/** On these servers, a sleep of one of the `times` lasts until `pass` ends it. */
+/** Starts servers on which a sleep whose duration is in `times` lasts until the test calls `pass(millis)`. */
 const start = Effect.fnUntraced(function* (api: object, times: ReadonlyArray<number>) {
   const host = yield* Clock.Clock
   const ends = new Map(times.map((millis) => [millis, Latch.makeUnsafe()]))

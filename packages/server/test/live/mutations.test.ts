@@ -1,7 +1,7 @@
 /**
  * `live.mutate` against two real servers: a browser client's queued mutations (edits) take effect once and in order.
- * The progress is the server's record of which ones have ended, and the client follows it as a live query.
- * `browser/atoms.test.ts` tests a change of the logged-in user.
+ * The progress is the server's record of which mutations have ended, and the client subscribes to it as a live query.
+ * Each edit appends a letter to the stored string `log`. `browser/atoms.test.ts` tests a change of the logged-in user.
  */
 import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -27,7 +27,7 @@ const stored = Effect.map(texts.get("log"), (found) => (found._tag === "Some" ? 
 const append = (letter: string) =>
   Effect.flatMap(stored, (log) => Effect.as(texts.set("log", log + letter), log.length))
 
-/** Each function appends its letter after `first`, and returns the position. */
+/** Makes a server function that runs `first`, appends its letter to the log, and returns the letter's position. */
 const appending = <R>(name: string, first: Effect.Effect<unknown, any, R>, timeout?: number) =>
   ServerFunction.make(name, {
     payload: { letter: Schema.String },
@@ -134,7 +134,7 @@ test("a function that interrupts itself, or hangs until its timeout, blocks no l
   expect(shown.at(-1)).toBe("a")
 })
 
-test("edits whose responses are lost show once, and the next server has their outcomes", function* () {
+test("edits whose responses are lost are shown once, and get their outcomes after a failover", function* () {
   const { edit, failOver, link, outcomes, shown, untilStored } = yield* start()
   link.losesResponses = true
   edit("one", "a")
@@ -166,7 +166,7 @@ test("no edit overtakes an earlier one whose read from the store has failed", fu
   expect(yield* outcomes).toEqual([0, "Refused", 1])
 })
 
-test("a burst shares commits, and a lone edit costs one", function* () {
+test("a burst of edits shares commits, and a single edit costs one commit", function* () {
   let commits = 0
   const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
     ...FarStore.uncached(store),
@@ -228,7 +228,7 @@ test("edits that wait for data have a limit of their own, so other edits still r
   expect(yield* Fiber.join(edit("one", "a"))).toBe(0)
 })
 
-test("the queue has a limit, and keeps the edit of an interrupted caller", function* () {
+test("edits beyond maxPendingMutations fail, and an edit stays queued if its caller is interrupted", function* () {
   const { edit, failOver, goOffline, untilStored } = yield* start({}, { maxPendingMutations: 2 })
   yield* goOffline
   yield* Fiber.interrupt(edit("one", "a"))
@@ -243,7 +243,7 @@ for (const [millis, outcome] of [
   [mutationExpiryMillis - hour, 0],
   [mutationExpiryMillis + 3 * hour, "CommitUnknown"]
 ] as const)
-  test(`after ${millis / hour} hours, an edit that was sent gives ${outcome}, and an unsent one runs`, function* () {
+  test(`after ${millis / hour} hours offline, a sent edit gives ${outcome}, and an unsent edit runs`, function* () {
     const { edit, failOver, goOffline, link, outcomes, shown, skipped, untilStored } = yield* start()
     link.losesResponses = true
     edit("one", "a")
@@ -295,7 +295,7 @@ test("after a failover, no result is shown until the progress has been read, so 
   link.losesResponses = true
   edit("one", "a")
   yield* Effect.andThen(untilStored("a"), goOffline)
-  // Another subscriber has the result there already.
+  // Another subscriber makes the second server have the query's result already.
   const other = yield* client()
   yield* Effect.andThen(other.failOver, other.follow(log))
   yield* Effect.all([mayRespond.close, failOver, failOver])
@@ -339,7 +339,7 @@ test("if the server refuses the progress query, results still arrive, but count 
   yield* until(() => shown.at(-1) === "(old)a" && Equal.equals(live.snapshot().latest(log), Exit.succeed("z")))
 })
 
-test("a repeated idempotency key and a removal keep their place in the order, too", function* () {
+test("edits with a repeated idempotency key, and a map's `remove`, also take effect in order", function* () {
   const { edit, live, outcomes, use } = yield* start()
   edit("one", "a", "key")
   edit("one", "a", "key")

@@ -1,6 +1,6 @@
 /**
- * Patches between two results of a live query: applying one to the old result gives the new one, and its size is about
- * that of the change.
+ * Patches between two results of a live query: a patch turns the old result into the new result, and is about as large
+ * as the change.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -87,7 +87,7 @@ it(`a list encodes to the same text with and without its cached items (WEFT_SEED
   }
 })
 
-it("only the new items of a list pass through its Schema, and a defect names the position of a wrong one", () => {
+it("only the new items of a list are encoded, and the defect for an invalid item has its index", () => {
   let checks = 0
   const n = Schema.Number.check(
     Schema.makeFilter((value) => {

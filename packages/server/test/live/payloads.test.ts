@@ -86,7 +86,7 @@ it("the call of an atom that waits for its client sends its original payload", (
     Effect.gen(function* () {
       const { ports } = yield* world(served)
       const atoms = Atoms.make(api, `ws://127.0.0.1:${ports[0]}`)
-      // The client's Layer ends later than the call begins.
+      // The client's Layer is ready only after the call has begun.
       const slowly = (layer: Layer.Layer<any, any, any>) => Layer.unwrap(Effect.promise(async () => layer))
       const { layer } = atoms.runtime
       const registry = AtomRegistry.make({ initialValues: [[layer, slowly(AtomRegistry.make().get(layer))]] })

@@ -51,7 +51,7 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
       }
     }),
     hanging: ServerQuery.make("hanging", { payload: { name: Schema.String }, success, run: () => Effect.never }),
-    /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
+    /** Reads the user's identity only once the lobby has a message, and catches any failure of that read. */
     mine: ServerQuery.make("mine", {
       payload: {},
       success,
@@ -92,7 +92,7 @@ it.each([false, true])(
         expect(counts).toEqual({ runs: 21, encodings: 21 })
         for (const [i, { link, valueOf }] of subscribers.entries()) {
           expect(valueOf(hall)).toEqual(yield* local(last("hall")))
-          // A WebSocket with only the new message would take half of this.
+          // The limit is twice the bytes that a plain WebSocket would need for the new message.
           expect((link.received - before[i]!) / 20).toBeLessThan(2 * (JSON.stringify([messageOf(60)]).length + 2))
         }
       })
@@ -192,7 +192,7 @@ it("each subscriber of a shared query needs permission, and sees nothing of the 
     })
   ))
 
-it("a subscriber that reads nothing holds up no other, and then gets the newest result after a short backlog", () =>
+it("a subscriber that stops reading delays no other, and later gets a short backlog and the newest result", () =>
   run(
     Effect.gen(function* () {
       const { client, counts, hall, local } = yield* chat()
@@ -214,7 +214,7 @@ it("a subscriber that reads nothing holds up no other, and then gets the newest 
     })
   ))
 
-it("a query stops with its last subscriber, and each counts as a call of its connection", () =>
+it("a query stops when its last subscriber leaves, and each subscription counts towards maxCalls", () =>
   run(
     Effect.gen(function* () {
       const { client, counts, local, remote } = yield* chat({ maxCalls: 4 })
@@ -256,7 +256,7 @@ it("functions and queries get the services of the server's Layer, and subscriber
     })
   ))
 
-it("a subscriber shares nothing if its connection has a service of the application", () =>
+it("a subscriber shares no runs if its connection provides an application service", () =>
   run(
     Effect.gen(function* () {
       const Tenant = Context.Reference("shop/Tenant", { defaultValue: () => "none" })

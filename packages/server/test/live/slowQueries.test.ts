@@ -26,7 +26,8 @@ const fibers = { refused: new Set<number>(), run: new Set<number>() }
 let lastCount = 0
 
 /**
- * Refuses a state that it has seen before. This happens when `authorize` runs again in the transaction of a slow query.
+ * An `authorize` that denies if the count of edits is the same as in its last call. This happens when `authorize` runs
+ * again in the transaction of a slow query.
  */
 const admitOnce = Effect.gen(function* () {
   const count = yield* edits.get
@@ -82,7 +83,7 @@ const follow = Effect.fnUntraced(function* (live: Live.LiveClient, query: Live.L
 const everyHalfSecond = <E>(write: Effect.Effect<unknown, E>) =>
   Effect.forkScoped(Effect.forever(Effect.delay(write, 500)))
 
-it("only the first run of a query that takes a minute is started again", () =>
+it("a query that takes a minute is restarted only in its first run, and then delivers a result each minute", () =>
   onOneServer(function* ({ locally, page }) {
     yield* everyHalfSecond(locally(edit))
     const shown = yield* follow((yield* page("ada")).live, remote.report.with({ millis: 60_000 }))

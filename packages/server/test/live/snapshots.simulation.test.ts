@@ -1,6 +1,6 @@
 /**
  * All live query results in a client's snapshot are from one version (they "agree"), and reflect the client's own
- * writes (read-your-writes).
+ * writes (read-your-writes). An optimistic call is a call through `live.mutate`.
  */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
@@ -38,7 +38,7 @@ const bank = {
   accounts,
   inbox: DQueue.make("inbox", { value: Schema.Int }),
   balance: ServerQuery.make("balance", { ...named, run: ({ name }) => balanceOf(name) }),
-  /** It needs more round trips, and another stream of changes. */
+  /** Like `balance`, but needs more round trips, and the change stream of a second collection. */
   slowBalance: ServerQuery.make("slowBalance", {
     ...named,
     run: ({ name }) => Effect.andThen(detour.get, balanceOf(name))
@@ -62,7 +62,7 @@ const bank = {
 const remote = Collections.remote(bank)
 const ada = remote.balance.with({ name: "ada" })
 
-/** A store without history, whose calls and changes each take their own time. */
+/** Wraps a store so that it keeps no old versions, and each call and change has a random delay. */
 const far =
   (random: Prng.Prng) =>
   (store: Backend["Service"]): Backend["Service"] => {
@@ -143,7 +143,7 @@ it.each(["in memory", "far away", ...(isFullScale ? ["behind a read cache"] : []
   deposits * 6000
 )
 
-it("queries agree although every commit changes them before they can be checked", () =>
+it("queries agree although a commit changes their data before each read from the store", () =>
   run(
     Effect.gen(function* () {
       let commit: Effect.Effect<unknown, unknown> = Effect.void
@@ -166,7 +166,7 @@ it("queries agree although every commit changes them before they can be checked"
     })
   ))
 
-/** Its stream of changes lags forever. */
+/** Wraps a store so that its change stream never emits. */
 const withoutChanges = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
 
 it("queries agree although an entry is added and removed between two reads of it", () =>
@@ -277,7 +277,7 @@ it("a live stream has emitted a write when its call returns, and a stuck consume
     })
   ))
 
-it("a new stream begins with what others have committed, although the snapshot has its query", () =>
+it("a new `live` stream begins with the latest commit, even if the snapshot has an older result", () =>
   run(
     Effect.gen(function* () {
       const { client, local } = yield* world(bank, { viewOf: withoutChanges })
@@ -319,7 +319,7 @@ it("a query that hangs leaves the snapshot after `maxHoldMillis`, and is back wh
       yield* follow(ada, hanging)
       const first = yield* Effect.forkChild(use(remote.deposit({ name: "ada" })))
       yield* until(Effect.map(holdEnds.release, () => first.pollUnsafe() !== undefined))
-      // No time passes for this one.
+      // The second call returns without waiting for `maxHoldMillis` again.
       yield* use(remote.deposit({ name: "ada" }))
       expect([valueOf(ada), live.snapshot().get(hanging)]).toEqual([2, undefined])
       yield* Deferred.succeed(gate, undefined)
@@ -344,7 +344,7 @@ it("an optimistic call that waits delays no snapshot, and ends when the snapshot
     })
   ))
 
-it("an optimistic call that fails, or has no queries, ends with a notification", () =>
+it("without any queries, the end of `live.mutate` still triggers onSnapshot, also if the call fails", () =>
   run(
     Effect.gen(function* () {
       const { live, use } = yield* (yield* world(bank)).client()
@@ -358,7 +358,7 @@ it("an optimistic call that fails, or has no queries, ends with a notification",
   ))
 
 it.each([true, false])(
-  "a refused call ends when the snapshot has what another user did first (optimistic: %s)",
+  "a call that fails due to another user's write ends only when the snapshot has that write (optimistic: %s)",
   (isOptimistic) =>
     run(
       Effect.gen(function* () {

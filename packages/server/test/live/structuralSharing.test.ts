@@ -53,6 +53,6 @@ it.each<[string, unknown, unknown]>([
   ["a URL", new URL("http://a"), new URL("http://b")],
   ["a time zone", DateTime.makeZonedUnsafe(0, { timeZone: 0 }), DateTime.makeZonedUnsafe(0, { timeZone: 3_600_000 })],
   ["a cycle", cycleOf(1), cycleOf(2)]
-])("a row that may differ is not reused: %s", (_, earlier, row) => {
+])("a row is not reused if it may differ in %s", (_, earlier, row) => {
   expect(withUnchangedParts([earlier], [row])[0]).toBe(row)
 })

@@ -54,7 +54,7 @@ const linkTo = Effect.fnUntraced(function* (first: number) {
 interface Options extends StoreServer.OptionsWithCollections {
   /** Opens the store for one process. Default: all share one in memory. */
   readonly open?: Layer.Layer<Backend, unknown> | undefined
-  /** Makes the store as one server sees it. */
+  /** Wraps the store for one server, for example to add delays or faults. */
   readonly viewOf?: ((store: Backend["Service"], server: number) => Backend["Service"]) | undefined
 }
 
@@ -62,7 +62,7 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
   const memory = MemoryBackend.make()
   const opened = Effect.map(Layer.build(Layer.fresh(open ?? Layer.succeed(Backend, memory))), Context.get(Backend))
   const stores = [yield* opened, yield* opened, yield* opened] as const
-  // It closes after the servers, whose last reads may still make a test commit.
+  // The test's own store closes after the servers, whose last reads may still trigger a commit of the test.
   const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, stores[2]))))
   const holdEnds = Latch.makeUnsafe()
   const clock = clockWith(yield* Clock.Clock, holdEnds)

@@ -110,7 +110,7 @@ describe("round trips", () => {
     )
   )
 
-  it("a release travels with the next request, and the client's own calls see it", () =>
+  it("a release shares a round trip with the next request, and the client's later calls see the lock free", () =>
     served((port) =>
       Effect.gen(function* () {
         const traffic = new Traffic()
@@ -122,7 +122,7 @@ describe("round trips", () => {
         expect(roundTripsOf(traffic.drain())).toBe(21)
         expect(yield* as(lock.withLockIfFree(Effect.void))).toEqual(Option.some(undefined))
         expect(yield* as(desk.status)).toEqual([])
-        // Each was sent after the response to the release before it.
+        // Both calls were sent only after the response to the preceding release.
         expect(traffic.drain().join(" ")).toMatch(/<desk.release >desk.acquire .* <desk.release >desk.status/)
       })
     ))
@@ -213,7 +213,7 @@ it("a lock tree may have its own store and Schema, and a single lock or a LocalL
   )
 })
 
-/** Sends the calls of `desk` as they are given, in the session of that name. */
+/** A client that sends raw RPCs to the lock tree `desk`, in the given session. */
 const rawClient = (port: number, session: string, token?: Redacted.Redacted) =>
   Effect.gen(function* () {
     const connection = yield* Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}`, token }))
@@ -424,7 +424,7 @@ describe("a user", () => {
       })
     ))
 
-  it("can't use another user's session, even if it knows the name", () =>
+  it("can't use another user's session, even with the session's name", () =>
     withUsers((port) =>
       Effect.gen(function* () {
         const ada = yield* connect(clientOf([port], { token: users.ada }))

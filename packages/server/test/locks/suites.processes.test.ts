@@ -1,6 +1,7 @@
 /**
- * Runs the lock and coordination suites through the typed client. Two `weft serve` share a file. In the middle of some
- * tests, the one that the client talks to is killed. With `WEFT_SCALE=full` that happens in every test that allows it.
+ * Runs the lock and coordination suites through the typed client. Two processes of `weft serve` share a file. In the
+ * middle of some tests, the server that the client uses is killed. With `WEFT_SCALE=full` that happens in every test
+ * that allows it.
  */
 import { once } from "node:events"
 import * as fs from "node:fs"
@@ -31,7 +32,7 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 const module = path.join(import.meta.dirname, "../support/lockModule.ts")
 const start = (port?: number) => weftServe(`file:${path.join(directory, "store")}`, port, ["--module", module])
 
-/** The client talks to the first. */
+/** The running servers. The client uses the first. */
 const servers: Array<Effect.Success<ReturnType<typeof start>>> = []
 /** The port of the server that is dead. */
 let vacant: number | undefined
@@ -55,7 +56,7 @@ beforeAll(async () => {
     servers.map(({ port }) => port),
     { traffic }
   )
-  // A busy machine may stop the client for long.
+  // A busy machine may pause the client for longer than the default lease.
   const withLongLeases = Layer.provide(layer, longLease)
   client = await Effect.runPromise(Layer.buildWithScope(withLongLeases, scope))
 })
@@ -72,7 +73,7 @@ let testsSinceKill = Math.max(0, testsPerKill - 10)
 let kills = 0
 let isKillDue = false
 
-/** Begins a test. */
+/** Begins a test: decides whether it kills a server, and returns the client's Layer. */
 const connect = (mayKill: boolean) =>
   Effect.gen(function* () {
     tests++
@@ -117,7 +118,7 @@ LockSuite.suite("tree locks over RPC", {
   tree: (limit) => {
     // Throws for an invalid limit.
     Lock.make("checked", limit)
-    // What a dead server has reserved of the limit is free again only after its lease.
+    // No kill if there is a limit: a dead server's share of the limit is freed only when its lease ends.
     return Effect.flatMap(connect(limit === undefined), (layer) =>
       provideStore(limit ? remote.narrow : tests % 2 === 0 ? remote.desk : remote.attic, layer)
     )

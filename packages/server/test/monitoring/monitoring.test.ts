@@ -118,7 +118,7 @@ it("with readyWithoutStore, a server stays ready while its store is down", () =>
     })
   ))
 
-it("a cluster is degraded without one node, and unavailable without two", () =>
+it("a cluster of three is degraded with one node down, and unavailable with two down", () =>
   run(
     Effect.gen(function* () {
       const quick = { tickInterval: 10, leaderWaitTimeout: 200 }
@@ -139,7 +139,7 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
     })
   ))
 
-it("a server whose node was removed from the cluster says so", () =>
+it("/healthz reports that the server's node was removed from the cluster", () =>
   run(
     Effect.gen(function* () {
       const [a, b] = yield* makeCluster(["a", "b"], () => ({ tickInterval: 10, leaderWaitTimeout: 200 }))
@@ -161,7 +161,7 @@ it("survives malformed HTTP requests", { timeout: 1_200_000 }, () =>
   )
 )
 
-it("shows any number of queues, and none that was dropped", () =>
+it("the metrics include over 1,000 job queues, and omit a queue that was dropped", () =>
   Effect.gen(function* () {
     const mails = DJobs.make("mails", { value: Schema.Int })
     const scrape = Effect.flatMap(jobGauges, metricsWithoutKeys)

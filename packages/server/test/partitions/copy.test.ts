@@ -1,6 +1,6 @@
 /**
  * Browser clients and typed clients continue after `copyFrom` has copied their store into partitions, and each call
- * takes effect once. An edit is a call through `live.mutate`. The stores are files, because those in memory have no
+ * takes effect once. An edit is a call through `live.mutate`. The stores are files, because a store in memory has no
  * identity.
  */
 import { Context, Effect, Exit, Fiber, Layer, Option, Schema, Scope } from "effect"

@@ -1,4 +1,7 @@
-/** Which version a frame has in each partition, and which results a client gets around an outage. */
+/**
+ * `PartitionVersions` and `Subscription`: which version a frame of live query results has in each partition, and which
+ * results a client gets during and after an outage. A watch (`PartitionWatch`) tracks whether a partition is down.
+ */
 import { Context, Effect } from "effect"
 import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
@@ -21,17 +24,17 @@ const partition = () => {
   }
   // A frame only calls `read` of a watch, and asks whether it is down.
   const watch = Object.assign(state, { read: (reads: unknown) => reads }) as unknown as PartitionWatch
-  // It uses only the backend of a store.
+  // A frame uses only the backend of a store.
   const context = Context.make(Store, { engine: { backend } } as unknown as StoreShape)
   const query = Object.assign(state, { setting: { context, store: Store, watch }, refresh() {}, extend() {} })
-  // Of a query, it uses only these members and `result`.
+  // A frame uses only these members of a query, and `result`.
   return { state, watch, query: query as unknown as SharedQuery }
 }
 
 const frameOf = (versions: PartitionVersions, ...queries: ReadonlyArray<SharedQuery>) =>
   Effect.runSync(Effect.gen(() => versions.agree(new Set(queries), -1, () => Effect.undefined)))
 
-it("a replica that lags its leader is left out of the first frame, and of one that needs its latest commit", () => {
+it("a lagging replica is omitted from the first frame, and from any frame that needs the latest commit", () => {
   const { query, state, watch } = partition()
   const versions = new PartitionVersions(partition().watch, -1)
   const versionAt = (leader: number, ...needs: ReadonlyArray<boolean>) => {
@@ -43,7 +46,7 @@ it("a replica that lags its leader is left out of the first frame, and of one th
   expect(versionAt(6, true, false)).toBeUndefined()
 })
 
-it("only the server's store must have reached the version that the client has seen", () => {
+it("the client's minimum version applies to the server's own store, not to other partitions", () => {
   const [own, other] = [partition(), partition()]
   const { partitions } = frameOf(new PartitionVersions(own.watch, 6), own.query, other.query)
   expect([own, other].map(({ watch }) => partitions!.get(watch))).toEqual([undefined, 5])
@@ -59,7 +62,7 @@ it("a frame's version never decreases in a partition, and an older result is mar
   expect([version, behind.length, isOutdated]).toEqual([7, 1, true])
 })
 
-it("a client gets no result of a partition that is down, and none from before a frame that omitted it", () => {
+it("a client gets no result while its partition is down, and no result from before the outage afterwards", () => {
   const { query, state, watch } = partition()
   const subscription = new Subscription(
     1,

@@ -24,7 +24,7 @@ const [ada, bob] = [nameIn(1), nameIn(2)]
 const tokens = { token: Redacted.make("administrator"), users: { shop: Redacted.make("s") } }
 
 describe("a function with a partition", () => {
-  it("commits there with its outcome, and a call that fails changes nothing", () =>
+  it("commits its writes and its outcome in that partition, and changes nothing if it fails", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world()
@@ -38,7 +38,7 @@ describe("a function with a partition", () => {
       })
     ))
 
-  it("takes effect once if its response is lost and another server gets it again, or if its key is used again", () =>
+  it("takes effect once if it is retried at another server, or if its idempotency key is reused", () =>
     run(
       Effect.gen(function* () {
         const { client, stored } = yield* world()
@@ -97,7 +97,7 @@ describe("a function with a partition", () => {
       })
     ))
 
-  it("may wait for a later call, has its partition's services, and can send a job to another one", () =>
+  it("may wait for a later call, has its partition's services, and can send a job to another partition", () =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world()
@@ -145,7 +145,7 @@ describe("a function with a partition", () => {
     )
   })
 
-  it.each([true, false])("is permitted by the server's store, audited in its partition (apart: %s)", (isApart) =>
+  it.each([true, false])("is authorized by the server's store, audited in its partition (separate: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world({ ...tokens, audit: true }, { isOwnStoreApart: isApart })

@@ -30,7 +30,7 @@ const pagesOf = Effect.fnUntraced(function* (setting: Setting = {}) {
 })
 
 describe("live queries in partitions", () => {
-  it.each([true, false])("show the client's own writes, also at another server (store apart: %s)", (isApart) =>
+  it.each([true, false])("show the client's own writes, also after a failover (separate own store: %s)", (isApart) =>
     run(
       Effect.gen(function* () {
         const { client, local } = yield* world({}, { isOwnStoreApart: isApart })
@@ -73,7 +73,7 @@ describe("live queries in partitions", () => {
       })
     ))
 
-  it("fail alone if their partition can't be found", () =>
+  it("fail if their partition can't be found, without affecting other queries", () =>
     run(
       Effect.gen(function* () {
         const { use } = yield* (yield* world()).client()
@@ -84,7 +84,7 @@ describe("live queries in partitions", () => {
       })
     ))
 
-  it("share a run among the users of one partition, and with no other", () =>
+  it("share a run among the users of one partition, but not across partitions", () =>
     run(
       Effect.gen(function* () {
         const { local, page } = yield* pagesOf()
@@ -136,7 +136,7 @@ describe("mutations in the user's partition", () => {
       })
     ))
 
-  it("store their progress there, so a client never shows a change before its mutation has ended", () =>
+  it("store their progress in that partition, so a client never shows a change before its mutation has ended", () =>
     run(
       Effect.gen(function* () {
         const { page } = yield* pagesOf({ isOwnStoreApart: true })
@@ -176,7 +176,7 @@ describe("mutations in the user's partition", () => {
       })
     ))
 
-  it.each([nameIn(0), ada])("are refused if they would run elsewhere, and later ones still run (%s)", (user) =>
+  it.each([nameIn(0), ada])("are refused if they would run in another store, and block no later one (%s)", (user) =>
     run(
       Effect.gen(function* () {
         const { page } = yield* pagesOf()

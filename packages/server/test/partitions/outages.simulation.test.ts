@@ -1,6 +1,7 @@
 /**
- * A store that is down stops only the calls and the queries that need it. All times are simulated. `inBank` serves a
- * bank in partitions, and `page` opens a client (`outageWorld.ts`).
+ * A store that is down stops only the calls and the queries that need it. All times are simulated. `inBank`
+ * (`outageWorld.ts`) serves a bank in partitions, and `page` opens a client. The first argument of `inBank` is the
+ * index of the servers' own store: a partition, or `apart` for a separate store.
  */
 import { Duration, Effect, Exit, Fiber, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -12,7 +13,7 @@ const faults: ReadonlyArray<Fault> = ["hangs", "fails"]
 const indexes = Array.from({ length: count }, (_, index) => index)
 const at = (index: number) => ({ account: nameIn(index) })
 
-/** What a call takes at most while all stores are up, and how long a server needs to notice an outage. */
+/** The maximum duration of a call while all stores are up, and the time that a server needs to notice an outage. */
 const [usualMillis, noticeMillis] = [50, 1300]
 
 const millisOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
@@ -91,7 +92,7 @@ describe.each(faults)("a store that %s", (fault) => {
     })
   )
 
-  it("has up to maxCalls calls waiting for it, and leaves as many slots for the other partitions", () =>
+  it("keeps at most maxCalls calls waiting, while other partitions still get maxCalls slots", () =>
     inBank(0, function* ({ page, remote, stored, stores }) {
       const { use } = yield* page("service", { maxCalls: 20 })
       const burst = (index: number, calls: number) =>
@@ -177,7 +178,7 @@ it("a server that starts while a partition is down serves the others, and rarely
     expect(queries.map(valueOf)).toEqual([0, 1])
     const { calls } = stores[1]!.state
     yield* Effect.sleep(10_000)
-    // A query that waits for a change asks now and then, and causes 2 probes. Those of an outage would be 20.
+    // A query that waits for a change causes 2 probes in this time. An outage would cause 20.
     expect(stores[1]!.state.calls - calls).toBeLessThan(6)
   }))
 
@@ -226,7 +227,7 @@ describe.each(faults)("a store with live queries that %s", (fault) => {
     }))
 })
 
-it("delays no other call for a partition that serves reads and refuses commits", () =>
+it("a partition that serves reads but refuses commits delays only the writes to it", () =>
   inBank(0, function* ({ page, remote, serve, stored, stores }) {
     yield* serve("two")
     const { use } = yield* page("service", { servers: ["one", "two"], isService: true })
@@ -253,7 +254,7 @@ it("a call fails with CommitUnknown if its connection breaks while its partition
     expect(yield* stored(nameIn(1))).toBeLessThanOrEqual(2)
   }))
 
-it("streams nothing of a named store to a user whose login has ended while the server's store is down", () =>
+it("a user whose login ends while the server's own store is down gets no more changes of a named store", () =>
   inBank(apart, function* ({ page, remote, revoked, stores }) {
     const [ada, bob] = [yield* page("ada"), yield* page("bob")]
     const seen = { ada: 0, bob: 0 }
@@ -269,7 +270,7 @@ it("streams nothing of a named store to a user whose login has ended while the s
     expect(seen).toEqual({ ada: before.ada + 1, bob: before.bob })
   }))
 
-it("sends no result of a named store to a user whose login has ended, also on a server without partitions", () =>
+it("a user whose login has ended gets no live result of a named store, also on a server without partitions", () =>
   inBank(apart, function* ({ api, local, page, remote, revoked, serve, stores }) {
     yield* serve("two", { files: api.files })
     const files = remote.files.with({})
@@ -315,7 +316,7 @@ it("a client can add a query to its open stream while the server's own store is 
     expect(queries.map(valueOf)).toEqual([0, 0])
   }))
 
-it("a result becomes current again after one read of its frame has failed, without an outage", () =>
+it("a single failed read makes a live result stale, and the result soon becomes current again", () =>
   inBank(0, function* ({ page, remote, stores }) {
     const { live, use, valueOf } = yield* page("ada")
     const balance = remote.balance.with(at(1))
@@ -338,14 +339,14 @@ it("stores that hang together delay a frame only once", () =>
     expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(noticeMillis + usualMillis)
   }))
 
-it("a call with an idempotency key also fails with PartitionDown", () =>
+it("a call with an idempotency key fails with PartitionDown if its partition is down", () =>
   inBank(0, function* ({ page, remote, stores }) {
     const { use } = yield* page("service", { timeout: 3000 })
     stores[1]!.stop("fails")
     expect(yield* codeOf(use(remote.deposit(at(1), { idempotencyKey: "once" })))).toBe("PartitionDown")
   }))
 
-it("stops probing a partition when the last follower of a shared query has left", () =>
+it("a server stops probing a partition when the last subscriber of a shared query has left", () =>
   inBank(0, function* ({ page, remote, stores }) {
     const pages = [yield* page("ada"), yield* page("bob")]
     const ends = pages.map(({ live }) => live.subscribe(remote.balance.with(at(1))))

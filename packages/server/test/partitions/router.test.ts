@@ -74,7 +74,7 @@ const test = (name: string, body: () => Effect.fn.Return<void, unknown, any>) =>
 const inBank = 'partition 0 of "Bank"'
 const elsewhere = expect.stringContaining("run in one store")
 
-test("a mutation is refused unless its partitions and key are those of the first per-user function", function* () {
+test("a mutation is refused unless it is partitioned like the API's first per-user function", function* () {
   const call = yield* routerOf()
   const locations = yield* Effect.forEach(["deposit", "order", "tip", "visit", "pay"] as const, (name) => call(name))
   expect(locations).toEqual([
@@ -94,7 +94,7 @@ test("plain calls run in their own partition or store, and so do mutations of a 
   expect([...locations, yield* call("file")]).toEqual(['partition 0 of "Shop"', inBank, inBank, "Store", "Store"])
 })
 
-test("mutations use Store without a per-user function or a login, but fail on other errors", function* () {
+test("without a per-user function or a login, mutations run in Store; other errors fail them", function* () {
   expect(yield* (yield* routerOf(["pay", "visit"]))("visit")).toBe("Store")
   const visit = (yield* routerOf())("visit")
   expect(yield* Effect.provideService(visit, User, unauthenticated("Log in"))).toBe("Store")
@@ -138,7 +138,7 @@ test("a call is refused only if it runs in a partition under a lock of the serve
   expect(yield* own(Effect.provideService(call("visit"), User, unauthenticated("Log in")))).toBe("Store")
 })
 
-test("the audit log of a partition opens only if the server has one, and only once", function* () {
+test("the audit log of a partition is opened once, and only if the server audits", function* () {
   const { engine } = yield* Effect.provide(Store, Bank.at(0))
   yield* (yield* routerOf())("deposit")
   expect(engine.audit).toBeUndefined()

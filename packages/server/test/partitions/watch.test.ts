@@ -28,7 +28,7 @@ const codeOf = (call: Effect.Effect<unknown, StoreError>) =>
     onFailure: ({ reason }) => ("code" in reason ? reason.code : undefined) ?? reason._tag
   })
 
-describe("the watch of a partition", () => {
+describe("PartitionWatch", () => {
   const setUp = Effect.gen(function* () {
     const state = { response: Effect.void as Effect.Effect<void, StoreError>, probes: 0, changes: 0 }
     const read = () => {
@@ -61,7 +61,7 @@ describe("the watch of a partition", () => {
     expect(watch.isDown).toBe(true)
   })
 
-  test("starts no call and no read while it is down, and keeps one series of probes", function* ({ state, watch }) {
+  test("starts no call or read while the store is down, and runs one probe loop", function* ({ state, watch }) {
     state.response = gone
     const failed = [gone, closed("Closed"), lostReply].map((error) => codeOf(watch.call(Effect.fail(error))))
     expect(yield* Effect.all(failed, { concurrency: 3 })).toEqual(["PartitionDown", "PartitionDown", "CommitUnknown"])
@@ -75,12 +75,12 @@ describe("the watch of a partition", () => {
     expect([yield* codeOf(watch.call(Effect.void)), state.changes]).toEqual(["ok", 2])
   })
 
-  test("keeps the error of a call that has failed for its own reason in an outage", function* ({ state, watch }) {
+  test("preserves a call's error that is unrelated to the current outage", function* ({ state, watch }) {
     state.response = Effect.never
     expect(yield* codeOf(watch.call(Effect.delay(invalidInput("No"), "3 seconds")))).toBe("InvalidInput")
   })
 
-  test("stays up if a probe is refused, and preserves the code of an error", function* ({ state, watch }) {
+  test("counts a store that refuses a probe as up, and preserves error codes", function* ({ state, watch }) {
     for (const response of [busy, denied("No")]) {
       state.response = response
       const errors = [gone, unavailable("Later", { code: "Restoring" }), lostReply]
@@ -105,7 +105,7 @@ describe("the watch of a partition", () => {
     expect(watch.isDown).toBe(true)
   })
 
-  test("is down if its replica responds, but no leader does", function* ({ watches }) {
+  test("counts a store as down if its replica responds, but no leader does", function* ({ watches }) {
     const replica = storeOf({
       capabilities: { reads: "local" },
       read: () => Effect.succeed({ version: 1 }),
@@ -116,7 +116,7 @@ describe("the watch of a partition", () => {
     expect(watch.isDown).toBe(true)
   })
 
-  test("probes while any query follows it", function* ({ state, watch }) {
+  test("probes periodically while the store has any live query", function* ({ state, watch }) {
     const probes: Array<number> = []
     for (const change of [1, 1, -1, -1, 1] as const) {
       watch.countQuery(change)
@@ -144,7 +144,8 @@ describe("the watch of a partition", () => {
 })
 
 it.each([
-  // reads, the client's version, after others, the leader's reply, result. The replica is at version 5.
+  // Columns: kind of reads, minimum version, whether the latest commit is needed, the leader's reply, result. The
+  // replica is at version 5.
   ["linearizable", 9, true, undefined, 5],
   ["local", 5, false, undefined, 5],
   ["local", 6, false, undefined, "behind"],
@@ -153,7 +154,7 @@ it.each([
   ["local", 6, true, { _tag: "Committed", version: 5 }, "behind"],
   ["local", 0, true, { _tag: "Conflict", version: 5 }, "behind"]
 ])(
-  "presentOf with %s reads, minimum version %i, after others: %s and leader's reply %j gives %s",
+  "presentOf with %s reads, minimum version %i, needs latest commit: %s and leader's reply %j gives %s",
   (reads, least, isAfter, reply, result) => {
     const backend = {
       capabilities: { reads },
@@ -166,7 +167,7 @@ it.each([
   }
 )
 
-it("without its own store, a server admits only callers whose permissions it already knows", () => {
+it("while its own store is down, a server admits only callers whose permissions it already knows", () => {
   const endUser = (functions: Array<string>, confirm?: boolean) =>
     ({
       _tag: "EndUser",

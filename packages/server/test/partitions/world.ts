@@ -18,7 +18,7 @@ export const count = 4
 
 class Backends extends Context.Service<Backends, ReadonlyArray<Backend["Service"]>>()("Backends") {}
 
-/** A service that each partition has of its own. */
+/** A service of which each partition has its own instance. */
 class Branch extends Context.Service<Branch, number>()("Branch") {}
 
 export class Bank extends Partitions.Service<Bank>()("Bank", {
@@ -153,7 +153,7 @@ export interface Setting {
   readonly isOwnStoreApart?: boolean
   /** If true, a server is not notified of the other server's commits. */
   readonly isSilent?: boolean
-  /** Members that the second server has instead of those in `bank`. */
+  /** API entries that replace the entries of `bank` on the second server. */
   readonly changedOnSecond?: Partial<Record<keyof typeof bank, unknown>>
 }
 

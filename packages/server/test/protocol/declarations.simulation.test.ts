@@ -1,7 +1,7 @@
 /**
  * Property test of a client and a server whose releases declare a function or query differently, over generated pairs
  * of Schemas and real WebSockets. A value arrives as it was sent, or the call fails as `Outdated`, changes nothing, and
- * the connection says so. A compatible change refuses nothing.
+ * the connection's state becomes `outdated`. After a compatible change, no call is refused.
  */
 import { Effect, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -22,13 +22,16 @@ const pairs = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 2_000 : 24)
 const seed = Prng.chooseSeed()
 const commits = DCounter.make("commits")
 
-/** A class and its struct count as the same. */
+/** Formats a value for comparison. A class instance and a struct with the same fields give the same text. */
 const textOf = (value: unknown, skipped: ReadonlyArray<string> = []) =>
   textWithout(skipped, value).replaceAll("class ", "")
 
 type Part = "payload" | "success" | "error"
 
-/** A function and a query that have the Schema of `plan` as one part. They give the value in `box`, or the text of their payload. */
+/**
+ * Makes a release: a function and a query whose payload, success or error (`part`) has the Schema that `plan`
+ * describes. They return or fail with the value in `box`, or return their payload as text.
+ */
 const releaseOf = (plan: Plan, part: Part, extra: string | undefined) => {
   const { drawValue, schema } = build(plan)
   const box: { value?: unknown } = {}

@@ -94,7 +94,7 @@ it("a caller without permission learns nothing of the server's Schema", () =>
 it.for([
   ["its stored result, if the next server refuses such calls", taking({ team: String }), 1],
   ["CommitUnknown, if the next server has no such function", { runs }, "CommitUnknown"]
-] as const)("a call whose response was lost has %s", ([, next, expected]) =>
+] as const)("a call whose response was lost ends with %s", ([, next, expected]) =>
   run(
     Effect.gen(function* () {
       const { local, serve } = yield* oneStore()
@@ -189,7 +189,7 @@ const showing = (success: Schema.Codec<any, any>, error: Schema.Codec<any> = Sch
   })
 })
 
-it("an old client keeps its last result if the new one has an unknown literal, but not on an unknown error", () =>
+it("an old client keeps its last result if the next result has an unknown literal, but not on an unknown error", () =>
   run(
     Effect.gen(function* () {
       const { local, serve } = yield* oneStore()

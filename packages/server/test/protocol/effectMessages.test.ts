@@ -1,4 +1,7 @@
-/** `effect/rpc` has no code for two conditions, so the client knows them by their messages. */
+/**
+ * `effect/rpc` has no error code for an unknown call or an undecodable result, so the client recognizes both by their
+ * messages. This test notices if Effect rewords them.
+ */
 import { Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -18,7 +21,7 @@ const served = { changed: returning("changed", only("new"), "new") }
 const known = { changed: returning("changed", only("old"), "old"), missing: returning("missing", Schema.Int, 1) }
 const { changed, missing } = Collections.remote(known)
 
-it("a client tells an unknown call from a write whose result it can't read", () =>
+it("an unknown call fails with SchemaMismatch, and a write with an unreadable result with Undecodable", () =>
   run(
     Effect.gen(function* () {
       const server = yield* Layer.build(

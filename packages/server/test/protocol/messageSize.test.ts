@@ -32,7 +32,7 @@ it("changes are split into several messages, and a commit too long for one becom
   expect(messages[1]![1]).toEqual({ _tag: "Gap", from: 3, to: 4, reason: "overrun", collections: [""] })
 })
 
-it("a stream ends on both sides if its next part is too long", async () => {
+it("a stream ends on both client and server if its next chunk is too long", async () => {
   const format = await Effect.runPromise(Effect.provide(RpcSerialization.RpcSerialization, layerSerialization))
   const [server, client] = [format.makeUnsafe(), format.makeUnsafe()]
   const part = { _tag: "Chunk", requestId: 7, values: [new Uint8Array(maxFrameBytes)] }

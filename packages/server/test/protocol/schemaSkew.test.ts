@@ -1,4 +1,7 @@
-/** A client whose Schemas differ from the server's gets the right value or an error, never another value. */
+/**
+ * A client whose Schemas differ from the server's gets the right value or an error, never another value. `theirs` is
+ * the server's API, and `ours` the client's.
+ */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -52,7 +55,7 @@ it.each(cases)("a write stores its value intact, or fails: %s", (_, ofServer, of
   )
 })
 
-it("a client that lacks a field can't lose it by an update, and updates values without it", () => {
+it("an update fails if the value has a field that the client's Schema lacks, and succeeds otherwise", () => {
   const apiOf = (address: Schema.Codec<any>) => {
     const value = Struct({ homes: Schema.Record(String, address) })
     const initial = { homes: {} }
@@ -114,7 +117,7 @@ const nested = (part: Schema.Struct<any>) => {
   } satisfies Record<string, readonly [unknown, (leaf: object) => unknown]>
 }
 
-it("a client that lacks a field can't lose it, wherever the field is", () => {
+it("an update that would drop an unknown field fails, however deeply the field is nested", () => {
   const apiOf = (part: Schema.Struct<any>) =>
     Object.fromEntries(
       Object.entries(nested(part)).map(([name, [value]]) => [
@@ -258,7 +261,7 @@ const refusalsOf = Effect.fnUntraced(function* <A>(
   return exits
 })
 
-it("a server whose decoder throws refuses the payload, and keeps the defect to itself", () =>
+it("a server whose decoder throws refuses the payload, and hides the defect from the client", () =>
   run(
     Effect.map(refusalsOf(throwing, decodedBy(SchemaGetter.passthrough()), "x"), (exits) => {
       expect(exits.map(outcomeOf)).toEqual(["Outdated", "InvalidInput"])
@@ -266,7 +269,7 @@ it("a server whose decoder throws refuses the payload, and keeps the defect to i
     })
   ))
 
-it("a value that fails its own check once it is encoded is invalid input, and no sign of another release", () => {
+it("a value that fails its Schema's check after encoding gives InvalidInput, not Outdated", () => {
   const Cents = Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale === 2))
   return run(
     Effect.map(refusalsOf(Cents, Cents, BigDecimal.fromStringUnsafe("100.00")), (exits) =>
@@ -278,7 +281,7 @@ it("a value that fails its own check once it is encoded is invalid input, and no
 it.each([
   ["throws", throwing],
   ["is forbidden", decodedBy(SchemaGetter.transformEffect(() => Effect.fail(new SchemaIssue.Forbidden({}))))]
-])("a client whose decoder %s can only write, so it reports the server's refusal", (_, ofClient) =>
+])("a write that the server rejects is Outdated if the client's own decoder %s", (_, ofClient) =>
   run(
     Effect.map(refusalsOf(String.check(Schema.isMinLength(2)), ofClient, "x"), ([set]) =>
       expect(outcomeOf(set!)).toBe("Outdated")

@@ -1,4 +1,7 @@
-/** Clients and servers of different versions: what one of them does not know is a typed error for the caller. */
+/**
+ * Version skew between client and server: a call, payload or error that one side does not know gives the caller a typed
+ * error.
+ */
 import * as net from "node:net"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -49,7 +52,7 @@ describe("collections that differ between client and server", () => {
       )
     )
 
-  it("an unknown call changes nothing, nor does a write with another payload", () =>
+  it("an unknown call fails with Denied, and a mismatched payload with SchemaMismatch", () =>
     connected(
       RpcServer.layer(Collections.rpcs(theirs)).pipe(
         Layer.provide(Collections.layerHandlers(theirs)),
@@ -95,22 +98,22 @@ it("a call that the server of a raw store lacks fails with Denied", () =>
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))
 
-describe("ranges of protocols", () => {
+describe("negotiation of the protocol version", () => {
   const range = (oldest: number, newest: number) => ({ oldest, newest })
   const outcome = (...ranges: Parameters<typeof agree>) =>
     Effect.runSync(Effect.catch(agree(...ranges), ({ message }) => Effect.succeed(message)))
 
-  it("both sides use the newest that they have in common", () => {
+  it("both sides use the newest version that they have in common", () => {
     expect(outcome(range(1, 3), range(2, 5))).toBe(3)
     expect(outcome(range(2, 5), range(1, 2))).toBe(2)
   })
 
-  it("if they don't overlap, the error names both ranges and the side to upgrade", () => {
+  it("without a common version, the error names both ranges and the side to upgrade", () => {
     expect(outcome(range(1, 1), range(2, 3))).toMatch(/protocol 1 and the server protocols 2 to 3.*on the client/)
     expect(outcome(range(4, 5), range(2, 3))).toMatch(/protocols 4 to 5.*on the server/)
   })
 
-  it("the handshake and Store.open accept a later client, unless it has dropped this protocol", () =>
+  it("the handshake and Store.open accept a newer client, unless it has dropped the server's protocol", () =>
     run(
       Effect.gen(function* () {
         const { newest } = protocols

@@ -1,4 +1,4 @@
-/** How calls and changes are encoded. */
+/** The wire format of calls and change events: each can be encoded, and the binary form does not change unnoticed. */
 import { createHash } from "node:crypto"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type * as Rpc from "effect/rpc/Rpc"
@@ -58,10 +58,11 @@ it("each call of each collection has a binary form", () => {
 })
 
 /**
- * Clients and servers of two versions may meet. A changed line means that one may refuse the other. The calls of the raw
- * store may even be misread: in binary, a field that became `optional` instead of `optionalKey`, or nullable, reads as
- * absent. New fields that may be absent are safe.
- * If the change is safe, record the lines again with `vitest -u`. Otherwise raise `protocols.newest`, or give the call a new name.
+ * Clients and servers of two versions may meet. A changed line in the snapshot `binaryForms.txt` means that one side
+ * may refuse the other's messages. The calls of the raw store may even be misread: in binary, a field that became
+ * `optional` instead of `optionalKey`, or nullable, reads as absent. New fields that may be absent are safe. If the
+ * change is safe, record the lines again with `vitest -u`. Otherwise raise `protocols.newest`, or give the call a new
+ * name.
  */
 it("calls keep their binary form", async () => {
   const kinds = new Map(CollectionSuite.subjects.map(({ make, name }) => [name.split(" ")[0]!, make]))

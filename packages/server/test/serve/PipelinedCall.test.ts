@@ -1,6 +1,6 @@
 /**
- * `PipelinedCall.ts`: a client's calls of one function commit in their order, so a slow call holds up the later ones.
- * These must keep their order, run again rarely, and delay nothing else. The servers have their default limits.
+ * `PipelinedCall.ts`: a client's calls of one function commit in their order, so a slow call holds up the later calls.
+ * The later calls must keep their order, rerun rarely, and delay nothing else. The servers have their default limits.
  */
 import { Array, Effect, Fiber, Option, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -58,7 +58,7 @@ it.each([
   ["on a store in memory", undefined, 50],
   ["on a store 10 ms away", 10, 50],
   ["if they don't fill their lane", undefined, 150]
-])("the calls behind a slow one run again together, once, %s", (_, storeMillis, gapMillis) =>
+])("the calls behind a slow call rerun concurrently, and only once, %s", (_, storeMillis, gapMillis) =>
   withApi(api, function* ({ connect, local, serve, sim }) {
     yield* serve("server", storeMillis)
     expect(yield* errorsOf(yield* connect("server"), gapMillis, withSlowCall(70, 1400))).toEqual([])
@@ -83,7 +83,7 @@ it("a call of 19 seconds makes no later call fail, and delays no call of another
     expect(runs).toBeLessThan(60 + 40)
   }))
 
-it("the calls behind a slow one whose commit conflicts run again together", () =>
+it("if the commit of a slow call conflicts, the calls behind it rerun concurrently, and none fails", () =>
   withApi(api, function* ({ connect, local, serve }) {
     yield* serve("server", 10)
     const client = yield* connect("server")
@@ -105,11 +105,11 @@ it("the calls that queue behind a slow one keep their order, and hold up no othe
     yield* expectOrder(local, 60)
   }))
 
-it("a burst of slow calls that conflict is refused, although some of them are always held up", () =>
+it("a burst of conflicting slow calls is shed with Overloaded, although some always wait for earlier calls", () =>
   withApi(api, function* ({ connect, serve }) {
     yield* serve("server", 10)
     const errors = yield* errorsOf(yield* connect("server"), 0, Array.replicate({ key: 0, millis: 2000 }, 40))
-    // Those that have a permit run until their client gives up.
+    // The calls that were admitted run until their client gives up.
     expect(errors.filter((tag) => tag === "Overloaded").length).toBeGreaterThanOrEqual(20)
   }))
 
@@ -126,7 +126,7 @@ it.each([
   { count: 4, hasNoCache: true },
   { count: 4, hasNoCache: false },
   { count: 150, hasNoCache: false }
-])("$count concurrent jobs wait in the order of their calls, although only some fetch (%o)", ({ count, hasNoCache }) =>
+])("$count concurrent adds enqueue jobs in call order, although only some need a read (%o)", ({ count, hasNoCache }) =>
   withApi(
     api,
     function* ({ connect, serve }) {

@@ -96,7 +96,7 @@ it("calls, queries and responses that have ended take no memory", () =>
     })
   ))
 
-it("a flood of messages leaves iterations of the event loop to other users and addresses", () => {
+it("a flood of messages does not starve the messages of other users and addresses", () => {
   const sim = new Sim()
   const [memory, intakeOf, order] = [new Memory({}), intakes(), [] as Array<string>]
   const read = (user: string, address: string, count: number) => {
@@ -130,7 +130,7 @@ it("a shared result counts once, the greediest user and address are evicted, and
   expect([memory.total.bytes, memory.total.children.size]).toEqual([0, 0])
 })
 
-it("on a full server, the address with the most connections gives one up for a visitor or a user", () => {
+it("a full server admits a new client by closing a connection of the address that has the most", () => {
   const permits = new ConnectionPermits<string>(4)
   for (const name of ["a1", "a2", "a3", "a4"]) permits.add(nobody, name, "a")
   expect(permits.add(nobody, "a5", "a")).toBe("full")

@@ -1,4 +1,4 @@
-/** What a server or client does when somebody sets the clock of its machine. */
+/** `withCallTimeouts`: the timeout of a call does not depend on the wall clock. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as RpcClient from "effect/rpc/RpcClient"
@@ -9,7 +9,7 @@ import { withCallTimeouts } from "../../src/client/callTimeouts.ts"
 
 const hourMillis = 3_600_000
 
-it.effect("calls end neither sooner nor later if the clock is set", () =>
+it.effect("a call times out on time although the wall clock jumps forward and back", () =>
   Effect.gen(function* () {
     const steady = yield* Clock.Clock
     let offset = 0

@@ -18,7 +18,7 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { run } from "../support/served.ts"
 
-it("a connection that breaks after its client has left does not end the client's process", () =>
+it("a reset after the client has closed its connection causes no uncaught exception", () =>
   run(
     Effect.gen(function* () {
       const unhandled: Array<Error> = []
@@ -28,7 +28,7 @@ it("a connection that breaks after its client has left does not end the client's
         () => Effect.sync(() => process.off("uncaughtException", record))
       )
       const accepted: Array<net.Socket> = []
-      // After the handshake, it reads nothing.
+      // This server reads nothing after the handshake.
       const server = yield* Effect.acquireRelease(
         Effect.callback<net.Server>((resume) => {
           const made = net.createServer((socket) => {

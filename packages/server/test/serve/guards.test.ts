@@ -31,7 +31,7 @@ const inbox = DQueue.make("inbox", { value: Schema.Int })
 const collections = {
   notes,
   inbox,
-  /** The store of the test fails whenever it is read. */
+  /** In some tests, the store fails or hangs whenever this map is read. */
   faulty: DMap.make("faulty", { key: Schema.String, value: Schema.String }),
   tasks: StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 }
@@ -75,7 +75,7 @@ const served = (
 const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
   Effect.map(Effect.flip(self), ({ reason }) => reason._tag)
 
-/** A store in memory, changed by a test. Without its other properties it is used like a store on a network. */
+/** A store in memory, with methods that a test overrides. It has no synchronous methods, like a store on a network. */
 const storeWith = (change: (backend: Backend["Service"]) => Partial<Backend["Service"]>) =>
   Layer.effect(
     Backend,
@@ -109,7 +109,7 @@ describe("a user of served collections", () => {
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
           yield* client.inbox.offer(1)
           expect(yield* client.inbox.take).toBe(1)
-          // What waits or listens ends, too.
+          // The revocation also ends waiting calls and streams.
           const waits = yield* Effect.forkChild(reasonOf(client.inbox.take))
           const listens = yield* Effect.forkChild(reasonOf(Stream.runDrain(client.notes.changes())))
           yield* Effect.sleep("50 millis")
@@ -140,7 +140,7 @@ describe("a user of served collections", () => {
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
-        // With what the call took, its result is too long for one value.
+        // The stored outcome includes the taken entry, and so is too long for one value.
         const long = "\u{1f600}".repeat(900)
         yield* notes.set("a", long)
         yield* permissions.set("ada", { read: [], write: ["notes"] })
@@ -154,7 +154,7 @@ describe("a user of served collections", () => {
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
           const id = { series: "me", sequence: 1 }
           expect(yield* Effect.flip(raw["notes.requeue"](id))).toMatchObject({ reason: { _tag: "Denied" } })
-          // A queue takes its own items back without a permission.
+          // Requeuing to a queue needs no permission, but works only for items of that queue.
           expect(yield* Effect.flip(raw["inbox.requeue"](id))).toMatchObject({ reason: { _tag: "InvalidInput" } })
           expect(yield* Effect.provide(notes.size, shared)).toBe(0)
           yield* Effect.provide(permissions.set("ada", { write: ["notes"] }), shared)
@@ -234,7 +234,7 @@ it("a connection can't have more calls in flight than maxCalls of the server", (
     })
   ))
 
-it("a call without a response ends after its timeout, and is not sent again then", async () => {
+it("a call without a response fails with Unavailable after its timeout, and is not resent", async () => {
   let reads = 0
   const silent = storeWith(({ read }) => ({
     read: (request) => {

@@ -55,11 +55,11 @@ it("a call or a response that is too long fails, and nothing is lost", () =>
         expect((yield* Effect.flip(client.photos.offerAll(all))).reason).toMatchObject(limit)
         expect(yield* client.photos.size).toBe(0)
         yield* Effect.forEach(all, (photo) => client.photos.offer(photo))
-        // A queue gives no more than one commit could requeue.
+        // A poll returns only as many items as one commit could requeue.
         const taken = yield* client.photos.pollUpTo(all.length)
         expect(yield* client.photos.size).toBe(all.length - taken.length)
         yield* Effect.forEach(all, (_, i) => collections.tasks.out(["x".repeat(15 * 1024 * 1024), i]))
-        // The commit of a take has its result, so the store refuses it before a response could be too long.
+        // The commit of a take stores its result, so the store refuses it before a response could be too long.
         const { reason } = yield* Effect.flip(client.tasks.takeAll([any, any]))
         expect(reason).toMatchObject({ ...limit, limit: "requestBytes" })
         expect(yield* client.tasks.count([any, any])).toBe(all.length)

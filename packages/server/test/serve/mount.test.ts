@@ -31,7 +31,7 @@ const listening = (listen: (ready: () => void) => http.Server) =>
     Effect.callback<http.Server>((resume) => {
       const server = listen(() => resume(Effect.succeed(server)))
     }),
-    // It waits for all sockets, so a mount that leaves one open would hang the test.
+    // `close` waits for all sockets, so a mount that leaves one open would hang the test.
     (server) => Effect.callback<void>((resume) => void server.close(() => resume(Effect.void)))
   )
 
@@ -100,7 +100,7 @@ describe.for(Object.entries(servers))("in %s", ([, start]) => {
       })
     ))
 
-  it("takes cookies, and refuses other sites and other paths", () =>
+  it("the server accepts a login by cookie, and refuses other origins and other paths", () =>
     inStore(
       Effect.gen(function* () {
         const port = yield* start(0)
@@ -143,7 +143,7 @@ describe("a mount", () => {
       })
     ))
 
-  it("that anyone could use does not start", () =>
+  it("without authentication starts only with allowAnyone", () =>
     inStore(
       Effect.gen(function* () {
         const at = { server: http.createServer(), path: "/weft" } as const
@@ -196,7 +196,7 @@ describe("a mount", () => {
       )
   )
 
-  it("BrowserClient says immediately that a server of plain RPC needs another client", () =>
+  it("BrowserClient fails immediately against a plain RPC server, and the error names the alternatives", () =>
     inStore(
       Effect.gen(function* () {
         const plain = RpcServer.layerHttp({ group: Collections.rpcs(app), path: "/rpc", protocol: "websocket" })

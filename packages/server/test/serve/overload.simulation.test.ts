@@ -146,7 +146,7 @@ describe("typed calls", () => {
       })
     ))
 
-  it("a burst is served, also after an overload, and so are callers that wait for their results", () =>
+  it("after an overload, neither a burst nor closed-loop callers are refused", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
         const { write } = typedServer(sim).connect("shop")
@@ -184,7 +184,7 @@ describe("typed calls", () => {
       })
     ))
 
-  it("calls are bounded in bytes for each connection and each user, and interrupted ones count no more", () =>
+  it("queued bytes are limited per connection and per user, and interrupted calls free their share", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
         const limits = { maxQueueBytes: 1_150_000, maxUserQueueBytes: 1_550_000, maxCalls: 12 }
@@ -287,7 +287,7 @@ describe("the raw store", () => {
       })
     ))
 
-  it("reads are refused like commits", () =>
+  it("at ten times the capacity, excess reads fail with Overloaded, and accepted reads end soon", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
         const use = yield* rawServer(sim, "reads").connect("flood")
@@ -295,7 +295,7 @@ describe("the raw store", () => {
       })
     ))
 
-  it("a burst of commits is served, and so are those of a failover", () =>
+  it("no commit is refused in a burst, or while the store fails over", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
         const { connect, device } = rawServer(sim, "commits")

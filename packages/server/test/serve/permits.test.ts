@@ -62,7 +62,7 @@ it("overload delays the completion of a job, and does not fail its handler", () 
         blocker: ServerFunction.make("blocker", { payload: {}, success: Schema.Void, run: () => isOpen })
       }
       const remote = Collections.remote(all)
-      // So a connection has room for one write.
+      // With this limit, a connection can have only one write in flight.
       const { client, local } = yield* twoServers(all, { maxQueueBytes: 1 })
       const { use } = yield* client()
       yield* local(all.jobs.add(1))

@@ -1,4 +1,7 @@
-/** The order of a pipeline when a call fails, and its client sends it again while later calls still run. */
+/**
+ * `Pipelines`: the calls of a pipeline commit in order, even if a call fails and its client resends it while later
+ * calls still run. Before a call commits, a check refuses it if it would overtake an earlier call.
+ */
 import { assert, it } from "@effect/vitest"
 import { Cause, Effect, Fiber, identity, Latch, Layer, Schema } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
@@ -12,8 +15,9 @@ import { inOrder, type PipelinedCall } from "../../src/serve/calls/PipelinedCall
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
- * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with
- * `isAfterEarlier` only after the calls before it. Without `ready`, it has a stored result, which is not checked.
+ * Returns a function that starts call `number` of one pipeline. The call's order is checked when `ready` has ended.
+ * With `isAfterEarlier`, the check also waits for the earlier calls. Without `ready`, the call counts as having a
+ * stored result, and is not checked.
  */
 const pipelineOf = (pipeline: string) => {
   const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
@@ -32,7 +36,7 @@ const pipelineOf = (pipeline: string) => {
 
 const outage = Effect.fail(unavailable("the store does not answer"))
 
-it.effect("a call behind a failed one is refused, although a retry of the failed one has arrived", () =>
+it.effect("call 2 is refused after call 1 has failed, although a retry of call 1 has arrived", () =>
   Effect.gen(function* () {
     const [call, first, second] = [pipelineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
     const failing = yield* call(1, Effect.andThen(first.await, outage))
@@ -44,7 +48,7 @@ it.effect("a call behind a failed one is refused, although a retry of the failed
   }).pipe(withServices)
 )
 
-it.effect("a retry of the first call does not let the third overtake the second", () =>
+it.effect("after calls 1 and 2 have failed, a retry of call 1 does not let call 3 overtake call 2", () =>
   Effect.gen(function* () {
     const call = pipelineOf("passes")
     for (const number of [1, 2]) yield* Fiber.join(yield* call(number, outage))
@@ -54,7 +58,7 @@ it.effect("a retry of the first call does not let the third overtake the second"
   }).pipe(withServices)
 )
 
-it.effect("a retry of the first call does not hide the second, which still runs, from the third", () =>
+it.effect("after a retry of call 1, call 3 still waits for the running call 2, and is refused with it", () =>
   Effect.gen(function* () {
     const [call, second] = [pipelineOf("hides"), Latch.makeUnsafe()]
     yield* Fiber.join(yield* call(1, outage))
@@ -66,7 +70,7 @@ it.effect("a retry of the first call does not hide the second, which still runs,
   }).pipe(withServices)
 )
 
-it.effect("a call with a stored result does not let the third overtake a first that has failed", () =>
+it.effect("call 3 is refused after call 1 has failed, although call 2 has returned a stored result", () =>
   Effect.gen(function* () {
     const call = pipelineOf("stored")
     yield* Fiber.join(yield* call(1, outage))
@@ -95,10 +99,10 @@ it.effect("if a whole burst fails, each failure is reported only to the next cal
   })
 )
 
-it.effect("a connection that never sends its failed calls again holds a bounded number of them", () =>
+it.effect("the server remembers only a bounded number of failed calls that are never resent", () =>
   Effect.gen(function* () {
     const call = pipelineOf("owes")
-    // No call is the first of its pipeline, so nothing else lets the server forget one.
+    // No call is the first of its pipeline, so only the bound makes the server evict a failed call.
     for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
   }).pipe(withServices)
@@ -120,7 +124,7 @@ const withServices = (test: Effect.Effect<void, unknown, any>) =>
     unknown
   >
 
-it.effect("a pipeline that is in use for hours still refuses each late copy", () =>
+it.effect("a pipeline that is in use for hours still refuses each delayed earlier call with Overtaken", () =>
   Effect.gen(function* () {
     for (let number = 2; number <= 20; number += 2) {
       yield* onNewServer(number, counted)
@@ -131,7 +135,7 @@ it.effect("a pipeline that is in use for hours still refuses each late copy", ()
   }).pipe(withServices)
 )
 
-it.effect("work that outlives its call dies, and commits nothing", () =>
+it.effect("a transaction that runs after its call has ended dies, and commits nothing", () =>
   Effect.gen(function* () {
     const ended = yield* onNewServer(1, Effect.succeed)
     assert.include(Cause.pretty(yield* Effect.flip(Effect.sandbox(counted(ended)))), "broken an invariant")
@@ -161,7 +165,7 @@ const runBurst = (reach: "host" | "network", isFunction: boolean, work: Effect.E
   )
 }
 
-it.live("on a file, calls that change the same key take one attempt each", () =>
+it.live("on a file store, calls that change the same key take one attempt each", () =>
   Effect.gen(function* () {
     const increment = DRef.make("hot", { value: Schema.Int, initial: 0 }).update((n) => n + 1)
     assert.strictEqual(yield* runBurst("host", false, increment), 16)

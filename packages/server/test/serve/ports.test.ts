@@ -59,7 +59,7 @@ describe("connections", () => {
       })
     ))
 
-  it("permits end up in equal shares, and no user takes one from the administrator", () => {
+  it("connection permits converge to equal shares, and no user displaces the administrator", () => {
     const permits = new ConnectionPermits<string>(5)
     for (const name of ["a1", "a2", "a3", "a4", "a5"]) expect(permits.add("a", name)).toBeUndefined()
     expect(permits.add("a", "a6")).toBe("full")
@@ -138,7 +138,7 @@ describe("connections", () => {
 })
 
 describe("refusals", () => {
-  it("a client gets Overloaded, and stays with its server", () =>
+  it("a client that gets Overloaded does not fail over", () =>
     run(
       Effect.gen(function* () {
         const memory = MemoryBackend.make()
@@ -154,7 +154,7 @@ describe("refusals", () => {
             )
         }
         const port = yield* serveShop({ maxQueueBytes: 100_000 }, Layer.succeed(Backend, held))
-        // It has another store, so a client that went there would find no notes.
+        // This server has another store, so a client that failed over to it would find no notes.
         const other = yield* serveShop({})
         const client = Client.layer(shop, `weft://127.0.0.1:${port},127.0.0.1:${other}`, { failoverTimeout: 120_000 })
         const large = "x".repeat(60_000)
@@ -171,7 +171,7 @@ describe("refusals", () => {
       })
     ))
 
-  it("functions that wait don't block the call that they wait for", () =>
+  it("40 functions that wait for queue items don't block the offerAll that supplies them", () =>
     run(
       Effect.gen(function* () {
         const url = `weft://127.0.0.1:${yield* serveShop({})}`

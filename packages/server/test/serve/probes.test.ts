@@ -1,6 +1,6 @@
 /**
  * A server probes its store to notice an outage (`watchStore`), and sends and schedules little while it is idle. A
- * store is late if reads or commits hang, and lost if reads do.
+ * store counts as late (`isLate`) if its reads or commits hang, and as lost (`lost`) if its reads hang.
  */
 import { EventEmitter } from "node:events"
 import type * as net from "node:net"
@@ -18,7 +18,9 @@ import { type StoreWatch, watchStore } from "../../src/serve/store/storeWatch.ts
 const timeouts = timeoutsOf()
 const { checkMillis, silenceMillis } = timeouts
 
-/** Runs a test in simulated time. `timersIn` counts the timers that others start while it waits. */
+/**
+ * Runs a test in simulated time. `timersIn(millis)` sleeps, and returns how many other timers were started meanwhile.
+ */
 const simulate = (
   test: (timersIn: (millis: number) => Effect.Effect<number>) => Effect.Effect<void, unknown, Scope.Scope>
 ) => {
@@ -110,7 +112,7 @@ it("the first client after an idle period learns in its handshake that the store
     })
   ))
 
-it("50 stores on the same connections probe as often as one, and each gets its turn", () =>
+it("50 stores that share connections send as many probes as a single store, and each store is probed", () =>
   simulate(
     Effect.fnUntraced(function* () {
       const [one, many] = [yield* inUse(1, undefined), yield* inUse(50, {})]
@@ -120,7 +122,7 @@ it("50 stores on the same connections probe as often as one, and each gets its t
     })
   ))
 
-it.for(["reads", "commits"])("if the %s of all stores hang, each server notices it as soon as one alone does", (kind) =>
+it.for(["reads", "commits"])("if the %s of 20 stores hang, each is noticed as fast as a single store", (kind) =>
   simulate(
     Effect.fnUntraced(function* () {
       const stores = yield* inUse(20, {})

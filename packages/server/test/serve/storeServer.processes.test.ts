@@ -22,7 +22,7 @@ it("an invalid address is refused before anything is sent", () =>
     )
   ))
 
-it("weft serve with a certificate but no key does not start without TLS", () => {
+it("weft serve with a certificate but no key exits with an error, instead of serving without TLS", () => {
   const program = path.join(import.meta.dirname, "../../src/weft.ts")
   const args = ["--no-warnings", program, "serve", "memory", "--port", "0", "--tls-cert", import.meta.filename]
   const { status, stderr, stdout } = spawnSync(process.execPath, args, { encoding: "utf8" })

@@ -1,4 +1,7 @@
-/** What a server does with the calls of a client that does not read its responses. */
+/**
+ * Backpressure (`respondWhenRead`, `chunksWhenRead`): while a client does not read its responses, the server delays its
+ * calls and buffers few results.
+ */
 import { EventEmitter } from "node:events"
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
@@ -10,8 +13,8 @@ import { assert, it } from "@effect/vitest"
 import { respondWhenRead, chunksWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
 
 it.effect.each([
-  ["a read waits before it runs, and its result is not kept", true, [1, 3, 4]],
-  ["a write waits before it runs, and runs once", false, [1, 2, 3]]
+  ["while the client does not read, a new read waits, and a running read drops its result and reruns", true, [1, 3, 4]],
+  ["while the client does not read, a new write waits, and a running write keeps its result", false, [1, 2, 3]]
 ] as const)("%s", ([, isRead, expected]) =>
   Effect.gen(function* () {
     const room = Latch.makeUnsafe(true)
@@ -40,7 +43,7 @@ it.effect.each([
 it.effect.each([
   ["calls", (result: Effect.Effect<string>) => respondWhenRead(result, false)],
   ["streams", (result: Effect.Effect<string>) => Stream.mkString(chunksWhenRead(Stream.fromEffect(result)))]
-] as const)("%s that wake together keep only 16 MiB of results back, and the others are interrupted", ([, serve]) =>
+] as const)("%s that end together buffer only 16 MiB of results, and the rest are interrupted", ([, serve]) =>
   Effect.gen(function* () {
     const mebibyte = "x".repeat(2 ** 20)
     const socket = Object.assign(new EventEmitter(), { writableLength: 0 })

@@ -87,7 +87,7 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
       })
     ))
 
-  it("a client leaves a silent server, and its call takes effect once", () =>
+  it("a client fails over from an unresponsive server, and its call takes effect once", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ failoverTimeout: 200 })
@@ -140,7 +140,7 @@ it("a function needs its own permission and no other, and the audit log names it
     })
   ))
 
-it("WebSockets have the server's TLS, and certificates name their users", () =>
+it("WebSockets use the server's TLS, and client certificates identify their users", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({ tls: { ...server, ca: authority }, admin: "ada" })
@@ -170,7 +170,7 @@ it("a user who is permitted only a function may call it, and is told which other
     })
   ))
 
-it("a client says what is wrong if its Layer lacks a member, or the server has no TLS", () =>
+it("a client's error says if its Layer lacks the collection, or the server has no TLS", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve()
@@ -210,7 +210,7 @@ it("over WebSockets, a client with another Schema gets its values as they are, o
     })
   ))
 
-it("weft serve --module offers the exports that it can, and says what is wrong with a module", () =>
+it("weft serve --module serves a module's collections and functions, and reports an empty or missing module", () =>
   run(
     Effect.gen(function* () {
       const load = (name: string) => loadModule(path.join(import.meta.dirname, "../support", name))
@@ -252,7 +252,7 @@ it("other web sites can't use a server without tokens", () =>
     })
   ))
 
-it("a WebSocket that sends nonsense, and a plain HTTP request, harm nobody else", () =>
+it("the server keeps serving after malformed WebSocket messages and a plain HTTP request", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve()

@@ -17,12 +17,12 @@ const fill = (workload: Workload, given: Pick<Work, "connection" | "store">) => 
   return started
 }
 
-it.each(["maxQueueBytes", "maxUserQueueBytes"])("each store that hangs leaves half of %s to the next", (limit) => {
+it.each(["maxQueueBytes", "maxUserQueueBytes"])("each further store that hangs gets half as much of %s", (limit) => {
   const [workload, connection] = [new Workload({ [limit]: 1_600_000 }), new InFlight()]
   expect(["a", "b", "c"].map((store) => fill(workload, { connection, store }))).toEqual([16, 8, 4])
 })
 
-it("a user's busy lane is not evicted with its idle ones", () => {
+it("evicting idle users preserves the count of a user who has both busy and idle lanes", () => {
   const [workload, connection] = [new Workload({ maxUserQueueBytes: 400_000 }), new InFlight()]
   const pass = (given: Partial<Work>) =>
     Effect.runSync(workload.call({ ...work, connection, ...given }, () => Effect.void))
@@ -35,7 +35,7 @@ it("a user's busy lane is not evicted with its idle ones", () => {
 })
 
 it.each(["read", "write", "wait", "keepAlive"] as const)(
-  "a call in the lane %s still counts after another has ended",
+  "a running call in the lane %s stays counted when another call of that lane ends",
   (lane) => {
     const [workload, connection] = [new Workload({}), new InFlight()]
     const call = (self: Effect.Effect<void>) => workload.call({ ...work, lane, connection, store: "a" }, () => self)
@@ -47,7 +47,7 @@ it.each(["read", "write", "wait", "keepAlive"] as const)(
   }
 )
 
-it("a call counts while the application finds its partition", () => {
+it("a call counts towards maxCalls while its partition is still being determined", () => {
   const target = { name: "pay", call: "pay", isWrite: true, store: undefined, waits: true, watchOf: () => Effect.never }
   const pay = guards({ maxCalls: 2 }).call("pay", target, () => Effect.void)
   // The limits use a client only as a key.

@@ -8,7 +8,10 @@ import * as Login from "../../src/Login.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { blog, fill, permissions } from "./blog.ts"
 
-/** The response to its one message. `heapBytes`: the most that a full garbage collection has left. */
+/**
+ * What this process responds to any message from its parent. `heapBytes`: the largest heap after a full garbage
+ * collection.
+ */
 export interface Figures {
   readonly lookups: number
   readonly heapBytes: number

@@ -1,7 +1,7 @@
 /** Certificates that are valid for a century. Only for tests: their keys are public. */
 import { Redacted } from "effect"
 
-/** Has signed all certificates here that name no other signer. */
+/** The CA. It has signed all certificates here whose comment mentions no other signer. */
 export const authority = `-----BEGIN CERTIFICATE-----
 MIIBcTCCARigAwIBAgIUPI/LkH2aqjf3tEbMq7BulOAeNQwwCgYIKoZIzj0EAwIw
 HjEcMBoGA1UEAwwTV2VmdCB0ZXN0IGF1dGhvcml0eTAgFw0yMDAxMDEwMDAwMDBa
@@ -78,7 +78,7 @@ vpkzQmVeAfsPV/InrAzP9r0rYJcyVWtjqo+KkO4jONLkhecH4juYuTIJ
 `)
 }
 
-/** Eve has signed it herself, with the name of Ada. */
+/** A forgery: self-signed, with Ada's common name. */
 export const eve = {
   cert: `-----BEGIN CERTIFICATE-----
 MIIBUDCB+KADAgECAhQGjk6NA7/2Guvynr0wSwsBab1wOzAKBggqhkjOPQQDAjAO
@@ -99,7 +99,7 @@ kVq1dIYuCdDG+JPMCYukWxgTbVU6uS/LU/jF1iilxQ42QHgfbVOVlUaf
 `)
 }
 
-/** Has no common name, and is its own authority. */
+/** Self-signed, without a common name. */
 export const nameless = {
   cert: `-----BEGIN CERTIFICATE-----
 MIIBgDCCASWgAwIBAgIURqqSN00z/kniIc9niqPVevRNlB8wCgYIKoZIzj0EAwIw
@@ -121,7 +121,7 @@ XsxyFwaQcFLMrDGOZRwyKqaWFlahRANCAATecdU49UBa44BUGbVwqMw5jX2NL7qw
 `)
 }
 
-/** The authority that replaces the first one, and what it has signed. */
+/** A second CA that replaces the first, and the certificates that it has signed. */
 export const next = {
   authority: `-----BEGIN CERTIFICATE-----
 MIIBfDCCASKgAwIBAgIUK+q9nhCrQiVh+5sj6Y6/ZE2LkE4wCgYIKoZIzj0EAwIw

@@ -36,7 +36,7 @@ export const desk = {
 type Options = Pick<Client.Options, "failoverTimeout" | "retry" | "timeout" | "tls" | "token">
 
 export interface Opened {
-  /** Remote handles have the methods of these. */
+  /** Typed as local handles: remote handles have the same methods. */
   readonly handles: typeof desk
   readonly use: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, Exclude<R, Store>>
 }
@@ -157,6 +157,6 @@ export const linkTo = Effect.fnUntraced(function* (target: { readonly port: numb
   return Object.assign(link, { port: (server.address() as net.AddressInfo).port })
 })
 
-/** Waits in the time of the test. */
+/** Polls, by the test's clock, until a condition holds. */
 export const when = (holds: () => boolean): Effect.Effect<void> =>
   Effect.suspend(() => (holds() ? Effect.void : Effect.delay(when(holds), 10)))

@@ -1,4 +1,4 @@
-/** Asks DuckDB itself, as a notebook would. */
+/** Queries a file directly with DuckDB, as a notebook would. */
 import { DuckDBInstance } from "@duckdb/node-api"
 
 export const inDuckDb = async (file: string, sql: string) => {

@@ -3,8 +3,8 @@ import * as net from "node:net"
 import * as Effect from "effect/Effect"
 
 /**
- * A port of loopback that nothing uses now. For a minute, Linux gives it only to a server that asks for it by number,
- * because the side that ended a connection first still remembers it.
+ * An unused loopback port. It is left in TIME_WAIT, so for a minute Linux gives it only to a server that asks for it by
+ * number.
  */
 export const freePort = Effect.callback<number>((resume) => {
   const server = net

@@ -17,7 +17,7 @@ export const prng: Prng.Prng = new Prng.Prng(seed)
 export const random = (max: number): Uint8Array =>
   Uint8Array.from({ length: prng.between(1, max) }, () => prng.below(256))
 
-/** Sends something, ends the connection, and waits until the server has, too. */
+/** Sends a message, ends the connection, and waits until the server has closed it, too. */
 const send = (port: number, bytes: Uint8Array, as: "unauthenticated" | "client") =>
   Effect.callback<void>((resume) => {
     const socket = net.connect(port, "127.0.0.1")
@@ -41,7 +41,7 @@ export const memory = (): number => {
   return heapUsed + arrayBuffers
 }
 
-/** Attacks a port: 100 times, or 100,000 times in full size. The server must not keep memory for it. */
+/** Attacks a port: 100 times, or 100,000 times with `WEFT_SCALE=full`. The server must not leak memory. */
 export const attack = (port: number, make: () => Uint8Array, as: "unauthenticated" | "client" = "unauthenticated") =>
   Effect.gen(function* () {
     const times = (n: number) =>

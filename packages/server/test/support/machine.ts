@@ -26,7 +26,7 @@ export const machine = Effect.fnUntraced(function* (name: string, prefix: Readon
   let printed = ""
   shell.stdout.setEncoding("utf8").on("data", (text: string) => (printed += text))
   shell.stderr.setEncoding("utf8").on("data", (text: string) => console.log(`${name}: ${text.trimEnd()}`))
-  /** Runs a line. One that ends with `&` returns immediately, and its output goes to the log of the test. */
+  /** Runs a command line. A line that ends with `&` returns immediately, and its output goes to the log of the test. */
   const run = Effect.fnUntraced(function* (line: string) {
     printed = ""
     shell.stdin.write(`${line.endsWith("&") ? `>&2 ${line}` : `{ ${line}; } 2>&1 </dev/null`}\necho "exit code $?"\n`)
@@ -37,7 +37,7 @@ export const machine = Effect.fnUntraced(function* (name: string, prefix: Readon
     console.log(`${name}$ ${line}\n${printed}`)
     return { output: ended![1]!, exitCode: Number(ended![2]) }
   })
-  /** Runs a line that changes nothing again and again, until it succeeds with such an output. */
+  /** Repeats a read-only command until it succeeds with the expected output. */
   const runUntil = (line: string, isRight: (output: string) => boolean) =>
     Effect.repeat(run(line), {
       until: ({ exitCode, output }) => exitCode === 0 && isRight(output),

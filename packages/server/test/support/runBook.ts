@@ -17,7 +17,7 @@ export const sectionOf = (page: string, heading: string): string =>
     .split(/^## /m)
     .find((section) => section.startsWith(`${heading}\n`)) ?? ""
 
-/** An operator repeats these commands until they show what the page does. */
+/** An operator repeats these commands until they print the output in the run book. */
 const onlyLooks = /^weft (status|member list)\b/
 
 const stepsOf = (section: string) =>
@@ -47,8 +47,8 @@ export const followSteps = Effect.fnUntraced(function* (text: string, on: (name:
 })
 
 /**
- * The machines of the page. Its addresses `10.0.x.y` become those of a random network on loopback, which Linux has without
- * any setup. So its ports stay as they are written, and no other test has them.
+ * The machines of the run book. Their addresses `10.0.x.y` are mapped to a random loopback network, which Linux has
+ * without any setup. So the ports stay as they are written, and collide with no other test.
  */
 export const site = Effect.gen(function* () {
   const scope = yield* Effect.scope

@@ -40,7 +40,7 @@ export const runWeft =
         Layer.mergeAll(
           NodeServices.layer,
           ConfigProvider.layer(ConfigProvider.fromEnvRecord(environment)),
-          // Replaces that of Node.
+          // Replaces the `Stdio` of `NodeServices`.
           Stdio.layerTest({
             stdoutIsTerminal: Effect.succeed(isTerminal),
             stdout: () =>

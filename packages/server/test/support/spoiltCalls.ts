@@ -16,7 +16,7 @@ export const kept = 77
 
 const numbers = [Number.NaN, -1, 0, 1.5, 2 ** 53, Number.POSITIVE_INFINITY]
 
-/** Returns what a caller might give instead of a value, mostly with the same type. */
+/** Returns bad variants of an argument, mostly of the same type. */
 export const spoilt = (given: any): ReadonlyArray<unknown> => {
   if (given === kept) return []
   if (typeof given === "number") return numbers

@@ -20,7 +20,7 @@ export interface Entry<T> {
   readonly stamp: number
   /** The deliveries, interruptions and last error of its earlier leases. */
   readonly history: DeliveryHistory
-  /** It matches nothing from this time on. `Infinity` means never. */
+  /** The tuple matches nothing from this time on. `Infinity` means never. */
   readonly expiresAtMillis: number
   /** Whether it was removed or taken, or has expired. */
   isRemoved: boolean

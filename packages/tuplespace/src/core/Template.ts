@@ -191,8 +191,8 @@ const predicateAt = (field: number, name: string, predicates: Predicates) => {
 }
 
 /**
- * Returns the index key of the fields in `mask`: the value itself for one field, else a string that preserves types and
- * lengths. Equal keys mean equal values (`-0` equals `0`, `NaN` equals `NaN`).
+ * Returns the index key of the values (literals) in the fields of `mask`: the value itself for one field, else a string
+ * that preserves types and lengths. Equal keys mean equal values (`-0` equals `0`, `NaN` equals `NaN`).
  */
 export const literalsOf = (tuple: ReadonlyArray<unknown>, mask: number): unknown => {
   if (mask === 0) return undefined

@@ -25,9 +25,9 @@ export interface Pair<Ticket, Tuple> {
 }
 
 /**
- * [12] Returns which tuples these tickets get, together with the pairs of the earlier tickets that this depends on.
- * Before a ticket gets its oldest match, the earlier tickets that match the same tuple get theirs. So the result is the
- * same as if all tickets were served in order, although most of them are never read.
+ * [12] Returns the tuple that each of these tickets gets. The result also has the pairs of the earlier tickets that had
+ * to be served first. Before a ticket gets its oldest match, the earlier tickets that match the same tuple get theirs.
+ * So the result is the same as if all tickets were served in order, although most of them are never read.
  */
 export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
   reader: SpaceReader<Ticket, Tuple>,
@@ -63,9 +63,9 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
 }
 
 /**
- * [9] Returns the tuples that `max` takes with equal templates get immediately: their oldest matches, up to the first
- * one that another taker waits for. The remaining takes must queue even if younger matches are free, because the other
- * taker may leave the older tuple to them after all.
+ * [9] Serves `max` takes with equal templates without waiting. Returns their oldest matches, and stops at the first
+ * tuple that another taker waits for. The remaining takes must queue even if younger matches are free, because the
+ * other taker may leave the older tuple to them after all.
  */
 export const oldestUpToAwaited = <Tuple>(
   matches: Iterable<Tuple>,

@@ -3,10 +3,10 @@
  *
  * Such a tuple is stored under its due time, and has no index entries. So searches cost the same however many tuples
  * back off. From its due time on, searches merge it with the matches of the index, and a take removes it where it is.
- * So a search needs no write to see it, and is right in a live query, or for a user who may only read.
+ * So a search needs no write to see it, and also works in a live query, or for a read-only user.
  *
  * Soon afterwards the tuple is *promoted*: moved back to its position and into the indexes. A process does that when
- * one of its searches has met a due tuple, or while its takes or reads wait (`SpaceWatcher.ts`).
+ * one of its searches has found a due tuple, or while its takes or reads wait (`SpaceWatcher.ts`).
  */
 import * as Effect from "effect/Effect"
 import type { Range } from "@weft/domain/core/commits/Commit"
@@ -59,7 +59,10 @@ export class DelayedTuples {
     return due.filter(mayMatch).map(({ key }) => this.tupleKey(key))
   }
 
-  /** Promotes all tuples that are due. With `waits`, also waits for those that are not, until no tuple is in backoff. */
+  /**
+   * Promotes all tuples that are due. With `waits`, also waits for the other tuples to become due, until no tuple is in
+   * backoff.
+   */
   promoteAll(waits: boolean): Effect.Effect<void, StoreError, any> {
     return Effect.asVoid(Effect.repeat(this.promoteSome(waits), { while: (isMore) => isMore }))
   }
@@ -90,7 +93,10 @@ export class DelayedTuples {
     return due.length
   }
 
-  /** Puts dead letters back in the same way, without decoding them. The caller has deleted their cells. */
+  /**
+   * Requeues dead letters at their old positions, as `promote` does, without decoding them. The caller has deleted
+   * their cells.
+   */
   revive(tx: TxView, letters: ReadonlyArray<Item>): void {
     const cellKeys = letters.map(({ key }) => this.keys.entriesOf(key))
     tx.prefetch(cellKeys, [])
@@ -105,7 +111,10 @@ export class DelayedTuples {
     return decodePart(key, this.keys.delayed.length).part as number
   }
 
-  /** Returns the cells with the entries of up to `max` due tuples. Reads the clock only if a tuple is in backoff. */
+  /**
+   * For up to `max` due tuples, returns the cell that lists the tuple's index entries (`SpaceKeys.entriesOf`). Reads
+   * the clock only if a tuple is in backoff.
+   */
   private due(tx: TxView, max: number): ReadonlyArray<Item> {
     const { firstDelayed } = this.keys
     let [next] = tx.range(firstDelayed)
@@ -134,8 +143,8 @@ export class DelayedTuples {
   }
 
   /**
-   * Any writer of the space can forge such a cell, and a process with more permissions may promote it. So the keys
-   * are forced into this space.
+   * Decodes a cell that lists a tuple's index entries, and forces its keys under this space's prefixes. Any writer of
+   * the space can forge such a cell, and a process with more permissions may promote it.
    */
   private entriesIn({ value }: Item): TupleEntries {
     const { index, masks, registry } = jsonOf(value) as TupleEntries

@@ -11,16 +11,16 @@ import { inSmallSteps } from "@weft/domain/unstable"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { SpaceCells } from "./SpaceCells.ts"
 
-/** Tuples of one page. */
+/** The number of tuples in one page. */
 const pageSize = 256
 
 /** Time between two pages, in milliseconds, unless the space is full. */
 const intervalMillis = 1000
 
-/** How far the search has come in one store. */
+/** The progress of the search in one store. */
 interface Progress {
   from: Key
-  /** The first expiry time of the tuples that this pass has seen. */
+  /** The earliest expiry time among the tuples that this pass has seen. */
   nextMillis: number
   /** Passes to do without a pause, because the space is full. */
   urgentPasses: number
@@ -49,7 +49,7 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
     engine.dueWork.schedule(base.expiring!, yield* base.now, yield* Clock.Clock, "foreignWrite")
   })
 
-  /** Searches the next page. Returns when to continue. */
+  /** Searches the next page. Returns the time at which to continue. */
   readonly step: Effect.Effect<number, StoreError, any> = inSmallSteps(pageSize, (limit) =>
     Effect.gen({ self: this }, function* () {
       const { base, delayed, keys } = this.cells

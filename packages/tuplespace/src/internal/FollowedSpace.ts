@@ -6,9 +6,10 @@
  * A *pair* is a ticket with the tuple that its taker should get. `WaitingTakes.ts` feeds this class, and asks it for
  * the pairs.
  *
- * The class does not know the tuples that were added before the process began to follow. If a ticket gets such an old
- * tuple, it is served earlier than `pairs` assumes, and never later. So a pair can be trusted on two conditions: no
- * ticket with another template competes for its tuple, and its own taker has looked for old tuples and got none.
+ * The class does not know the tuples that were added before the process began to follow. Such an old tuple can only
+ * serve a ticket earlier than `pairs` assumes, never later. So a pair can be trusted on two conditions. No ticket with
+ * a different template may compete for the pair's tuple. And the pair's taker must have searched the store for old
+ * tuples, and found none.
  */
 import type { Cell } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -32,8 +33,8 @@ export interface FollowedPair<T> {
   readonly ticket: FollowedTicket
   readonly tuple: FollowedTuple<T>
   /**
-   * `false` if this pair depends on an earlier one that may turn out otherwise: one whose tuple matches several
-   * templates, or can expire. Only a read of the store can tell then.
+   * `false` if this pair depends on an earlier pair that may be wrong, because that pair's tuple matches several
+   * templates or can expire. Only a read of the store can tell then.
    */
   readonly isCertain: boolean
 }
@@ -45,7 +46,7 @@ interface WaitQueue {
   readonly tickets: Map<Key, FollowedTicket>
 }
 
-/** How far one call of `pairs` has come in a wait queue. */
+/** The position of one call of `pairs` in a wait queue. */
 interface Cursor {
   readonly queue: WaitQueue
   readonly rest: Iterator<FollowedTicket, undefined>
@@ -115,7 +116,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     if (classes.size === 0) this.queues.delete(mask)
   }
 
-  /** Whether it knows a ticket or a tuple. */
+  /** Whether the view has a ticket or a tuple with this key. */
   has(key: Key): boolean {
     return this.tuples.has(key) || this.tickets.has(key)
   }

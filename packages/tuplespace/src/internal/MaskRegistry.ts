@@ -15,12 +15,12 @@ import { classesOf, rangeOf, type SpaceKeys } from "./SpaceKeys.ts"
 
 /** The maximum number of cached arities. Exceeding it clears the cache. */
 const maxArities = 64
-/** Masks of one arity that can have an index, besides mask 0. */
+/** The maximum number of indexed masks of one arity, besides mask 0. */
 export const maxMasks = 16
 
 /**
- * The limit for reading the cells of an arity. It is more than there can be, so it cuts nothing off. It is set because
- * the file store keeps a range in memory only if it has a limit.
+ * The limit for reading the cells of an arity. It exceeds the possible number of cells, so it never truncates the read.
+ * It is set because the file store keeps a range in memory only if it has a limit.
  */
 const readLimit = maxMasks + 1
 

@@ -19,7 +19,7 @@ import type { TupleLease } from "./tupleLeases.ts"
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 type Position = NonNullable<Changes.Options["from"]>
 
-/** A notice, and where a stream continues after it. */
+/** A notice of `notify`, with the position from which its stream can resume. */
 export interface PlacedNotice<T> {
   readonly position: Position
   readonly notice: Notice<T>
@@ -34,8 +34,12 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   readonly tuple: Schema.Constraint
   /** Checks a template, and indexes the tuples for it, even within a transaction. */
   readonly prepare: (template: unknown) => StoreEffect<unknown>
-  /** Takes without waiting: as `take` does before it waits, as `takeIfPresent`, or as `takeAll` up to `max`. */
+  /**
+   * Takes without waiting. `oldest` is the first step of `take`, `first` is `takeIfPresent`, and `all` is `takeAll`
+   * with at most `max` tuples.
+   */
   readonly take: (template: unknown, which: "oldest" | "first" | "all", max?: number) => StoreEffect<Removed<T>>
+  /** Undoes a `take` or a `receive`, given the `undo` string of its result. */
   readonly requeue: (undo: string) => StoreEffect<void>
   readonly lease: (
     template: unknown,
@@ -43,6 +47,7 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
     holder: Holder,
     reader: number | undefined
   ) => StoreEffect<Option.Option<LeasedTuple<T>>>
+  /** Permanently removes the tuple that `lease` has reserved for this request. */
   readonly receive: (id: ClientRequests.RequestId) => StoreEffect<Removed<T>>
   readonly leases: ClientLeases<TupleLease, unknown>
   readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>

@@ -56,7 +56,7 @@ export class SpaceKeys {
     this.capacity = base.meta + encodePart("capacity")
   }
 
-  /** Returns the key that has the index entries of the tuple in backoff or the dead letter at `key`. */
+  /** `key` is a tuple in backoff or a dead letter. Returns the key of the cell that lists its index entries. */
   entriesOf(key: Key): Key {
     return entriesKey(this.meta, key)
   }

@@ -73,8 +73,8 @@ export const ticketsBelow = (tx: TxView, tickets: Key): ReadonlyArray<StampedTic
 export type TakeFailure = Template.PredicateFailed | StoreError
 
 /**
- * Gives the compiled template of a ticket. It keeps those of this process's takes by their nonces, and compiles those
- * of other processes from the ticket's data. It also collects the failures of this process's takes.
+ * Finds the compiled template of a ticket. The templates of this process's takes are kept by nonce, and other templates
+ * are compiled from the ticket's data. It also collects the failures of this process's takes.
  */
 export class Templates {
   private readonly ownTemplates = new Map<string, Template.Compiled>()
@@ -98,7 +98,7 @@ export class Templates {
     this.ownTemplates.set(nonce, compiled)
   }
 
-  /** Records why a take can't continue, if it is of this process. */
+  /** Records why a take can't continue. Ignores the takes of other processes. */
   recordFailure(nonce: string, error: TakeFailure): void {
     if (this.ownTemplates.has(nonce)) this.failures.set(nonce, error)
   }

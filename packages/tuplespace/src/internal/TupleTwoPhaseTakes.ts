@@ -46,14 +46,14 @@ export interface TakeRequest<T, A> {
   readonly compiled: Compiled
   /** The maximum number of tuples to take. Each attempt asks again. */
   readonly wanted: (tx: TxView) => number
-  /** Takes up to `max` tuples in one commit. */
+  /** The normal, single-phase take: reads and removes up to `max` tuples in one commit. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
   /**
-   * Whether `byRead` skips the tuples that other takers wait for. Otherwise it stops at the first of them. If it has
-   * taken nothing by then, a two-phase take may follow.
+   * Whether `byRead` skips the tuples that other takers wait for. If not, it stops at the first such tuple, and a
+   * two-phase take may follow if it has taken nothing.
    */
   readonly skipsReserved?: boolean
-  /** Takes the tuple of a ticket that was just removed. */
+  /** The second phase: takes the tuple that a ticket gets. The ticket has just been removed. */
   readonly accept: (tx: TxView, found: Found<T>, ticket: ReservationTicket) => A
   /** Runs each transaction that may take tuples. Default: as any operation. */
   readonly operation?: TakingOperation<A>
@@ -64,7 +64,7 @@ export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
   run: (tx: TxView) => B
 ) => Effect.Effect<B, StoreError, any>
 
-/** What this process knows of a template for which it competes with others. */
+/** Contention statistics of a template that other processes take with, too. */
 interface Contention {
   /** Two-phase takes in a row that had no other taker ahead. */
   uncontendedTakes: number

@@ -42,7 +42,7 @@ interface Take {
   state: "new" | "due" | "looking" | "behind" | "following" | "offered"
   /** Key of its ticket. Empty while it is `new`. */
   key: Key
-  /** The value of `changes` when its last lookup began. */
+  /** The value of `freeingCommits` when the take's last lookup began. */
   lookedAt: number
 }
 
@@ -76,7 +76,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     this.templates.add(nonce, template)
   }
 
-  /** Notes that a take has its ticket, or still has it because the tuple of its offer has gone. */
+  /** Notes that a take waits: its ticket has just been stored, or the tuple of its last offer has gone. */
   wait(nonce: string, key: Key): void {
     const take = this.takes.get(nonce)!
     take.key = key
@@ -163,9 +163,9 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Whether `followed` knows all tuples that match a take for which a lookup has found nothing. If so, the take can
-   * rely on the feed from now on. Its matches all go to earlier takers, so they are all in `pairs`. `followed`
-   * must also have the take's ticket already, because otherwise it may drop these tuples.
+   * Call this if a lookup has found no tuple for a take. Returns whether `followed` knows all matches of the take,
+   * which can then rely on the feed. All these matches go to earlier takers, so they are in `pairs`. `followed` must
+   * also have the take's ticket already, because otherwise it may drop these tuples.
    */
   private knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
     const hasTicket = this.followed.has(key)

@@ -1,5 +1,5 @@
 /**
- * Lets a space have tuples that only their lengths tell apart, such as `["job", id]` and `["job", id, name]`.
+ * Lets a space have tuples that differ only in their length, such as `["job", id]` and `["job", id, name]`.
  * `SchemaBinary` knows the members of a union only by their literals, so it refuses such a union.
  */
 import * as Schema from "effect/Schema"

@@ -37,8 +37,8 @@ export const plan = <T extends ReadonlyArray<unknown>>(
   }
   const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, 1)
   // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. The middle of a ticket's key is
-  // usually the class under which its matches are indexed (`SpaceKeys.ts`). That is not so if the index is new, which
-  // the second prefetch covers.
+  // usually the class under which its matches are indexed (`SpaceKeys.ts`). The second prefetch covers the exception:
+  // an index that is newer than the ticket.
   tx.prefetch(keys, [
     cells.keys.firstDelayed,
     ...keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
@@ -63,7 +63,8 @@ function* ticketsAt(tx: TxView, templates: Templates, keys: ReadonlyArray<Key>):
 
 /**
  * Yields the matches of a ticket. They end early if a predicate throws, or at a tuple that may match and that this
- * process can't read. If the ticket's take is of this process, it then fails. Otherwise its own process decides.
+ * process can't read. The ticket's take then fails if it belongs to this process. Otherwise the process that owns the
+ * take decides.
  */
 function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,

@@ -16,21 +16,21 @@ import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
 /**
- * The maximum number of tickets that a two-phase take reads in each of three ranges: those with its own indexed values,
- * and those of the indexes that sort before and after its own.
+ * The maximum number of tickets that a two-phase take reads in each of three ranges: the tickets with its own indexed
+ * values, and the tickets of the masks that sort before and after its own mask.
  */
 const maxTickets = 4_096
 /** The maximum number of tickets that a take counts to decide on a two-phase take. */
 const maxCompared = 64
 
-/** The takers of one two-phase take, whose template has only values and `any`. */
+/** The context of one two-phase take: its space and its template, which has only values and `any`. */
 export interface Takers<T extends ReadonlyArray<unknown>> {
   readonly cells: SpaceCells<T>
   readonly compiled: Compiled
   readonly templates: Templates
 }
 
-/** The queue of a template at one version. */
+/** The wait queue of a template at one version. */
 export interface Queue {
   /** Stamps of the tickets with this template, up to the last one of the two-phase take. */
   readonly tickets: ReadonlyArray<Key>

@@ -31,7 +31,7 @@ export const endLease = (
   })
 }
 
-/** The step of `done` (`Leasing.remove`). */
+/** Removes a leased tuple when its handler calls `done` (`Leasing.remove`). Returns `false` if the lease has ended. */
 export const removeLeased = (cells: SpaceCells<any>, tx: TxView, cleanupKey: Key): boolean => {
   if (tx.get(cleanupKey) === undefined) return false
   // If a reset of the space has removed the tuple, only its cleanup action is left.

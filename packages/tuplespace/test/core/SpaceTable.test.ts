@@ -1,4 +1,4 @@
-/** The rules of a tuple space in memory, without fibers. */
+/** `SpaceTable`: the matching rules of a tuple space in memory, without fibers. */
 import { assert, it } from "@effect/vitest"
 import { SpaceTable, type Waiter } from "../../src/core/SpaceTable.ts"
 import { any, compile, where } from "../../src/core/Template.ts"
@@ -56,7 +56,7 @@ it("a taker that has left the queue is skipped, in every index", () => {
   assert.deepStrictEqual([first.delivered, second.delivered], [[], [["a", 1]]])
 })
 
-it("a returned tuple keeps its age, and expired ones are not found", () => {
+it("a requeued tuple keeps its position, and expired tuples are not found", () => {
   const table = new SpaceTable<Pair>()
   table.out(["a", 1])
   table.out(["a", 2], 100)
@@ -76,7 +76,7 @@ it("a returned tuple keeps its age, and expired ones are not found", () => {
   assert.strictEqual(table.size, 2)
 })
 
-it("a predicate that throws keeps no other taker from its tuple, even if it causes a clean-up", () => {
+it("a predicate that throws blocks no other taker, even if its removal triggers a clean-up of waiters", () => {
   const table = new SpaceTable<Pair>()
   waiting(table, true, any, where("throws"))
   // One less than the number of cancelled waiters that triggers a clean-up.

@@ -48,7 +48,7 @@ describe("a plan", () => {
     { name: "a lone ticket gets the tuple", tickets: "1a", tuples: "2a", asked: "1a", want: "1<2" },
     { name: "the first ticket gets the only tuple", tickets: "1a 2a", tuples: "3a", asked: "2a", want: "1<3" },
     {
-      name: "an earlier ticket goes first, and takes its own oldest",
+      name: "an earlier ticket is served first, with its oldest match",
       tickets: "1ab 2b",
       tuples: "3a 4b",
       asked: "2b",
@@ -70,7 +70,7 @@ describe("a plan", () => {
     assert.strictEqual(shown(matchTakers.plan(blind, [ticket("2a")])), "2<3")
   })
 
-  it("of 2,000 random examples equals Linda's rule", () => {
+  it("follows Linda's rule in 2,000 random examples", () => {
     const random = new Prng(11)
     const kinds = ["a", "b", "c", "ab", "bc", "abc"]
     for (let n = 0; n < 2_000; n++) {
@@ -85,7 +85,7 @@ describe("a plan", () => {
       const all = sequential(tickets, tuples)
       const whole = matchTakers.plan(sceneOf(tickets, tuples), tickets)
       assert.deepStrictEqual(new Set(shown(whole).split(" ").filter(Boolean)), all)
-      // For some of the tickets: pairs of the rule, nothing else.
+      // A plan for a subset of the tickets has only pairs that Linda's rule gives.
       const some = tickets.filter(() => random.chance(0.5))
       for (const pair of words(shown(matchTakers.plan(sceneOf(tickets, tuples), some)))) {
         assert.isTrue(all.has(pair), `scene ${n}: ${pair}`)
@@ -103,7 +103,7 @@ describe("immediate takes and reads", () => {
     assert.isUndefined(matchTakers.oldestUnawaited([1, 2], () => true))
   })
 
-  it("a reader sees tuples that arrived after its search", () => {
+  it("isNewFor holds only for tuples that arrived after the reader's search", () => {
     assert.deepStrictEqual(
       [4, 5, 6].map((version) => matchTakers.isNewFor(version, 5)),
       [false, false, true]

@@ -123,7 +123,10 @@ class LazySpace {
     this.tickets.push(ticket)
   }
 
-  /** Lets each waiting taker look with this chance. It takes its own tuple, and leaves those of earlier takers. */
+  /**
+   * Lets each waiting taker check the store with this probability. A taker takes the tuple that it is owed, and leaves
+   * the tuples of earlier takers.
+   */
   match(chance: number): void {
     const chosen = this.tickets.filter(() => this.random.chance(chance))
     const reader = {

@@ -111,7 +111,9 @@ export const privateTemplates = (faults: Faults): ReadonlyArray<Model<State>> =>
   )
 ]
 
-/** Takers whose templates overlap, so that one is owed a tuple only because an earlier one gets another. */
+/**
+ * Takers whose templates overlap, so that a taker is owed a tuple only because an earlier taker gets a different tuple.
+ */
 export const overlaps = (faults: Faults): ReadonlyArray<Model<State>> => [
   scenario(
     "a wide and a narrow taker",

@@ -73,7 +73,10 @@ export const countWakeUps = (context: Context.Context<Store>): Effect.Effect<num
   return Effect.sync(() => count)
 }
 
-/** Counts from now on how many ranges transactions read. `undefined` on a store in memory, where each take is alone. */
+/**
+ * Counts from now on how many ranges transactions read. `undefined` on a store in memory, where takes are never
+ * batched.
+ */
 export const countRangeReads = (context: Context.Context<Store>): Effect.Effect<number> | undefined => {
   const { reader, sync } = Context.get(context, Store).engine
   if (sync !== undefined) return undefined

@@ -58,7 +58,7 @@ export class Backlog {
     return rowBytes <= smallRowBytes ? this.flushes < 3 : !this.isFull
   }
 
-  /** The size of the backlog, as a multiple of that at which a flush is due. */
+  /** The size of the backlog, where 1 is the size at which a flush is due. */
   private get flushes(): number {
     // `writes` counts a cell once for each row that changes it. A flush covers only the rows that were there when it
     // began. So a cell that is written again while the flush runs needs another flush, and must count again.

@@ -6,11 +6,11 @@
  * - **One thread.** Connecting, asking a monitor and disconnecting block a thread of libuv's pool, in an outage for
  *   seconds. The application needs that pool for files and DNS. So these *blocking steps* run one after the other, and
  *   stores that need the same step share it. That order also keeps a connection open while a step uses it.
- * - **Reconnecting.** Calls use the old connection until the new one has opened all pools. The old one then ends its
- *   watches, which their stores renew, and closes after its last call.
- * - **Pools.** A pool name is pinned to the pool that this client first opened under it. A later pool of that name may
- *   be in the middle of an import, so no connection opens it. Idle tenants close and open again by themselves, so a
- *   client without stores disconnects, but keeps these names.
+ * - **Reconnecting.** Calls use the old connection until the new one has opened all pools. The old connection then ends
+ *   its watches, and closes after its last call. The stores renew their watches on the new one.
+ * - **Pools.** A pool name is pinned to the pool that this client first opened under it. If that pool is deleted and
+ *   created again, the new pool may be in the middle of an import, so no connection opens it. A client without stores
+ *   disconnects, but keeps the pinned names, because idle tenants close and reopen automatically.
  */
 import { Connection, type Options } from "./Connection.ts"
 import type { Librados } from "./librados.ts"
@@ -80,8 +80,8 @@ export class Client {
   }
 
   /**
-   * Connects if necessary, and opens a pool. Resolves to its state, unless the user may not ask for that. Rejects with a
-   * `StoreError`.
+   * Connects if necessary, and opens a pool. Resolves to the pool's state, or to `undefined` if the user may not query
+   * it. Rejects with a `StoreError`.
    */
   async openPool(name: string, storeLabel: string): Promise<PoolState | undefined> {
     const refusal = (code: number) => notConnected({ ...this.options, storeLabel }, code)
@@ -106,7 +106,7 @@ export class Client {
     const known = this.pools.get(name)
     if (known !== undefined) return known
     let opened = await this.connection!.openPool(name)
-    // An idle connection gets no new maps, so it may know this name from a pool that was deleted.
+    // An idle connection receives no new cluster maps, so it may still resolve this name to a deleted pool.
     if (typeof opened === "string" && typeof listing !== "number" && !isSame(opened, find(name, listing)))
       opened = (await this.replaceConnection()) || (await this.connection!.openPool(name))
     if (typeof opened === "string") this.pools.set(name, opened)

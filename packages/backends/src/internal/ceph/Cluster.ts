@@ -88,7 +88,7 @@ export class Cluster {
   private readonly lib: Librados
   private readonly client: Client
   private readonly location: Location
-  /** The pool when the store was opened, unless the user may not ask the monitors for that. */
+  /** The state of the pool when the store was opened, or `undefined` if the user may not query the monitors for it. */
   readonly pool: PoolState | undefined
   /** The connection that other stores had made before this one was opened. */
   private readonly inherited: Connection | undefined
@@ -141,10 +141,7 @@ export class Cluster {
     return inherited !== undefined && (client.connection !== inherited || (await client.connect()) === 0)
   }
 
-  /**
-   * Whether the pool is full or at its quota. The library then holds all writes back, and says only that there was no
-   * response.
-   */
+  /** Whether the pool is full or at its quota. librados then blocks all writes, and reports only a timeout. */
   isFull(): Promise<boolean> {
     return this.client.isFull(this.location.pool)
   }
@@ -281,7 +278,8 @@ export class Cluster {
     while (this.inFlight >= maxInFlight) await new Promise<void>((go) => this.queue.push(go))
     if (this.inFlight++ === 0) this.keepAlive.ref()
     const { client } = this
-    // Only a connection that can't work is worth waiting for. Otherwise a stuck pool would hold up the others.
+    // Waits for a reconnect only if the old connection is blocklisted. Otherwise one stuck pool would delay the calls
+    // to all others.
     if (client.connection?.isBlocklisted === true) await client.connecting
     const connection = this.isClosed ? undefined : client.connection
     const code = connection === undefined ? codes.closed : await connection.call(this.location, start)

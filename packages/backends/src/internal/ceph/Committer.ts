@@ -178,9 +178,9 @@ export class Committer {
 
   /**
    * Commits requests in as many writes as their size needs. If they don't fit into one write, it commits the first
-   * half, and then all of them again. `known` says how many requests an earlier write has decided. The store recognizes
-   * these by their ids, and does not apply them again. The caller keeps their earlier replies, and ignores the new
-   * ones.
+   * half, and then all of them again. `decidedCount` is the number of requests that an earlier write has decided. The
+   * store recognizes these by their ids, and does not apply them again. The caller keeps their earlier replies, and
+   * ignores the new ones.
    */
   private async commitInParts(requests: ReadonlyArray<CommitRequest>, known: number): Promise<Committed> {
     const last = requests.length - 1
@@ -368,7 +368,8 @@ const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreE
   if (StoreError.is(error)) return error
   const id = requests.find((request) => request.id !== undefined)?.id
   const cause = error instanceof OutcomeUnknown ? error.cause : error
-  // Logs show only the message, so it repeats the cause. That nothing was written holds only for the last call.
+  // Logs show only the message, so it repeats the cause. The cause's "Nothing was written" is removed, because it is
+  // true only of the last call.
   const why = StoreError.is(cause) ? `${cause.reason.message.replace(/ Nothing was [^.]*\./, "")} ` : ""
   const message = `${why}The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all.`
   if (id === undefined) return unavailable(message, { cause })

@@ -44,7 +44,8 @@ const connectTimeoutFactor = 3
 
 /**
  * By default, librados blocks its caller at 1,024 operations or 100 MiB in flight. The calls to one stuck pool would
- * use that up, and stop the event loop. So both limits are set out of reach, and each store has its own (`Cluster.ts`).
+ * use that up, and stop the event loop. So both limits are effectively disabled, and each store has its own limit
+ * (`Cluster.ts`).
  */
 const outOfReach = String(2 ** 50)
 

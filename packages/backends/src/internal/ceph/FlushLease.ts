@@ -19,7 +19,7 @@ const free = new Uint8Array()
 
 export class FlushLease {
   private readonly cluster: Cluster
-  /** The entry as this process has read or written it last, and when it first read that. */
+  /** The value of the lease entry that this process has last read or written, and when it first read that value. */
   private entry: Uint8Array = free
   private since = 0
 
@@ -45,7 +45,8 @@ export class FlushLease {
   }
 
   private async isFree(): Promise<boolean> {
-    // A response may wait while this process is busy, and that time says nothing about the holder.
+    // The lease's age is measured up to the start of the read. If this process is busy, the response may be handled
+    // late, and that delay must not count against the holder.
     const askedAt = performance.now()
     const found = await this.cluster.read(object, [{ names: [entryName] }], locking.wait)
     if (typeof found === "number" && found !== codes.notFound) return false

@@ -134,9 +134,9 @@ export class Flusher {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return false
-      // Reads the log again in two cases. If `header.since` is above `seq`, the shard was written for a row that this
-      // process has not read. If the shard has no header (`writes` is 0), it may have been dropped, and a write would
-      // create it again, with only some of its cells.
+      // Reads the log again in two cases. `header.since` is the newest log row whose cells the shard may have. If it is
+      // above `seq`, this process has not read that row. If the shard has no header (`writes` is 0), it may have been
+      // dropped, and a write would create it again, with only some of its cells.
       if (writer.header.since > seq || writer.header.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
       if (localState.shardState !== shardState) return false

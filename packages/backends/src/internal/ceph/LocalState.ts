@@ -128,6 +128,7 @@ export class LocalState implements Apply.View {
     return found
   }
 
+  // Whether a commit after `since` has changed a key in the range. `undefined` if `recent` doesn't reach back that far.
   changed(start: Key, end: Key, since: Version.Version): boolean | undefined {
     return this.recent.remembers(since) ? this.recent.changed(start, end, since) : undefined
   }
@@ -163,7 +164,7 @@ export class LocalState implements Apply.View {
     return { ...reply, changed: this.recent.changedKeys(at) }
   }
 
-  /** Runs a reader. The cache may grow meanwhile, until all cells that the reader needs fit into it together. */
+  /** Runs `read`. The cache may grow meanwhile, until all cells that `read` needs fit into it together. */
   async whileReading<A>(read: () => Promise<A>): Promise<A> {
     const reader = { since: this.known.overflows }
     this.readers.add(reader)
@@ -213,7 +214,8 @@ export class LocalState implements Apply.View {
     for (const row of next) this.applyRow(row)
     this.foreignRows += next.length
     this.setHead(head)
-    // The last row is safe only if the read has waited for incomplete writes. All rows before it are safe anyway.
+    // The last row is safe (no crash can undo it) only if the read has waited for incomplete writes. All rows before it
+    // are safe anyway.
     this.markSafe(isSafe ? head.seq : head.seq - 1)
     return true
   }

@@ -12,13 +12,13 @@ interface LogEntry {
   readonly bytes: number
   /** The time of the row's last commit, if it has any. */
   readonly atMillis: number | undefined
-  /** Counts the commits up to the end of this row. */
+  /** A running total: the number of commits up to the end of this row. */
   readonly commits: number
 }
 
 /**
- * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because each process
- * of a store may end before it has made so many commits.
+ * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because all
+ * processes of a store may be too short-lived to make this many commits.
  */
 const trimPeriodBatches = 256
 
@@ -30,10 +30,7 @@ export class LogIndex {
   private entries: Array<LogEntry> = []
   private bytes = 0
   private callsSinceTrim = trimPeriodBatches
-  /**
-   * The versions at which epochs have begun and ended, as `Location.epochBounds` lists them, as far as the rows show
-   * them.
-   */
+  /** The first and last versions of the epochs that the rows cover, in the format of `Location.epochBounds`. */
   epochBounds: ReadonlyArray<Version.Version> = []
 
   /** The oldest row. */
@@ -45,6 +42,7 @@ export class LogIndex {
     return this.entries.at(-1)!
   }
 
+  // Returns the first row whose running total of commits is at least `commits`. `LogAge.nextStep` calls it.
   rowReaching(commits: number): LogEntry {
     return this.entries.find((entry) => entry.commits >= commits)!
   }
@@ -88,6 +86,8 @@ export class LogIndex {
   /** Like `firstToKeep`, for the limit `recentMillis`. */
   firstByAge(nowMillis: number | undefined, recentMillis: number): number | undefined {
     if (recentMillis === LogAge.unlimited || nowMillis === undefined) return undefined
+    // The log is truncated in steps. The rows before `step.end` may go once the later row `step.marginEnd` is older
+    // than `recentMillis`.
     const step = LogAge.nextStep<LogEntry>(this)
     return step && LogAge.isOld(step.marginEnd.atMillis!, nowMillis, recentMillis) ? step.end.seq : undefined
   }

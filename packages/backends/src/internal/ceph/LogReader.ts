@@ -37,7 +37,7 @@ const pollMillis = 500
 
 /**
  * Shortest time between two notifications, in milliseconds. A notification costs as much as a commit.
- * `announceAloneMillis` applies while no process watches. So a process that begins to wait may learn of the first
+ * `announceUnwatchedMillis` applies while no process watches. So a process that begins to wait may learn of the first
  * commit that much later.
  */
 const announceMillis = 5
@@ -80,7 +80,7 @@ export class LogReader {
   /** Whether another process has received the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
-  /** The error of the last read, while the user is denied, or another store is found under the name of this one. */
+  /** The error of the last read, if access was denied or a different store was found under this store's name. */
   private refusal: unknown
   /**
    * Called when the head has another location name (`place`) than before, so that it may belong to another store.

@@ -2,8 +2,9 @@
  * Chooses how many cells each call of one range read asks Ceph for. `Shards.ts` makes one for each range that it loads.
  * No I/O.
  *
- * Ceph takes a number of entries, but no last key and no size. A large page could end far beyond the range, or have
- * gigabytes. So the first page is small, and the next ones grow with what the read has received.
+ * A read in Ceph can be limited by a number of entries, but not by an end key or a size in bytes. A large page could
+ * end far beyond the range, or have gigabytes. So the first page is small, and the next ones grow with what the read
+ * has received.
  */
 import type { Entry } from "@weft/domain/core/commits/Commit"
 

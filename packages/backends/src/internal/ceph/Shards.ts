@@ -191,7 +191,10 @@ export class Shards {
     return keys.length > max ? { start: keys.at(-max)!, cells: max } : { start: from, cells: keys.length }
   }
 
-  /** Runs a query on a shard and gives the result to `use`, unless it does not match what this process knows. */
+  /**
+   * Runs a query on a shard and gives the result to `use`, unless the shard is newer than the local state, or the
+   * shards have changed meanwhile. Returns `undefined` if the read must be retried.
+   */
   private async read<A>(object: string, query: Query, use: (found: QueryResult) => A): Promise<A | undefined> {
     const { localState } = this
     const { shardState } = localState

@@ -1,8 +1,8 @@
 /**
- * Keeps the cells of a store in Ceph that have changed since the last flush, for `LocalState.ts`. They are in the log,
- * but the shards, the objects to which a flush copies them, may have older ones. No I/O.
+ * The memtable of a store in Ceph, for `LocalState.ts`: the cells that have changed since the last flush. They are in
+ * the commit log. A flush copies them to the shard objects, which until then may have older versions. No I/O.
  *
- * Deleted cells are kept as well, because they hide those of the shards.
+ * Deleted cells are kept as tombstones, which hide the cells in the shards.
  */
 import type { Cell, Entry, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -22,9 +22,9 @@ export class Unflushed {
   private changes = new Map<Key, CellChange>()
   private order = new OrderedKeys<CellChange>()
   private rows: Array<{ readonly seq: number; readonly bytes: number; readonly writes: number }> = []
-  /** Size of the rows since the last flush, in bytes. */
+  /** Size of the log rows since the last flush, in bytes. */
   bytes = 0
-  /** The sum of the cells that each of these rows has changed. */
+  /** The number of cell changes in these log rows. A cell counts once for each row that changes it. */
   writes = 0
   /** The cells that `apply` has counted for the current row. `addRow` ends that row. */
   private writesOfRow = 0

@@ -29,11 +29,11 @@ export class WriterLease {
   private readonly cluster: Cluster
   private readonly object: string
   /**
-   * The random name of this process. While it has the lease, the guard of the head object is this name. Each write
-   * compares the guard, so the writes of other processes do nothing.
+   * The random name of this process. While it has the lease, the guard (the compare-and-swap token) of the head object
+   * is this name (`Head.ts`). Each write compares the guard, so the writes of other processes do nothing.
    */
   readonly name: string
-  /** `name`, as the object's entry has it. */
+  /** `name`, encoded as the value of the lease entry. */
   private readonly own: Uint8Array
   /** The head as it was read last. */
   private head: Head | undefined
@@ -63,7 +63,7 @@ export class WriterLease {
     let backoff = firstBackoffMillis
     while (!this.isOurs) {
       const { holder, since } = this
-      // An earlier write of this process ended without a response, and the lease stayed.
+      // An earlier write of this process got no response, and the entry still names this process as the holder.
       if (Buffer.compare(holder, this.own) === 0) {
         this.isOurs = true
         return

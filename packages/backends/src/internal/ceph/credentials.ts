@@ -16,12 +16,15 @@ interface Credentials {
   readonly storeLabel: string
 }
 
-/** The beginning of a key after `user:`. A URL that lacks its `@` has that where the monitors belong. */
+/**
+ * Matches the beginning of a key after `user:`. If a URL lacks its `@`, the user and key are parsed as the monitors.
+ */
 const keyAfterUser = /(?<!\bv[12]):AQ[A-D]/
 
 /** Throws a `StoreError` that shows no part of a key. */
 export const checkCredentials = ({ client, key, monitors, storeLabel }: Credentials): void => {
-  // Other errors show the user, the monitors and the pool. The library prints the monitors, too.
+  // A misplaced key would leak: other errors show the user, the monitors and the pool, and librados prints the
+  // monitors.
   if (isKey(client) || keyAfterUser.test(monitors))
     throw invalidInput(
       "The key of a Ceph store is in the place of its user or its monitors. Nothing was opened. Write ceph://user:key@monitor/pool."

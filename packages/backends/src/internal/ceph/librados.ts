@@ -8,7 +8,7 @@
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** The part of koffi that is used. It has no types of its own here, because the package is optional. */
+/** The part of koffi that is used. Its types are declared here and not imported, because the package is optional. */
 interface Koffi {
   readonly version: string
   readonly load: (path: string | null) => { readonly func: (declaration: string) => NativeFunction }

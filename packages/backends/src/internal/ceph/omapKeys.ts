@@ -62,8 +62,8 @@ export const indexPrefix = "b"
 const inverted = (bytes: Buffer): Buffer => Buffer.from(bytes.map((byte) => 255 - byte))
 
 /**
- * The index entry of a key. Reading after it gives those of smaller keys. Its last letter sorts after all digits, so a
- * key comes after the longer keys that begin with it.
+ * The name of a key's index entry. Reading after this name gives the index entries of smaller keys. The final `z` sorts
+ * after all hex digits, so a key comes after the longer keys that begin with it.
  */
 export const indexName = (key: Key): string =>
   key === afterAllKeys ? indexPrefix : `${indexPrefix}${inverted(Buffer.from(key, "latin1")).toString("hex")}z`

@@ -26,7 +26,7 @@ export const codes = {
 export type Outcome =
   /** It was written. */
   | "done"
-  /** The guard did not match, so nothing was written. */
+  /** The compare-and-swap failed because another process wrote first. Nothing was written. */
   | "lost"
   /** It may have been written, or may be written later. */
   | "unknown"

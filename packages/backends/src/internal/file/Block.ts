@@ -5,7 +5,7 @@
  * Layout, from the parts of `shared/bytes.ts`: format byte 1, start (key), whether there is an end (u8), end (key), and
  * the cells in key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its
  * version (varint) and its value. If the version is that of the cell before, it is left out, and 1 is added to the
- * doubled length. The code calls that number the *head* of the cell.
+ * doubled length. The code calls the resulting varint the *head* of the cell.
  */
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { makeCell, makeEntry } from "@weft/domain/core/commits/shortLived"
@@ -43,8 +43,8 @@ export class Block {
   readonly body: Buffer
   private readonly cellsAt: number
   /**
-   * No cell has this key or a later one, as an earlier `find` has learned. So a load of ascending new keys searches a
-   * block only once.
+   * No cell has this key or a later one, as an earlier `find` has learned. So a bulk insert of ascending keys searches
+   * a block only once.
    */
   private emptyFrom: Key = afterAllKeys
 

@@ -56,7 +56,10 @@ export class CellTable {
     return cached === "unknown" ? this.cellInLoaded(this.database.blockAt(key), key) : cached
   }
 
-  /** Reads an uncached cell with one statement, if `seq` is the last batch. Needs no transaction. */
+  /**
+   * Reads an uncached cell with one statement, which needs no transaction. Returns `"unknown"` unless `seq` is still
+   * the last row of the commit log.
+   */
   cellIfLast(seq: number, key: Key): Cell | "unknown" | undefined {
     const block = this.database.blockIfLast(seq, key)
     return block === undefined ? "unknown" : this.cellInLoaded(block, key)
@@ -113,7 +116,7 @@ export class CellTable {
     this.noticeWrites(writes)
   }
 
-  /** Call it when these cells were written to the table. */
+  /** Updates the caches after these cells were written to the table. */
   noticeWrites(writes: ReadonlyArray<CellWrite>): void {
     for (const write of writes) {
       const { key } = write
@@ -124,7 +127,10 @@ export class CellTable {
     }
   }
 
-  /** Call it when another process has deleted a key from the table, or has written a value that is not known here. */
+  /**
+   * Invalidates a key in the caches. Call it when another process has deleted the key from the table, or has written a
+   * value that is not known here.
+   */
   forget(key: Key): void {
     this.noticeWrites([{ key, cell: undefined }])
   }

@@ -165,7 +165,7 @@ export class Database {
     }
   }
 
-  /** Runs work that syncs the file. If the sync fails, this reports it to all processes that have the file open. */
+  /** Runs work that fsyncs the file. If the sync fails, this reports it to all processes that have the file open. */
   runSync<A>(work: () => A): A {
     try {
       return work()

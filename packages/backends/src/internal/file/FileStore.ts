@@ -193,8 +193,8 @@ export class FileStore implements Apply.View {
 
   /**
    * Checks batches against the current state, and writes their effects in one transaction. When this returns, the
-   * commits are on the disk, unless all of them are relaxed. Throws SQLITE_BUSY if another process is writing. After
-   * an error, the read cache is as before. The caller must roll the transaction back.
+   * commits are on the disk, unless none of them needs a sync (`needsNoSync`). Throws SQLITE_BUSY if another process is
+   * writing. After an error, the read cache is as before. The caller must roll the transaction back.
    */
   commit(batches: ReadonlyArray<ReadonlyArray<Commit.CommitRequest>>): ReadonlyArray<ReadonlyArray<Commit.Reply>> {
     const { database } = this

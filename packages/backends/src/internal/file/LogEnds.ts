@@ -13,8 +13,8 @@ import type { LogPosition, LogRow } from "./LogRow.ts"
 import { decodeBatch } from "../shared/logCodec.ts"
 
 /**
- * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because each process
- * of a store may end before it has made so many commits.
+ * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because all
+ * processes of a store may be too short-lived to make this many commits.
  */
 const trimPeriodBatches = 256
 
@@ -22,7 +22,7 @@ const nowhere: LogPosition = { seq: 0, version: Version.none, commits: 0, bytesB
 
 export class LogEnds {
   private readonly database: Database
-  /** The oldest row. The store knows what has happened after it. */
+  /** The oldest row. The log has all commits after it. */
   first: LogPosition = nowhere
   /** The newest row that this process has read or written. */
   last: LogPosition = nowhere
@@ -109,6 +109,8 @@ export class LogEnds {
   /** Like `firstToKeep`, for the limit `recentMillis`. */
   firstByAge(nowMillis: number, recentMillis: number): number | undefined {
     if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.marginMillis, nowMillis, recentMillis)) return undefined
+    // The log is truncated in steps. The rows before `step.end` may go once the later row `step.marginEnd` is older
+    // than `recentMillis`.
     const step = LogAge.nextStep<LogPosition>(this)
     if (step === undefined) return undefined
     this.marginMillis =
@@ -116,11 +118,12 @@ export class LogEnds {
     return LogAge.isOld(this.marginMillis, nowMillis, recentMillis) ? step.end.seq : undefined
   }
 
+  // Returns the first row whose running total of commits is at least `commits`. `LogAge.nextStep` calls it.
   rowReaching(commits: number): LogPosition {
     return this.database.logPositionFrom(this.newest((row) => row.commits < commits)!.seq + 1)
   }
 
-  /** The oldest row from which on the log has at most `bytes`, or else the last row. */
+  /** Returns the oldest row to keep if the log may have at most `bytes`. The last row is always kept. */
   firstWithin(bytes: number): number {
     return Math.min((this.newest((row) => this.bytesFrom(row) > bytes)?.seq ?? 0) + 1, this.last.seq)
   }

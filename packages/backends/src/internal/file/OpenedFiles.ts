@@ -1,10 +1,10 @@
 /**
  * Notices if another process removes or replaces the files of an open store: the main file, or the write-ahead log. For
- * example, SQLite in another process can delete the log if this process has lost its locks (`Presence.ts`).
+ * example, SQLite in another process can delete the log if this process has lost its POSIX file locks (`Presence.ts`).
  *
- * The store asks before each commit. So this calls `stat` for the directory, and for the files only if the directory has
- * changed. A `stat` of the log before each commit would make the sync a third slower: since Linux 6.13, the next write to
- * the log then changes its timestamp, and the sync must store that, too.
+ * The store calls `areInPlace` before each commit, so it must be cheap. It calls `stat` for the directory, and for the
+ * files only if the directory has changed. A `stat` of the log before each commit would make the sync a third slower:
+ * since Linux 6.13, the next write to the log then changes its timestamp, and the sync must store that, too.
  */
 import * as fs from "node:fs"
 import * as path from "node:path"

@@ -1,5 +1,5 @@
 /**
- * Tells whether other processes have a store open, even if they have lost their locks. When a process closes any
+ * Tells whether other processes have a store open, even if they have lost their file locks. When a process closes any
  * descriptor of a file, it loses all its POSIX locks on that file (fcntl(2)). So a process that reads or copies its own
  * store loses SQLite's locks. Another process would then believe it is alone, and delete the write-ahead log that the
  * first one still uses.

@@ -23,8 +23,8 @@ export const defaultPollMillis = 250
 const maxIdleSignals = 32
 
 /**
- * Position of the writer queue in `-wake`, and the size of an entry, in bytes. The report of a failed sync is before
- * it.
+ * Position of the writer queue in `-wake`, and the size of an entry, in bytes. The flag for a failed sync comes before
+ * the queue.
  */
 const listOffset = 8
 const entryBytes = 8

@@ -24,7 +24,8 @@ export class ReadCacheUndo {
       const cells = changes.map(({ key }) => this.unflushed.get(key))
       this.steps.push(() => {
         changes.forEach(({ key }, i) => {
-          // The rollback may have brought a row of this key back. If not, a later deletion finds none, which does no harm.
+          // Restores the old cell, and marks it as also being in the table: SQLite's rollback may have brought its row
+          // back. If it has not, a later deletion finds no row, which does no harm.
           this.unflushed.remove(key)
           this.unflushed.apply({ key, before: cells[i], after: cells[i] })
         })

@@ -1,6 +1,6 @@
 /**
- * Keeps the cells of a file store that are in its log but not yet in its table of cells, for `FileStore.ts`. A *flush*
- * writes them to the table. They take precedence over the table's rows. No I/O.
+ * The memtable of a file store, for `FileStore.ts`: the cells that are in its log but not yet in its table of cells. A
+ * *flush* writes them to the table. They take precedence over the table's rows. No I/O.
  *
  * Deleted cells are not kept here. Their rows are deleted from the table in the same transaction, so a range that was
  * emptied is cheap to read.

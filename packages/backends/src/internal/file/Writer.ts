@@ -29,8 +29,8 @@ export const lockWarnMillis = 1000
 const othersSeenMillis = 250
 
 /**
- * The lease is given up after this many iterations of the event loop without a commit. A retried transaction needs fewer
- * to commit again, also on a slow disk, where `GroupCommit.ts` lets 24 of them pass before each batch.
+ * The lease is given up after this many iterations of the event loop without a commit. A retried transaction needs
+ * fewer iterations to commit again, even on a slow disk, where `GroupCommit.ts` waits 24 iterations before each batch.
  */
 const maxIdleIterations = 40
 

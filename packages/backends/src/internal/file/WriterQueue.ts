@@ -112,8 +112,8 @@ export class WriterQueue {
       }
     }
     const waits = slicesBetween(this.arrival, count)
-    // If `waits` is implausible, the count has jumped because the list was corrupted. The other processes would then
-    // ignore this one's entry (`isStale`), so it corrects its arrival.
+    // If `slicesWaited` is implausible, the count has jumped because the list was corrupted. The other processes would
+    // then ignore this one's entry (`isStale`), so it corrects its arrival.
     if (waits < -1) this.arrival = count
     else if (waits > maxWaitSlices) this.arrival = (count - maxWaitSlices) >>> 0
     this.queueUp()
@@ -223,7 +223,7 @@ export class WriterQueue {
     return waits > maxWaitSlices || waits < -1
   }
 
-  /** Counts the processes ahead of the entry `mine`, or all that wait if it is `Infinity`. */
+  /** Counts the processes ahead of `ownEntry`, or all waiting processes if it is `Infinity`. */
   private countAhead(mine: number): number {
     let ahead = 0
     for (let entry = 1; entry < queueEntries; entry++) if (this.isAhead(entry, mine)) ahead++

@@ -68,8 +68,8 @@ export const isLogMissing = (file: string): boolean => {
 }
 
 /**
- * The file by which an operator accepts a store without its log. An option instead would stay in the settings, and
- * accept each later loss, too.
+ * The marker file that an operator creates to allow opening a store whose log is lost. It is used once. An option would
+ * stay in the settings, and silently accept each later loss, too.
  */
 const acceptanceOf = (file: string): string => `${file}-accept`
 
@@ -81,7 +81,10 @@ export const refuseMissingLog = (file: string): void => {
   )
 }
 
-/** If an operator has accepted the file, lets the store begin a new epoch, so that no version is used twice. */
+/**
+ * If the operator's marker file exists, deletes it, and makes the store begin a new epoch, so that no version is used
+ * twice.
+ */
 export const useAcceptance = (db: DatabaseSync, file: string): void => {
   if (!fs.existsSync(acceptanceOf(file))) return
   db.exec("BEGIN IMMEDIATE")
@@ -102,7 +105,10 @@ export const keepLog = (db: DatabaseSync, file: string): void => db.exec(`ATTACH
 export const addFlag = (db: DatabaseSync): void =>
   db.exec(`CREATE VIEW IF NOT EXISTS needs_log AS SELECT '${crypto.randomUUID()}' AS id`)
 
-/** Flags the file, after `keepLog`. Throws SQLITE_BUSY if other processes prevent that for `lockMillis`. */
+/**
+ * Sets the dirty flag, and checkpoints it into the main file. Call it after `keepLog`. Throws SQLITE_BUSY if other
+ * processes prevent that for `lockMillis`.
+ */
 export const flagFile = (db: DatabaseSync, file: string, lockMillis: number): void => {
   // This read makes the handle of `keepLog` open the log. If the log was created after that handle, the handle would
   // not have it open until its next read.

@@ -15,8 +15,8 @@ export const recordOutcomes = (to: Outcomes, { commits, outcomes }: Batch): void
 }
 
 /**
- * Returns the outcomes of all rows after `first`. It adds those of `known`, because a rejection may be only in memory.
- * Call it within a transaction.
+ * Returns the outcomes of all rows after `first`. It merges in the outcomes from `known`, because a rejected request
+ * may have no log row. Call it within a transaction.
  */
 export const readOutcomes = (database: Database, first: number, limits: Limits, known: Outcomes): Outcomes => {
   const all = new Outcomes(limits, database.logRow(first).version)

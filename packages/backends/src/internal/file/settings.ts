@@ -28,6 +28,6 @@ export const fileFromText = (
 ): { readonly path: string; readonly journal?: string; readonly mode?: string } => {
   const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
   const { path: second, ...settings } = Settings.fromQuery(query)
-  // A second path gets a name that the Schema refuses.
+  // A `path` parameter in the query is an error. It is passed on under an unknown name, so that the Schema rejects it.
   return { ...settings, ...(second !== undefined && { "path after ?": second }), path }
 }

@@ -1,6 +1,7 @@
 /**
- * Reports a failed sync to all processes that have a store's file open. The system reports it to one process only, but
- * the unsynced data may disappear from memory for all. So none of them may build on that data or run a checkpoint.
+ * Reports a failed sync to all processes that have a store's file open. The kernel returns the error only to the
+ * process that has called fsync, but may drop the unsynced pages from the page cache that all share. So no process may
+ * rely on that data or run a checkpoint.
  *
  * The process that notices the failure sets a byte in the file `-wake` beside the store, and all of them stop. The next
  * process that has the store to itself clears the byte. The byte is not synced, because only running processes need it.
@@ -26,7 +27,8 @@ export const report = (path: string): void => {
   try {
     writeFlag(path, 1)
   } catch {
-    // The others then notice it at their next sync, because the system reports it to each open descriptor.
+    // The other processes then notice the failure at their own next sync, because the kernel reports it once to each
+    // open descriptor.
   }
 }
 

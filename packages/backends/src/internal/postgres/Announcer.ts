@@ -26,7 +26,10 @@ export interface Announcer {
    * `"all"`, every listening process is notified.
    */
   readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
-  /** Returns what to send behind a commit, if this process has been quiet. Call `announce` after the response all the same. */
+  /**
+   * Returns the statement to pipeline behind a commit, if this process has sent no notification lately. The caller must
+   * still call `announce` after the response.
+   */
   readonly behind: (namespace: string, requests: ReadonlyArray<CommitRequest>) => Behind | undefined
 }
 
@@ -53,7 +56,7 @@ const notifyBehindSql = (schema: string): string => `select count(pg_notify(name
 from unnest(${quoted(schema)}.read_versions(array[$1::text])) v(version), unnest($2::text[], $3::text[]) n(name, tag)
 where version is not null`
 
-/** Keys on the channels that a write is likely to change. Only the server knows all keys. */
+/** Returns keys that stand for the channels that a write probably changes. Only the server knows the exact keys. */
 const keysOf = (write: Write): ReadonlyArray<Key> => {
   if ("key" in write) return [write.key]
   if (write._tag === "Append") return [write.prefix + write.suffix]
@@ -120,8 +123,8 @@ class Outbox implements Announcer {
   }
 
   /**
-   * Sends up to `maxAnnounced` of the pending announcements in one statement. A failure is ignored, because the other
-   * processes also poll (`Notifier.ts`).
+   * Sends up to `maxPerStatement` of the pending announcements in one statement. A failure is ignored, because the
+   * other processes also poll (`Notifier.ts`).
    */
   readonly sendPending: Effect.Effect<void> = Effect.suspend(() => {
     const { hasPending, pending, schema } = this

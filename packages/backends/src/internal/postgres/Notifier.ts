@@ -5,9 +5,9 @@
  * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
  * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
  *
- * The channels of all stores (`core/keys/Channels.ts`) are spread over 256 names for `LISTEN`. So a process with few
- * channels is notified of few unrelated commits, and one with a thousand stores needs no more names than one with a
- * hundred. The payload names the store and the channel, so a commit wakes only the watchers that it concerns. Each
+ * The channels of all stores (`core/keys/Channels.ts`) are spread over 256 names for `LISTEN`. So a process that
+ * follows few channels is notified of few unrelated commits, and the number of names stays bounded however many stores
+ * it opens. The payload names the store and the channel, so a commit wakes only the watchers that it concerns. Each
  * process also listens to the name of the schema. New epochs are announced there, and now and then the current version
  * (`logSql.ts`).
  *
@@ -50,7 +50,9 @@ export interface Watcher {
   readonly namespace: string
   /** The version that it has reached. */
   readonly version: () => Version
-  /** Tells the watcher to read the log. If it gets a `version` and has reached that one by then, it need not read. */
+  /**
+   * Tells the watcher to read the log. It need not read if `version` is given and it has already reached that version.
+   */
   readonly wake: (version?: Version) => void
   /** The estimate of the server's time. The poll corrects it, so that a store without calls notices a jump. */
   readonly clock: StoreClock
@@ -210,8 +212,8 @@ const listenToInboxes = Effect.fnUntraced(function* (connection: Connection, inb
     inboxes.hasChanged.closeUnsafe()
     for (const name of inboxes.all.keys())
       if (!FiberMap.hasUnsafe(fibers, name)) yield* FiberMap.run(fibers, name, receive(name))
-    // Leaving an inbox takes two round trips, and stores that close together leave thousands. New ones go first,
-    // because their rows wait until then.
+    // Unsubscribing from an inbox takes two round trips, and thousands may be due when many stores close together. So
+    // new subscriptions go first, because their jobs wait until then.
     for (const [name] of Array.from(fibers)) {
       if (inboxes.all.has(name)) continue
       yield* FiberMap.remove(fibers, name)
@@ -340,6 +342,6 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
   }
 })
 
-/** Calls `add`, and its result when the scope closes. */
+/** Calls `add` now, and the removal function that it returns when the scope closes. */
 const inScope = (add: () => () => void): Effect.Effect<void, never, Scope.Scope> =>
   Effect.asVoid(Effect.acquireRelease(Effect.sync(add), (remove) => Effect.sync(remove)))

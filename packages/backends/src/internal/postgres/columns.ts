@@ -31,7 +31,8 @@ export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefi
 
 /**
  * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the wake
- * keys. So a key is in a range if an odd number of bounds are at or below it.
+ * keys, which are channels that match the end of a key (`Channels.ts`). So a key is in a range if an odd number of
+ * bounds are at or below it.
  */
 export const channelParams = (
   channels: ReadonlyArray<Channel>
@@ -49,8 +50,9 @@ export const arrayText = (numbers: ReadonlyArray<number>): string => `{${numbers
 /**
  * Groups changed keys by their commits. The versions rise.
  *
- * The read cache keeps the lists of small commits for long. If a literal made the lists, V8 might then allocate all
- * later ones in its old generation, also those of large commits (`shortLived.ts`).
+ * The key lists are made by `slice`, and not by an array literal. The read cache keeps the lists of small commits for a
+ * long time. V8 might then pretenure all arrays of that literal, including the short-lived lists of large commits
+ * (`shortLived.ts`).
  */
 export const commitKeysOf = (
   keys: ReadonlyArray<Uint8Array> | null,

@@ -131,7 +131,7 @@ export const shortWriteLength = 3
 export const writeKinds = { Set: 0, Delete: 1, Add: 2, Count: 3, Append: 4, DeleteRange: 5, Take: 6 } as const
 
 /**
- * A reply is its kind and then:
+ * Each reply is encoded as numbers. The first is one of these codes, and is followed by:
  * - `committed`, `repeated` (committed by an earlier copy), `tooOld`: the version
  * - `conflict`: the version, the request that it depends on, a count, and for each failed check its index (negative for a
  *   range), the expected version and the actual one

@@ -7,7 +7,7 @@
  * `TRUNCATE` or subscription can separate a cell from its value.
  *
  * At most one cell has each reference. The batch that removes a reference from the cells lists it as `freed` in its row
- * of the log. The value is deleted when that row of the log is.
+ * of the log. The value is deleted together with that row of the log.
  */
 import { randomFillSync } from "node:crypto"
 import type { Value } from "@weft/domain/core/values/Value"

@@ -10,10 +10,11 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { sqlStates } from "./sql/openSql.ts"
 
 /**
- * - `unreachable`: no connection, so nothing was sent
+ * - `unreachable`: the call had no connection, so nothing was sent
  * - `lost`: sent, without a response
  * - `busy`: refused for the moment
- * - `missing`, `restoring`, `incomplete`: the schema lacks tables, their primary keys, or the rows of some of them
+ * - `missing`, `restoring`, `incomplete`: respectively, tables are missing, their primary keys are missing, or some
+ *   tables were emptied
  */
 type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "corrupt"
 
@@ -90,7 +91,10 @@ const statesOfLastCommit = ["55P03", "54000"]
 const refusal =
   /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
 
-/** What a server without TLS, `pg_hba.conf`, PgBouncer, Neon and Node say to a connection that has TLS, or lacks it. */
+/**
+ * Error messages that mean that the connection uses TLS but must not, or the reverse. They come from a server without
+ * TLS, `pg_hba.conf`, PgBouncer, Neon and Node.
+ */
 const otherTls = /does not support TLS|(SSL|no) encryption|SSL required|insecure|certificate/i
 
 /** Whether a server may accept a connection with TLS that it has refused without, or the other way round. PostgreSQL has no code for that. */

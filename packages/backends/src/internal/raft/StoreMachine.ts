@@ -27,8 +27,8 @@ const Command = { commit: 0, create: 1, raiseEpoch: 2 } as const
 /**
  * The code version with which this version of Weft validates commits. Nodes that validate one command differently would
  * have different data. So a change that alters a reply gets the next number, and keeps the old rules for commands of
- * lower ones. Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same rules
- * as 1.
+ * lower versions. Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same
+ * rules as 1.
  */
 export const codeVersion = 1
 
@@ -71,7 +71,7 @@ export class StoreMachine implements StateMachine, Recent {
   private settings: Settings | undefined
   /** Ends the last snapshot, so that the machine no longer keeps old values for it. */
   private closeSnapshot = (): void => {}
-  /** Identifies this run of this node in the log. */
+  /** A random id for this process, by which it recognizes its own commands in the log. */
   private readonly runId = randomBytes(12).toString("latin1")
   /** The batches of this node whose callers wait, by their numbers. */
   private readonly pending = new Map<number, PendingBatch>()
@@ -152,8 +152,8 @@ export class StoreMachine implements StateMachine, Recent {
     if (!this.isCreated) throw new Error("the store was not created yet")
     const replies = this.machine.commit(requests)
     const batch = origin === this.runId ? this.pending.get(number) : undefined
-    // The log may have a command twice, if it was proposed again. The replies to the first copy are kept. Those to a
-    // repeated request have only its outcome, without details such as the keys of a conflict.
+    // The log may have a command twice, if it was proposed again. The replies to the first copy are kept, because the
+    // reply to a repeated request has only its outcome, without details such as the keys of a conflict.
     if (batch !== undefined) batch.replies ??= replies
   }
 

@@ -1,9 +1,9 @@
 /**
  * The commits that one Raft node keeps for its change streams.
  *
- * The recent commits of the state machine (`StoreMachine.ts`) are replicated state. Each snapshot of Raft contains
- * them, so they are few, and one commit within the limits can push out all others. This log is local to the node, and
- * has the same size as the logs of other kinds of stores. It shares its values with the machine.
+ * The state machine (`StoreMachine.ts`) also keeps recent commits, but as replicated state that goes into each Raft
+ * snapshot. So it keeps few, and one large commit can evict all others, which would give streams a gap. This log is
+ * local to the node, and as large as the logs of other kinds of stores. It shares its values with the machine.
  */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
@@ -21,7 +21,7 @@ export class StreamLog {
   /** The versions of the kept commits without values, in order. */
   private withoutValues: ReadonlyArray<Version> = []
 
-  /** Begins with what the machine remembers. */
+  /** Begins with the recent commits that the state machine has. */
   constructor(machine: Machine) {
     const { lowWatermark } = machine.recent
     const { recentCommits, recentMillis } = machine.limits

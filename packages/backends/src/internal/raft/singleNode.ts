@@ -1,8 +1,9 @@
 /**
- * Keeps a short-lived Raft node out of every cluster. A CLI command runs its node for seconds, and a tenant only until
- * it is idle. If such a node became a voter, the cluster would count it as down from then on, and the next restart of
- * another node could stop the store. So it must be the only member, by its options and by its log. It also gets no
- * network (`RaftBackend.ts`), because a cluster that has lost a node of this name would call it, and make it a member.
+ * Keeps a short-lived Raft node out of every cluster. The node of a CLI command runs for seconds, and the node of a
+ * tenant's store runs only until the tenant is idle. If such a node became a voter, the cluster would count it as down
+ * from then on, and the next restart of another node could stop the store. So both its options and its log must list it
+ * as the only member. It also gets no network (`RaftBackend.ts`), because a cluster that has lost a node of this name
+ * would call it, and make it a member.
  */
 import { existsSync } from "node:fs"
 import * as Context from "effect/Context"

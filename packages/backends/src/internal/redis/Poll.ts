@@ -1,9 +1,10 @@
 /**
- * Finds the commits in Redis that were not pushed. Pushes can end without notice, in a failover or if the writer may
- * not publish.
+ * Polls Redis for commits that Pub/Sub has not delivered (`Pushes.ts`). Delivery can stop silently, in a failover or if
+ * the writer may not publish.
  *
- * All stores of a `Topology` that have streams share one timer. It asks each primary for the versions of its stores, in
- * one call. Only a store whose version differs then reads its log. So an idle store has no timer and makes no call.
+ * All stores on one Redis deployment (a `Topology`) that have change streams share one timer. It asks each primary for
+ * the versions of its stores, in one call. Only a store whose version differs then reads its log. So an idle store has
+ * no timer and makes no call.
  */
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Primary } from "./connections/Primary.ts"

@@ -60,7 +60,7 @@ export class Pushes {
   private readonly server: Pick<Server, "history">
   private readonly listener: Listener
   /**
-   * The confirmed subscriptions, counted by the suffix of their channel's name. One name can have two for a moment. A
+   * The number of confirmed subscriptions for each suffix of a channel's name. It can briefly be 2. A
    * subscription that is given up before its confirmation ends only after that confirmation, and a new one for the same
    * name may have begun by then.
    */
@@ -142,9 +142,10 @@ export class Pushes {
     from.array()
     const [history, unpublished, version, expiring] = [from.text(), from.number(), from.number(), from.number()]
     const later = Array.from({ length: from.array() }, () => from.text())
-    // A message of another batch means that the rest of the open one will not come.
+    // A message of another batch means that the rest of the incomplete batch will not come.
     if (this.open?.version !== version) this.miss(this.open?.version)
-    // A batch that is too large comes without its commits, and one of another history can't be used.
+    // A batch that is too large comes without its commits. A batch with another `history` (the id of an epoch) can't be
+    // used.
     if (from.isAtEnd || history !== this.server.history) return this.miss(version)
     const { parts } = (this.open ??= { version, parts: [] })
     parts.push(readBatch(from).records)

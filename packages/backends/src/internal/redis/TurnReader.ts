@@ -1,5 +1,6 @@
 /**
- * Sends the reads that wait for a turn (`lua/luaTurns.ts`). Their responses come as pushes, on a channel of this opened store.
+ * Sends the reads that first wait for a turn, a short lease on hot keys (`lua/luaTurns.ts`). The server pushes their
+ * responses by Pub/Sub, on a channel that only this client uses.
  *
  * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits runs the
  * script now and then, to poll its *ticket*, which is its entry in the turn queue.

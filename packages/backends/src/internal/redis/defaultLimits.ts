@@ -11,7 +11,7 @@ export const defaultLimits: Partial<Limits> = {
 }
 
 /**
- * Each opening of a tenant is a new client, whose record takes about 260 bytes of the server's memory. The usual 10,000
- * records would take far more than the data and the log of most tenants.
+ * Each time a tenant's store is opened, it gets a new client id, whose deduplication record takes about 260 bytes of
+ * the server's memory. The usual 10,000 records would take far more than the data and the log of most tenants.
  */
 export const tenantLimits: Partial<Limits> = { ...defaultLimits, clients: 1_000 }

@@ -16,7 +16,7 @@ export const clusterHashes = 16
  * - `changes`: a stream of recent commits, with the values before and after
  * - `touched`: a stream of the same commits, with only the keys that they changed
  * - `order`: a sorted set of all keys of the store, for ranges
- * - `recency`: a sorted set of the clients, to find the one that was used longest ago
+ * - `recency`: a sorted set of the clients, to find the least recently used
  * - `cells0` and on: hashes with the values
  *
  * The namespace is encoded, because an empty name, or one that begins with `}`, would be no hash tag. Then the keys

@@ -4,7 +4,7 @@
  *
  * A stream first subscribes to its channels, and then reads the log by itself until it has caught up. So no commit falls
  * between the two. From there on, one `Follower` serves all streams from memory. If the follower may have missed something
- * that it can't read again, it ends. Each stream then begins anew at its own position, and reports a gap if there is one.
+ * that it can't read again, it ends. Each stream then restarts at its own position, and reports a gap if there is one.
  *
  * `PostgresBackend.ts` and `RedisBackend.ts` each give it a `ChangeSource`, which reads their log and is notified of
  * commits.
@@ -43,7 +43,7 @@ export interface Interest {
   readonly detail: (typeof details)[number]
 }
 
-/** Returns the channels of the interests that want at least a detail. */
+/** Returns the channels of the interests whose level of detail is `least` or higher. */
 export const channelsWith = (interests: ReadonlyArray<Interest>, least: Interest["detail"]): ReadonlyArray<Channel> =>
   interests.filter(({ detail }) => details.indexOf(detail) >= details.indexOf(least)).map(({ channel }) => channel)
 
@@ -73,7 +73,7 @@ export interface Listener {
    * version `after`, up to `upTo`, that concerns a confirmed subscription.
    */
   readonly push: (after: Version, upTo: Version, records: ReadonlyArray<CommitRecord>, expiring?: Version) => void
-  /** Ends the follower, because its subscriptions are lost. With an error, its streams fail instead of beginning anew. */
+  /** Ends the follower, because its subscriptions are lost. With an error, its streams fail instead of restarting. */
   readonly lose: (error?: StoreError) => void
 }
 
@@ -145,8 +145,8 @@ class Follower implements Listener {
   /** `undefined` until a stream has read the log. */
   private log: SparseLog | undefined
   /**
-   * The highest version that a page has named. A stream above it may have seen commits that the store has lost, so it
-   * reads the log by itself.
+   * The highest store version that a page has reported. A stream beyond that version may have seen commits that the
+   * store has lost, so it reads the log by itself.
    */
   private storeVersion: Version = -1
   /**
@@ -297,8 +297,8 @@ export const make = Effect.fnUntraced(function* (
   source: ChangeSource
 ): Effect.fn.Return<(request: ChangesRequest) => Stream.Stream<Change, StoreError>, never, Scope.Scope> {
   let isClosed = false
-  // Numbers the followers. One that has ended stays in the map until its streams have left it, so new streams need a
-  // new key.
+  // Numbers the followers. A follower that has ended stays in the map until its streams have left it, so new streams
+  // need a new key.
   let generation = 0
   const followers = yield* RcMap.make({
     idleTimeToLive: lingerMillis,

@@ -2,7 +2,7 @@
  * Tracks which store and epoch a process expects on a PostgreSQL or Redis server. Decides what to do when the address
  * leads to another store, or to one that has lost commits, as after a failover.
  *
- * Each call names the store and the epoch that the process knows, and does nothing if the server has others. The
+ * Each call carries the store and the epoch that the process knows, and does nothing if the server's differ. The
  * process then *opens* the store: the server describes what it has, and this class decides. So a call never changes
  * another store, and a call that was sent long ago never begins an epoch.
  *
@@ -29,12 +29,12 @@ export interface Opening {
    * versions than the response has. That must not look like a loss.
    */
   readonly seen: StoreIdentity.Seen | undefined
-  /** What an earlier step has found. */
+  /** The loss of commits that an earlier step has found, if any. */
   readonly loss?: StoreIdentity.LostCommits | undefined
 }
 
 export interface Opened extends StoreIdentity.Found {
-  /** The name of the server. It is new after each start. */
+  /** The id of the server process. It changes at each restart. */
   readonly server: string
   readonly nowMillis: number
   readonly createdMillis: number
@@ -92,7 +92,7 @@ export class KnownStore {
     return version < 0 ? undefined : { identity, place: location.name, version, atMillis }
   }
 
-  /** Call it with each response of a call. */
+  /** Records the version and the time that the server has reported. Call it for each response. */
   note(version: Version, atMillis: number): void {
     if (version < this.version) return
     this.version = version
@@ -107,13 +107,14 @@ export class KnownStore {
   /** Returns the next step, or `undefined` once the store is open, or the error if the process must not use it. */
   next(asked: Opening, found: Opened): Opening | StoreError | undefined {
     const { name, epochBounds } = found.location
-    // Within one history, compare with what the process had seen when it asked. Otherwise with all that it has seen.
+    // If the server and the last epoch bound are unchanged, compare with what the process had seen when it sent this
+    // step. Otherwise compare with all that it has seen by now.
     const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.location.epochBounds?.at(-1)
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
     const isAsked = name === asked.location
-    // The location may have another name than before. If its store was created after the process last saw its own, it
-    // may have replaced that one, as after a reset. If it is older, it is a different store.
+    // The location may have another name than before. If the store that was found was created after the process last
+    // saw the known store, it may be a replacement, as after a reset. If it is older, it is a different store.
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)

@@ -8,7 +8,7 @@ import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 
 /** A new connection to the server. A call rejects if the server has not responded to it, at the latest at `close`. */
 export interface Probe {
-  /** Whether the server is working on a call of the connection with this tag, or lets it wait. */
+  /** Whether the server is running or blocking a call of the connection with this tag. */
   readonly isWorkingFor: (tag: string | undefined) => Promise<boolean>
   /** Resolves when the server has received these bytes. */
   readonly send: (padding: Buffer) => Promise<unknown>
@@ -39,7 +39,10 @@ export class Prober {
     return this.use((probe) => probe.isWorkingFor(tag))
   }
 
-  /** Sends one chunk of at most `maxBytes`, and returns its size. */
+  /**
+   * Sends one chunk of at most `maxBytes` random bytes, and returns its size. Padding shows whether a large call could
+   * have arrived by now.
+   */
   async sendPadding(maxBytes: number): Promise<number> {
     // A tunnel could compress zeros.
     const padding = crypto.getRandomValues(Buffer.alloc(Math.min(maxBytes, maxPaddingBytes)))
@@ -52,7 +55,7 @@ export class Prober {
     return padding.length
   }
 
-  /** `millis` is in the time of `performance.now()`. */
+  /** Closes the probe if it was opened before `millis`, a time of `performance.now()`. */
   closeIfOlder(millis: number): void {
     if (this.current !== undefined && this.current.openedMillis < millis) this.closeProbe()
   }

@@ -39,6 +39,7 @@ export class SparseLog {
     this.start = version
   }
 
+  // Whether the log has all commits after `since`.
   remembers(since: Version): boolean {
     return since >= this.start && since <= this.version
   }

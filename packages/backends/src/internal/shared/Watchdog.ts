@@ -5,14 +5,14 @@
  * 1. A connection is *suspect* if it waits for a response or a handshake, and no byte has arrived for 1 second.
  * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not respond there either, or
  *    is working on the call, the connection stays, and the probe is repeated.
- * 3. A large call may still be on its way, which the sender can't see. So the probe first sends as many bytes itself.
+ * 3. A large call may still be in transit, which the sender can't see. So the probe first sends as many bytes itself.
  * 4. If the call still has no response half a second after all that, the probe has *overtaken* it, and the connection
  * is replaced.
  * 5. After `responseTimeout` without any progress, it is replaced in any case.
  *
  * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. A timer *checks* each
- * waiting connection several times a second. The code counts these checks instead of measuring time, because the event
- * loop of this process may have been blocked.
+ * waiting connection several times a second. `checksPerSilence` checks make the second of rule 1. The code counts
+ * checks instead of measuring time, because the event loop of this process may have been blocked.
  */
 import * as Effect from "effect/Effect"
 import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
@@ -82,8 +82,8 @@ export class Watchdog {
   }
 
   /**
-   * Records that a response came after `afterChecks` checks. It becomes the slowest recent one if it was slow enough to
-   * start a probe, and at least about as slow as the present slowest.
+   * Records that a response came after `afterChecks` checks. It replaces `slowest` if it was slow enough to start a
+   * probe, and at least about as slow as `slowest`.
    */
   noteResponse(afterChecks: number): void {
     const checks = Math.min(afterChecks, maxExtraChecks)

@@ -165,7 +165,10 @@ export class ByteReader {
     return lastKey.toString("latin1", 0, length)
   }
 
-  /** Like `key`, but makes no string. Returns the length of the key. */
+  /**
+   * Like `key`, but makes no string. Returns the length of the key. Unlike after `skipKey`, the next key can still be
+   * decoded.
+   */
   passKey(): number {
     const shared = this.varint()
     const length = shared + this.varint()

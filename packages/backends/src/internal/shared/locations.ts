@@ -66,7 +66,10 @@ export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
   )
 })
 
-/** Returns the configured URL of the same location and user, unless this URL has its own password or tuning. */
+/**
+ * Adds the password and tuning to a bare URL: returns the configured URL of the same location and user, if there is
+ * one. A URL with its own password or tuning is returned unchanged.
+ */
 export const completeUrl = Effect.fnUntraced(function* (url: string) {
   const user = url.startsWith("file:") ? undefined : splitUrl(url).credentials
   if (user?.includes(":") || !settingsOf(url).every((setting) => locating.test(setting))) return url

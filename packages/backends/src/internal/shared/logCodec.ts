@@ -64,7 +64,7 @@ export class LogWriter {
     to.u32(commitCount)
     for (const { commits, omitNewValues = false, outcomes } of deltas) {
       let next = 0
-      // Each commit has one outcome with `tookNumber`, in the same order.
+      // Each commit has one outcome that took a version number (`tookNumber`), in the same order.
       for (const { resolvedBelow, tookNumber } of outcomes) {
         if (tookNumber) this.commit(commits[next++]!, resolvedBelow, omitNewValues)
       }

@@ -73,7 +73,7 @@ export class Writer {
     return this.encoded(bytes)
   }
 
-  /** What another `Writer` has made. */
+  /** Appends bytes that another `Writer` has already encoded. */
   encoded(bytes: Uint8Array): this {
     this.reserve(bytes.length)
     this.buffer.set(bytes, this.at)

@@ -6,8 +6,8 @@ import { committedReply } from "@weft/domain/core/commits/Apply"
 import type { Reply } from "@weft/domain/core/commits/Commit"
 
 /**
- * Puts the sums into their replies, and returns `replies`. For each `Add` that the store has made, `pairs` has the number
- * of its request, from 1 on, and then its sum. The store may have refused that request at a later write.
+ * Puts the sums into their replies, and returns `replies`. `pairs` is a flat list with two numbers for each applied
+ * `Add`: the 1-based index of its request, and its sum. The store may have refused that request at a later write.
  */
 export const addSums = (replies: Array<Reply>, pairs: ReadonlyArray<number>): ReadonlyArray<Reply> => {
   for (let at = 0; at < pairs.length;) {

@@ -3,11 +3,11 @@
  * disk, with unsynced data lost, kept, torn or reordered.
  *
  * Every image must open, and must contain all acknowledged durable commits and everything before them. Later relaxed
- * commits and the one in progress may be there. No version may be used twice. Without its log, the file must
- * contain these commits, too, or be refused.
+ * (unsynced) commits and the commit in flight may be present. No version may be used twice. Without its log, the file
+ * must contain these commits, too, or be refused.
  *
- * `WEFT_SCALE=full npx vitest run packages/backends/test/file/crash` cuts after every operation, the short form after every
- * few, and at each step of opening, compacting and closing.
+ * `WEFT_SCALE=full npx vitest run packages/backends/test/file/crash` cuts the power after every operation. The default
+ * run cuts it after every few, and at each step of opening, compacting and closing.
  */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"

@@ -1,6 +1,6 @@
 /**
- * A leftover write-ahead log is written again and synced before the checkpoint, because after a failed sync it may be
- * in the page cache only.
+ * Opening a file store rewrites and syncs the write-ahead log that a crash has left, before it checkpoints that log.
+ * After a failed sync, the log may be in the page cache only.
  */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"

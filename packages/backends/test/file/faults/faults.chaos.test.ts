@@ -1,9 +1,9 @@
 /**
- * A failing disk: `strace` makes calls on the store's files fail (EIO, ENOSPC) or hang. No acknowledged commit is lost,
- * no rejected commit is there, and each error is typed.
+ * A failing disk: `strace` makes system calls on the store's files fail (EIO, ENOSPC) or hang. No acknowledged commit
+ * is lost, no rejected commit is persisted, and each error is typed.
  *
- * The short form injects each kind of fault once, at random calls, with the default journal. The full size tests many
- * calls of each kind, with both journals.
+ * By default, it injects each kind of fault once, at random system calls, in SQLite's default journal mode.
+ * `WEFT_SCALE=full` tests many calls of each kind, in both journal modes.
  */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -23,11 +23,11 @@ const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""
 
 /** The calls to fail: `pointsPerKind` of each kind, spread over a run. */
 const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prng: Prng) => {
-  // The first truncation is that of the shared memory, for which SQLite has a code of its own.
+  // The first truncation is on the `-shm` file, for which SQLite has a separate error code.
   const faults: Array<Fault> = [{ call: "ftruncate", injection: "error=ENOSPC", when: "1" }]
   for (const call of calls) {
     for (const error of ["EIO", "ENOSPC"]) {
-      // A fault hits one call, or all calls from there on ("+"). The short form uses each for half of the errors.
+      // A fault hits one call, or all calls from there on ("+"). The default run uses each mode for half of the errors.
       const short = [(calls.indexOf(call) + (error === "EIO" ? 0 : 1)) % 2 === 0 ? "" : "+"]
       for (const forEver of isFullScale ? ["", "+"] : short) {
         const points = new Set<number>()
@@ -103,7 +103,8 @@ describeUnless(withoutStrace(), "a failing disk", () => {
         const resume = Effect.ignore(Effect.try(() => process.kill(pid, "SIGCONT")))
         yield* Effect.addFinalizer(() => resume)
         const hanging = { acks: 0, isOver: false }
-        // A checkpoint syncs without that lock, and the writes of this process would decide which sync that is.
+        // The large `walPages` turns checkpoints off. A checkpoint syncs without the file's lock, so its sync must not
+        // be the one that hangs.
         const running = runUnderFault({ file, journal: "wal", commits, fault, walPages: 1_000_000 }, (line) => {
           if (line.startsWith("pid ")) pid = Number(line.slice(4))
           if (line.startsWith("ack ")) hanging.acks++

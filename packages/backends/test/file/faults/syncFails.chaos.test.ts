@@ -1,7 +1,7 @@
 /**
- * A failed sync after relaxed commits, which may then be lost although the machine kept running. Their versions must
- * not be used again. Every process that has the file open must stop, and no checkpoint may run before the log is
- * recovered.
+ * `strace` makes a sync of the file store fail after relaxed (unsynced) commits. These commits may then be lost
+ * although the machine kept running. Their versions must not be used again. Every process that has the file open must
+ * stop, and no checkpoint may run before the log is recovered.
  */
 import * as fs from "node:fs"
 import * as path from "node:path"

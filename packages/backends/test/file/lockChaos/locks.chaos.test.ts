@@ -1,6 +1,7 @@
 /**
- * Random lock operations of four processes on one file, killed and paused beyond their lease. The short form runs 300
- * histories. `WEFT_SCALE=full` runs 100,000, half of them with clocks shifted by Debian's `libfaketime`.
+ * Random lock operations of four processes on one file, killed and paused beyond their lease. By default it runs 300
+ * histories (random sequences of lock operations). `WEFT_SCALE=full` runs 100,000, half of them with clocks shifted by
+ * Debian's `libfaketime`.
  */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"

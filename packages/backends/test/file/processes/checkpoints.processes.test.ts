@@ -1,6 +1,6 @@
 /**
- * A job that imports rows with checkpoints is killed again and again. It stores each row once, and does not die. The short
- * form has 4,000 rows and 3 kills, `WEFT_SCALE=full` 1,000,000 rows and 30 kills.
+ * A job that imports rows with checkpoints is killed again and again. It must store each row once, and must not become
+ * a dead job. The default run has 4,000 rows and 3 kills, `WEFT_SCALE=full` 1,000,000 rows and 30 kills.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"

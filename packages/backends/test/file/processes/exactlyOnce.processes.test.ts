@@ -1,7 +1,8 @@
 /**
  * Exactly-once commits of callers that are killed again and again, between a commit and its reply or before the commit.
- * Each caller restarts, asks for the outcomes of its unknown commits and repeats the rejected ones. In the end every
- * item is there once. The short form makes 2,000 commits, `WEFT_SCALE=full` 50,000 with each journal.
+ * Each caller (`onceWorker.ts`) logs its progress in a diary file. It restarts, asks for the outcomes of its unknown
+ * commits and repeats the rejected ones. In the end every item is there once. The default run makes 2,000 commits,
+ * `WEFT_SCALE=full` 50,000 with each journal.
  */
 import { fork } from "node:child_process"
 import * as fs from "node:fs"

@@ -1,7 +1,7 @@
 /**
  * Jobs survive what happens to real programs: processes that are killed, an outage of the service that the handlers call,
- * and a deployment of an older version in between. Each result is recorded exactly once, and no job is dead. The short form
- * runs 400 jobs with 4 kills, `WEFT_SCALE=full` 100,000 jobs with 40 kills and an outage of 10 seconds.
+ * and a deployment of an older version in between. Each result is recorded exactly once, and no job is dead. By default
+ * it runs 400 jobs with 4 kills, `WEFT_SCALE=full` 100,000 jobs with 40 kills and an outage of 10 seconds.
  */
 import { fork, type ChildProcess } from "node:child_process"
 import * as path from "node:path"
@@ -25,12 +25,12 @@ const start = (file: string, version: "older" | "newer"): ChildProcess =>
     stdio: ["ignore", "ignore", "inherit", "ipc"]
   })
 
-/** Waits until so many results are recorded. */
+/** Waits until this many results are recorded. */
 const recorded = (least: number) => Tx.transact(Effect.flatMap(results.size, (size) => Tx.check(size >= least)))
 
 describe("jobs on one file", () => {
   it.live(
-    `${count} jobs by ${workers} processes with ${kills} kills, an outage and an older version`,
+    `${count} jobs on ${workers} processes complete once despite ${kills} kills, an outage and a downgrade`,
     () =>
       Effect.gen(function* () {
         const random = new Prng(seed)

@@ -1,7 +1,7 @@
 /**
- * `migrate` runs concurrently with a writer and is killed three times. In the end every value is new, and no update is
- * lost. The short form has 2,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints the writer's
- * latency on a quiet store and during the migration.
+ * `migrate` runs concurrently with a writer and is killed three times. In the end every value has the new Schema, and
+ * no update is lost. The default run has 2,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints
+ * the writer's latency on a quiet store and during the migration.
  */
 import { fork, type ChildProcess } from "node:child_process"
 import * as path from "node:path"
@@ -61,7 +61,7 @@ it.live(
   () =>
     Effect.gen(function* () {
       const file = path.join(yield* isFullScale ? directory : memoryDirectory, "prices.weft")
-      // This process opens the store only before and after, so that it is no third user.
+      // This process opens the store only before and after, so that only the writer and the migration use it meanwhile.
       const store = Effect.provide(Store.layer(FileBackend.layer({ path: file })))
       const fill = (from: number) =>
         before.setMany(Array.from({ length: Math.min(1_000, count - from) }, (_, i) => [from + i, { euros: from + i }]))

@@ -1,11 +1,16 @@
-/** When a store's file works without the other files of its folder: after it was moved, or as a mount point. */
+/**
+ * Tests a store's file apart from its sidecar files, such as the write-ahead log: after a move, and as a mount point.
+ */
 import { spawnSync } from "node:child_process"
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { memoryDirectory } from "../support.ts"
 
-/** Runs a script in a new directory, and checks what it prints. `count FILE` uses a store. */
+/**
+ * Runs a script in a new directory, and checks what it prints. `count FILE` increments a counter in that store, and
+ * prints it.
+ */
 const script = (name: string, shell: ReadonlyArray<string>, text: string, printed: RegExp) =>
   it.live(name, () =>
     Effect.map(memoryDirectory, (cwd) => {
@@ -28,7 +33,7 @@ describe.runIf(spawnSync("unshare", ["-rm", "true"]).status === 0)("mounts", () 
     /ä b is a mount point.*\n1\n2\n$/
   )
   script(
-    "an overlay works",
+    "a store on an overlay file system keeps the data of the lower layer",
     shell,
     `mkdir low up work app; mount -t tmpfs none low; count low/a
      mount -t overlay none -o lowerdir=low,upperdir=up,workdir=work app; count app/a`,

@@ -1,6 +1,6 @@
 /**
- * A process reads the files of its own open store, and so loses all its locks on them (fcntl(2)). No other process may
- * then believe it is alone and delete the write-ahead log.
+ * A process reads the files of its own open store, and so loses all its POSIX file locks on them (fcntl(2)). No other
+ * process may then believe it is alone and delete the write-ahead log.
  */
 import { type ChildProcess, fork, spawnSync } from "node:child_process"
 import * as fs from "node:fs"
@@ -105,8 +105,8 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         yield* visit(1, "set", key("last"))
         const { cells, corruptions } = yield* FileMaintenance.integrity({ path: file, journal })
         assert.deepStrictEqual([cells, corruptions], [keys.length, []])
-        assert.isFalse(fs.existsSync(`${file}-wal`), "the last one to close it leaves the file alone")
-        assert.strictEqual(fs.readFileSync(file)[18], 1, "and in rollback mode")
+        assert.isFalse(fs.existsSync(`${file}-wal`), "the last process to close the store removes the log")
+        assert.strictEqual(fs.readFileSync(file)[18], 1, "a closed store is in rollback mode")
       })
     )
   )

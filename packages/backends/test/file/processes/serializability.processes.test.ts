@@ -1,6 +1,6 @@
 /**
- * Checks that the transactions of four processes on one file are strictly serializable, with both journals. The short
- * form runs 2,000 transactions, `WEFT_SCALE=full` 200,000 with each journal.
+ * Checks that the transactions of four processes on one file are strictly serializable, in both of SQLite's journal
+ * modes. By default it runs 2,000 transactions, `WEFT_SCALE=full` 200,000 with each journal.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import * as fs from "node:fs"
@@ -80,7 +80,7 @@ const run = async (workers: ReadonlyArray<Worker>, dir: string, workload: Name, 
   }
 }
 
-/** Transactions that ran while one of another process ran. */
+/** Counts the transactions that overlapped with a transaction of another process. */
 const overlaps = (history: History.History): number => {
   const owner = (name: string): string => name.slice(0, 2)
   const sorted = history.toSorted((a, b) => a.start - b.start)

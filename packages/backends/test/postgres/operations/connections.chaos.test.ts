@@ -24,7 +24,7 @@ import {
   waitingForStandby
 } from "./support.ts"
 
-/** Each copy of it that takes effect makes a new version. */
+/** Each time this write is applied, it makes a new version, so a duplicate shows. */
 const increment: Write = { _tag: "Add", key: "counter", delta: 1 }
 
 const noPolls = { pollInterval: 3_600_000 }
@@ -41,7 +41,7 @@ const follow = Effect.fnUntraced(function* (reader: Client) {
     )
   )
   return Effect.fnUntraced(function* (writer: Client) {
-    // The first may be found by the first read of the stream.
+    // The stream's initial read may find the first commit, so several are needed.
     for (let i = 0; i < 3; i++) {
       yield* writer.commit(increment)
       const version = yield* writer.version
@@ -67,7 +67,7 @@ withPostgres("cut connections to PostgreSQL", () => {
     })
   )
 
-  it.effect("a TestClock blocks neither the retry of a call, nor a call behind one that is lost", () =>
+  it.effect("a TestClock blocks neither the retry of a call, nor a call queued behind a hanging call", () =>
     Effect.gen(function* () {
       const network = yield* networkTo(yield* startServer())
       const client = yield* open(network.url)
@@ -80,7 +80,7 @@ withPostgres("cut connections to PostgreSQL", () => {
     })
   )
 
-  it.live("a commit that waits for the lock blocks no read, and its copies take effect once", () =>
+  it.live("a commit that waits for the lock blocks no read, and takes effect once despite its retries", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const reader = yield* open(server.url)
@@ -103,7 +103,7 @@ withPostgres("cut connections to PostgreSQL", () => {
     })
   )
 
-  it.live("a commit that no synchronous standby has is not acknowledged, even if its first copy is visible", () =>
+  it.live("a retried commit is not acknowledged before the standby has it, even if it is already visible", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* open(server.url)
@@ -170,7 +170,7 @@ withPostgres("notifications of PostgreSQL", () => {
 })
 
 describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
-  it.live("many connections share two of the server, and none prepares a statement or keeps a lock", () =>
+  it.live("many clients share two server connections, and leave no prepared statement or lock", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 2 }))

@@ -1,6 +1,6 @@
 /**
  * No process sees a commit that is then lost, and no acknowledged commit is lost: on a slow disk, across crashes and
- * across promotions of a synchronous standby. Each loss comes while commits are applied, and wait for the disk or the
+ * across promotions of a synchronous standby. Each crash happens while applied commits still wait for the disk or the
  * standby.
  */
 import { assert, it } from "@effect/vitest"
@@ -28,7 +28,7 @@ const startLoad = Effect.fnUntraced(function* (url: string, history: History, ra
   const loops = clients.map((client, i) =>
     Effect.suspend(() => (i < 4 ? write : read)(client, history, random)).pipe(
       Effect.map(() => rounds[i]!++),
-      // A request of an earlier epoch that is sent again.
+      // The outcome is unknown if a request from an earlier epoch is sent again.
       Effect.catchReason("StoreError", "CommitUnknown", () => Effect.void),
       Effect.andThen(pause),
       Effect.forever
@@ -56,7 +56,7 @@ const standbyOf = Effect.fnUntraced(function* (primary: PostgresServer) {
   return standby
 })
 
-/** One in 40 sessions ends between its commit and its receipt. */
+/** One in 40 sessions ends between its commit and its receipt, the row that marks the commit as durable. */
 const dyingWritersSql = `create function die() returns trigger language plpgsql as $$
 begin
   if hashtext(encode(new.key, 'hex')) % 40 = 0 then perform pg_terminate_backend(pg_backend_pid()), pg_sleep(60); end if;

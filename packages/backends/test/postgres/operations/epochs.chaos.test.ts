@@ -1,5 +1,5 @@
 /**
- * A PostgreSQL server that restarts, crashes, sleeps, fails over or is restored. The store must notice each loss of
+ * A PostgreSQL server restarts, crashes, is suspended, fails over or is restored. The store must notice each loss of
  * commits, and begin a new epoch.
  */
 import * as fs from "node:fs"
@@ -34,7 +34,7 @@ const setUp = Effect.fnUntraced(function* (options = {}) {
   return { server, network, client }
 })
 
-/** Ends the server of an address, and starts another one there. */
+/** Crashes the server behind an address, and starts `next` in its place. */
 const replaceBy = (network: Network, next: PostgresServer) =>
   Effect.promise(async () => {
     await network.target.crash()
@@ -94,7 +94,7 @@ const restarts = (): void => {
       })
       const [spent, none] = yield* sleep(3 * defaults.restartEpochs)
       assert.strictEqual(none, 0)
-      // The store may already have earned one more epoch. It gets one each week.
+      // The budget of epochs for restarts grows by one each week, and may have grown already.
       assert.oneOf(spent, [defaults.restartEpochs, defaults.restartEpochs + 1])
       yield* admin("update weft.stores set restarts_until = restarts_until - interval '1 week'")
       assert.deepStrictEqual(yield* sleep(5), [spent + 1, 0])
@@ -160,7 +160,7 @@ const losses = (): void => {
     })
   )
 
-  it.live("an old copy of a stopped server begins an epoch by raiseEpoch, or if a process has seen more", () =>
+  it.live("restoring a cold copy begins an epoch if a process has seen a later version, or by raiseEpoch", () =>
     Effect.gen(function* () {
       const { client, network, server } = yield* setUp()
       const other = yield* open(network.url, { namespace: "other" })

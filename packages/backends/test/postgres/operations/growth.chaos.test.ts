@@ -1,4 +1,7 @@
-/** What calls cost a PostgreSQL server with dead rows or old statistics, in pages, and the largest keys and rows. */
+/**
+ * The number of pages that a call touches must not grow with PostgreSQL's dead rows or stale statistics. Also tests the
+ * largest keys and rows.
+ */
 import { createHash } from "node:crypto"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -35,7 +38,7 @@ const set = (key: string): Write => ({ _tag: "Set", key, value: value("x") })
 
 const keys = (prefix: string, count: number) => Array.from({ length: count }, (_, i) => `${prefix}${100_000 + i}`)
 
-/** Commits as the engine does, which says that it has the outcomes of all its earlier requests. */
+/** Commits as the engine does: each request acknowledges the outcomes of all earlier ones. */
 const committer = Effect.fnUntraced(function* (client: Client) {
   const base = yield* client.version
   return (...writes: ReadonlyArray<Write>) =>
@@ -63,7 +66,7 @@ withPostgres("PostgreSQL with dead rows", () => {
     })
   )
 
-  it.live("the first commit of a new client costs no more after thousands of them, and old ones are evicted", () =>
+  it.live("a client's first commit costs no more after thousands of clients, and old clients are evicted", () =>
     Effect.gen(function* () {
       const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
       const { clients } = client.store.capabilities.limits
@@ -128,7 +131,7 @@ withPostgres("PostgreSQL with dead rows", () => {
   )
 
   it.live(
-    "plans that were made while the tables were nearly empty stay cheap, whatever the server has turned off",
+    "query plans made for nearly empty tables stay cheap, even if the server disables index scans",
     () =>
       Effect.gen(function* () {
         const turnedOff = { enable_indexscan: "off", enable_tidscan: "off", enable_nestloop: "off" }
@@ -158,7 +161,7 @@ withPostgres("PostgreSQL with dead rows", () => {
 const noise = (length: number): Buffer => createHash("shake256", { outputLength: length }).update("noise").digest()
 
 withPostgres("the largest keys and rows of PostgreSQL", () => {
-  it.live("the longest key is stored, and a longer one is refused by the name of its limit", () =>
+  it.live("the longest key is stored, and a longer key is refused with an error that names keyBytes", () =>
     Effect.gen(function* () {
       const client = yield* open((yield* startServer()).url, { limits: { keyBytes: 4096 } })
       const { keyBytes } = client.store.capabilities.limits

@@ -1,4 +1,7 @@
-/** PostgreSQL crashes and fails over while transactions move money. */
+/**
+ * PostgreSQL crashes and fails over while transactions move money. Each transfer must be atomic and applied at most
+ * once, and change streams must report each loss of commits.
+ */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Option, Schedule, Schema, Stream } from "effect"
 import { Backend } from "@weft/domain/Backend"

@@ -1,4 +1,7 @@
-/** What teams do to a database: they empty it, reset it from a copy, and move it. The store must work afterwards. */
+/**
+ * What teams do to a database: they empty it, reset it from a copy, and move it. The store must work afterwards, and
+ * begin a new epoch so that no process trusts what it has cached.
+ */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Queue, Schema, Stream } from "effect"
@@ -148,7 +151,7 @@ const emptied = (): void => {
     })
   )
 
-  it.live.each(["read", "commit"])("a %s gives way to TRUNCATE, which would otherwise fail with a deadlock", (kind) =>
+  it.live.each(["read", "commit"])("a %s backs off for TRUNCATE, which would otherwise fail with a deadlock", (kind) =>
     Effect.gen(function* () {
       // Only the session of TRUNCATE looks for deadlocks, so it is the one that PostgreSQL would end.
       const server = yield* startServer({ deadlock_timeout: "1h" })
@@ -189,7 +192,7 @@ const halfEmptied = (): void => {
     })
   )
 
-  it.live("with only the log emptied, the cells stay in a new epoch", () =>
+  it.live("with only the log emptied, the cells are preserved, and a new epoch begins", () =>
     Effect.gen(function* () {
       const { url } = yield* startServer()
       const before = yield* commitToLose(yield* open(url))
@@ -217,7 +220,7 @@ const halfEmptied = (): void => {
 }
 
 const dumps = (): void => {
-  it.live("a dump of only the schema opens empty, and with its data in a new epoch", () =>
+  it.live("a schema-only restore opens as an empty store, and a restore with data opens in a new epoch", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
       const before = yield* commitToLose(yield* open(server.url))
@@ -272,7 +275,7 @@ const templates = (): void => {
     ["as usual", "", ""],
     ["by files", "strategy file_copy", ""],
     ["with the same oid", "oid 50000", ""],
-    ["and given rights", "", "grant connect on database shop to postgres"],
+    ["and granted permissions", "", "grant connect on database shop to postgres"],
     ["without its crash sentinel", "", "truncate weft.crash_sentinels"]
   ] as const)("each reset from a template begins an epoch: copied %s", ([, options, afterwards]) =>
     Effect.gen(function* () {
@@ -348,7 +351,7 @@ const replication = (): void => {
     )
   })
 
-  it.live("a subscriber is refused until the switch, which begins an epoch", () =>
+  it.live("a logical replica is refused until its subscription is dropped, and then begins an epoch", () =>
     Effect.gen(function* () {
       const [blue, green] = [yield* startServer(logical), yield* startServer(logical)]
       const network = yield* networkTo(blue)
@@ -371,7 +374,7 @@ const replication = (): void => {
     })
   )
 
-  it.live("the old server is refused once it follows the new one", () =>
+  it.live("the old server is refused once it subscribes to the new server", () =>
     Effect.gen(function* () {
       const [blue, green] = [yield* startServer(logical), yield* startServer(logical)]
       yield* (yield* open(blue.url)).set("copied", "1")

@@ -1,4 +1,7 @@
-/** What maps, counters and jobs cost a PostgreSQL server while another application keeps a snapshot open, in pages. */
+/**
+ * An open snapshot of another application keeps PostgreSQL from vacuuming dead rows. The number of pages that maps,
+ * counters and jobs touch must stay bounded meanwhile.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue, Schema, type Scope } from "effect"
 import { DCounter, DJobs, DMap, type Store } from "@weft/domain"
@@ -37,7 +40,7 @@ from pg_stat_statements where userid = 'weft'::regrole`
 withPostgres(`after ${operations} operations under an open snapshot`, () => {
   for (const [name, start] of Object.entries(workloads))
     it.live(
-      `${name} touches at most ${maxGrowth} times the pages of before`,
+      `${name} touches at most ${maxGrowth} times as many pages as before`,
       () =>
         Effect.gen(function* () {
           const server = yield* startServer({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" })

@@ -29,7 +29,7 @@ onPostgres("PostgresTx with faults", (on) => {
     })
     const context = yield* Layer.build(Layer.merge(Store.layer(backend, { commitGracePeriod }), clientLayer(proxy.url)))
     const table = yield* Effect.provide(makeTable(location), context)
-    // It reads what it writes, so its own commit makes its reads stale.
+    // The body reads the key that it writes, so its own commit makes its reads stale.
     const body = Effect.gen(function* () {
       seen.runs++
       yield* Effect.andThen(names.get("a"), table.write("a"))
@@ -61,14 +61,14 @@ onPostgres("PostgresTx with faults", (on) => {
     assert.deepStrictEqual([yield* written, seen.runs, seen.hooks], [[["a"], ["a"]], 1, 1])
   })
 
-  test("fails if the commit is lost, and that stays true if it arrives later", function* (t) {
+  test("fails if the commit is lost, and writes nothing even if that commit arrives late", function* (t) {
     t.proxy.faults.push("unsent", "delayed")
     for (let i = 0; i < 2; i++) assert.strictEqual((yield* Effect.flip(PostgresTx.transact(t.body)))._tag, "SqlError")
     yield* t.proxy.deliver
     assert.deepStrictEqual([yield* t.written, t.seen.runs, t.seen.hooks], [[[], []], 2, 0])
   })
 
-  test("does not run again if the outcome is unknown, and names the id to ask for", function* ({
+  test("fails with CommitUnknown and an id for Store.outcome, without a retry", function* ({
     body,
     proxy,
     seen,
@@ -124,7 +124,7 @@ onPostgres("PostgresTx with faults", (on) => {
     assert.deepStrictEqual(yield* t.written, [["a"], ["a"]])
   }, 200)
 
-  test("interrupted after any number of iterations, it commits both sides with onCommit, or nothing", function* (t) {
+  test("if interrupted at any point, commits both sides and runs onCommit, or does neither", function* (t) {
     const hooks: Array<string> = []
     for (let iterations = 0, isDone = false; !isDone; iterations += 1 + (iterations >> 3)) {
       const name = String(iterations)
@@ -139,13 +139,13 @@ onPostgres("PostgresTx with faults", (on) => {
     for (const side of yield* t.written) assert.sameMembers([...side], hooks)
   })
 
-  test("with only SQL, it succeeds if only the response is lost", function* (t) {
+  test("a SQL-only transaction succeeds if only the response is lost", function* (t) {
     t.proxy.faults.push("unanswered")
     yield* PostgresTx.transact(Effect.andThen(t.insert("a"), Tx.onCommit(Effect.sync(() => t.seen.hooks++))))
     assert.deepStrictEqual([yield* t.rows, t.seen.hooks, t.proxy.faults], [["a"], 1, []])
   })
 
-  test("with only SQL, it fails if the commit is lost, and ends the session that may still get it", function* (t) {
+  test("a SQL-only transaction fails if its commit is lost, and ends its server session", function* (t) {
     t.proxy.faults.push("unsent", "delayed")
     for (let i = 0; i < 2; i++)
       assert.strictEqual((yield* Effect.flip(PostgresTx.transact(t.insert("a"))))._tag, "SqlError")
@@ -153,7 +153,7 @@ onPostgres("PostgresTx with faults", (on) => {
     assert.deepStrictEqual(yield* t.rows, [])
   })
 
-  test("with only SQL, the outcome of a commit is known until a crash, after which ids are used again", function* (t) {
+  test("the outcome of a SQL-only commit is Forgotten after a crash, because ids are reused", function* (t) {
     t.proxy.faults.push("unanswered")
     t.seen.tellsOutcomes = false
     const { reason } = yield* Effect.flip(PostgresTx.transact(t.insert("a")))

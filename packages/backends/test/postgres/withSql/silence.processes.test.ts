@@ -11,7 +11,7 @@ import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { clientLayer, makeTable, locationAt, startProxy, storeLayer } from "./support.ts"
 
-/** On a busy machine, a call that does get its response may take longer, so those of the test are retried. */
+/** On a busy machine, even a healthy call may exceed these timeouts, so the tests retry their calls. */
 const shortTimeouts = { responseTimeout: 1500, outageTimeout: 1500 }
 const again = { times: 20 }
 
@@ -24,7 +24,7 @@ const forkStream = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, 
   return { end: Effect.andThen(Deferred.succeed(mayEnd, undefined), Fiber.join(fiber)) }
 })
 
-onPostgres("PostgresTx on a connection that falls silent", (on) => {
+onPostgres("PostgresTx on a connection that stops responding", (on) => {
   const setUp = Effect.gen(function* () {
     const location = locationAt(on.url())
     const proxy = yield* startProxy(location.url)
@@ -60,7 +60,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
   })
 
   for (const statement of ["BEGIN", "SAVEPOINT"])
-    it.live(`fails at ${statement}, writes nothing, and continues with another connection`, () =>
+    it.live(`fails if ${statement} hangs, writes nothing, and continues with another connection`, () =>
       Effect.gen(function* () {
         const { proxy, run, write, written } = yield* setUp
         proxy.silenceAt(statement)
@@ -75,7 +75,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     ["SAVEPOINT", "TransactionTimeout"],
     ["commit_with_sql", "StoreError"]
   ] as const)
-    it.live(`keeps its timeout at ${statement}, however long the store's outageTimeout is`, () =>
+    it.live(`honors its timeout if ${statement} hangs, however long outageTimeout is`, () =>
       Effect.gen(function* () {
         const location = locationAt(on.url())
         const proxy = yield* startProxy(location.url)
@@ -108,7 +108,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
       const { pastLimit, run, sql, write, written } = yield* setUpWithClock
       const body = Effect.gen(function* () {
         yield* Effect.ignore(Tx.transact(Effect.andThen(write("dropped"), Effect.fail("no"))))
-        // That is the connection of each body. Its own streams would be waited for.
+        // Streams on the underlying connection, because a savepoint would wait for a stream of the body itself.
         const [{ inner }] = (yield* Effect.serviceOption(sql.transactionService)).pipe(Option.getOrThrow) as readonly [
           JointConnection,
           number
@@ -122,7 +122,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     })
   )
 
-  it.live("keeps the error of its body at ROLLBACK", () =>
+  it.live("fails with the body's error if ROLLBACK hangs", () =>
     Effect.gen(function* () {
       const { proxy, run } = yield* setUp
       const fail = Effect.suspend(() => {
@@ -136,7 +136,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     })
   )
 
-  it.live("asks the store for the outcome at COMMIT", () =>
+  it.live("asks the store for the outcome if COMMIT hangs, and commits once", () =>
     Effect.gen(function* () {
       const { proxy, run, write, written } = yield* setUp
       proxy.silenceAt("commit_with_sql")

@@ -63,7 +63,10 @@ const both = (...expected: Array<string>) => [expected, expected]
 
 const basics = (test: ReturnType<typeof testOn>): void => {
   const sell = names.update("hot", (n) => n + 1)
-  /** Two other processes sell without a pause. Returns a wait for some more of their sales. */
+  /**
+   * Starts two other processes that keep incrementing one hot key (`sell`). Returns an effect that waits for 20 more
+   * increments.
+   */
   const startSellers = Effect.fnUntraced(function* ({ location }: Table) {
     yield* names.set("hot", 0)
     const seller = Effect.provide(Effect.forever(sell), storeLayer(location), { local: true })
@@ -72,7 +75,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     return Effect.flatMap(sold, (before) => Effect.repeat(Effect.delay(sold, 10), { until: (n) => n > before + 20 }))
   })
 
-  test("a short body takes turns with busy writers, and does not starve", function* (t) {
+  test("a short transaction gets turns on a hot key despite busy writers, and does not starve", function* (t) {
     yield* yield* startSellers(t)
     const order = PostgresTx.transact(Effect.andThen(sell, t.insert("order")), { retry: Schedule.recurs(15) })
     yield* Effect.replicateEffect(order, 8, { concurrency: 4 })
@@ -104,7 +107,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     assert.deepStrictEqual(yield* t.rows, ["row++"])
   })
 
-  test("commits both sides or neither, and then runs what waits for the commit", function* (t) {
+  test("commits both sides or neither, and runs its hooks only after a commit", function* (t) {
     const after: Array<unknown> = []
     const body = (name: string) =>
       Effect.gen(function* () {
@@ -118,7 +121,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     assert.deepStrictEqual(after, ["b", both("b")])
   })
 
-  test("removes an expired entry that it relies on, although only its SQL writes", function* (t) {
+  test("evicts an expired entry that the body has read, even if the body writes only SQL", function* (t) {
     // The removal in the background follows the clock of this write, which is frozen.
     yield* Effect.provide(names.set("hold", 1, { timeToLive: 1 }), yield* Layer.build(TestClock.layer()))
     yield* PostgresTx.transact(Effect.andThen(names.has("hold"), t.insert("sold")))
@@ -157,7 +160,7 @@ onPostgres("PostgresTx", (on) => {
   const test = testOn(on)
   basics(test)
 
-  test("a change of what it has read rolls the SQL back, even if it writes nothing to the store", function* (t) {
+  test("a conflict rolls the SQL back, even if the body only reads from the store", function* (t) {
     const body = Effect.gen(function* () {
       const found = yield* names.has("flag")
       yield* t.insert(String(found))
@@ -167,7 +170,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.rows, ["true"])
   })
 
-  test("readOnly refuses writes to the store, and its reads are still of one version and checked", function* (t) {
+  test("readOnly refuses writes to the store, and still reads one validated snapshot", function* (t) {
     const body = Effect.gen(function* () {
       const first = yield* names.has("first")
       if (!first) yield* elsewhere(t.location, Tx.transact(Effect.all([names.set("first", 1), names.set("second", 1)])))
@@ -187,7 +190,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, [[], ["a"]])
   })
 
-  test("a deadlock or a serialization failure runs the body again, whatever it makes of the error", function* (t) {
+  test("a deadlock or a serialization failure runs the body again, even if it catches the error", function* (t) {
     const raise = (code: string) => t.sql.unsafe(`do $$ begin raise 'lost' using errcode = '${code}'; end $$`)
     const body = Effect.gen(function* () {
       const { number } = yield* Tx.attempt
@@ -203,7 +206,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test(
-    "waits for a change without a connection, and reads while it holds the only one",
+    "waits for a change without a connection, and reads the store while it holds the pool's only connection",
     function* (t) {
       const queue = DQueue.make("queue", { value: Schema.String })
       const hasBegun = yield* Deferred.make<void>()
@@ -240,7 +243,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test(
-    "with escalate it gets priority, and one that has to wait for it holds no connection",
+    "escalate gives priority, and a transaction that waits for that priority holds no connection",
     function* (t) {
       const [hasPriority, hasRun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
       const mayEnd = yield* Deferred.make<void>()
@@ -267,7 +270,7 @@ onPostgres("PostgresTx", (on) => {
   )
 
   test(
-    "asks its Schedule if it is held back by one priority after the other",
+    "fails with RetriesExhausted if transactions with priority block it repeatedly",
     function* (t) {
       const fork = Effect.runForkWith(yield* Effect.context<Store>())
       const run = Effect.runPromiseWith(yield* Effect.context<never>())
@@ -287,7 +290,7 @@ onPostgres("PostgresTx", (on) => {
     { maxConnections: 1 }
   )
 
-  test("sees commits of its process that are still in flight, and they see it afterwards", function* (t) {
+  test("is serializable with plain transactions of its process whose commits are still in flight", function* (t) {
     const counter = DCounter.make("counter")
     const next = Effect.tap(counter.get, () => counter.add(1))
     const withRow = PostgresTx.transact(Effect.tap(next, (count) => t.insert(String(count))))
@@ -347,7 +350,7 @@ onPostgres("PostgresTx", (on) => {
     assert.strictEqual(yield* TxRef.get(count), 2)
   })
 
-  test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
+  test("concurrent branches that fail or run again leave no stray or duplicate row", function* (t) {
     const branch = (i: number) =>
       Effect.gen(function* () {
         const count = Option.getOrElse(yield* names.get("count"), () => 0)
@@ -363,7 +366,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* names.get("count"), Option.some(2))
   })
 
-  test("a nested sql.withTransaction that would have to run again fails everything", function* (t) {
+  test("fails as a whole if a nested sql.withTransaction would have to run again", function* (t) {
     const [hasRead, isChanged] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
     const reader = Effect.all([names.get("a"), Deferred.succeed(hasRead, undefined), Deferred.await(isChanged)])
     const writer = Effect.all([Deferred.await(hasRead), names.set("a", 1), Deferred.succeed(isChanged, undefined)])
@@ -372,7 +375,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("statements that would end the transaction behind its back are not sent", function* (t) {
+  test("refuses COMMIT, ROLLBACK and SAVEPOINT statements in the body", function* (t) {
     for (const statement of ["commit", "; commit", " /* a /* b */ */ ROLLBACK", "-- a\rend", "savepoint/**/a"]) {
       const error = yield* Effect.flip(PostgresTx.transact(Effect.andThen(t.write("a"), t.sql.unsafe(statement))))
       assert.include(error.message, "can't run inside PostgresTx.transact")
@@ -380,7 +383,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("only a transaction that uses the store, also through a fence, waits for its lock", function* (t) {
+  test("waits for the store's advisory lock only if it uses the store or runs under a Lock", function* (t) {
     const admin = yield* sessionOf(on.url())
     const lock = `('weft.stores'::regclass::int, hashtext('${t.location.namespace}'))`
     const waitsForLock = Effect.fnUntraced(function* (body: Effect.Effect<unknown, unknown, Store>) {
@@ -455,7 +458,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* names.keys(), ["a"])
   })
 
-  test("a streamed statement stays out of another part's savepoint, wherever the scheduler pauses it", function* (t) {
+  test("a concurrent branch's rollback never undoes a streamed statement, in any interleaving", function* (t) {
     const failing = Effect.ignore(Tx.transact(Effect.andThen(t.insert("dropped"), Effect.fail("no"))))
     const streamed = Stream.runDrain(t.sql`insert into ${t.table} values ('kept') returning name`.stream)
     const budgets = Array.from({ length: 120 }, (_, i) => 5 + i)
@@ -476,7 +479,7 @@ onPostgres("PostgresTx", (on) => {
   test("a write inside a bare sql.withTransaction is refused", function* (t) {
     const { withTransaction } = t.sql
     const queue = DQueue.make("queue", { value: Schema.String })
-    // This fiber would take for the one inside the transaction, too.
+    // Concurrent takes are grouped, so this fiber would also take for the fiber inside the transaction.
     yield* Effect.forkChild(queue.take, { startImmediately: true })
     const take = Effect.forkChild(refusal(withTransaction(queue.take)), { startImmediately: true })
     const taker = yield* take
@@ -499,7 +502,7 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
-  test("a store does not open if it can't see sql.withTransaction any more", function* (t) {
+  test("opening fails with UnsupportedEffect if the store can't detect sql.withTransaction", function* (t) {
     // A later version of Effect could rename the key in this way.
     const { key } = CurrentSqlTransaction
     const rename = (to: string) => Effect.sync(() => Object.assign(CurrentSqlTransaction, { key: to }))

@@ -1,7 +1,7 @@
 /**
- * If a workflow step's SQL fails by an outage, the workflow stalls and retries the step. Any other error fails the
- * step, and the workflow compensates (here: refunds). Covers each real SQL client, each way to use it, and each kind of
- * outage.
+ * If a workflow step's SQL fails because of an outage, the workflow stalls: it records no failure, and retries the step
+ * later. Any other error fails the step, and the workflow compensates (here: refunds). Covers each real SQL client,
+ * each way to use it, and each kind of outage.
  */
 import * as http from "node:http"
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
@@ -23,7 +23,7 @@ type Work<A = unknown> = Effect.Effect<A, unknown, Store | Scope.Scope>
 const ways = ["with the store", "in its own transaction", "alone"] as const
 type Way = (typeof ways)[number]
 
-/** What the first try of a step meets. */
+/** The fault that is injected into the first try of a step. */
 interface Fault {
   readonly url?: string
   /** Sent instead of the insert. */
@@ -76,7 +76,10 @@ interface Try {
   readonly transact?: WeftWorkflow.Transactor | undefined
 }
 
-/** Runs an order for each step. Only its first run has that step, and a later one succeeds. Says how each has ended. */
+/**
+ * Runs one `Order` workflow for each step. Only the first try executes that step, and a retry always succeeds. Returns
+ * how each workflow has ended.
+ */
 const runOrders = (on: OnPostgres, steps: ReadonlyMap<string, Try>) => {
   const [left, stalled, refunded] = [new Map(steps), new Set<string>(), new Set<string>()]
   const worker = Order.toLayer(
@@ -113,7 +116,10 @@ const expectAll = (on: OnPostgres, steps: ReadonlyMap<string, Try>, expected: En
 
 type Name = ClientName | "Effect"
 
-/** Registers a row of the table. `makeFault` returns `undefined` where the fault can't happen. */
+/**
+ * Returns a function that registers the test of one fault, with all clients and ways. `makeFault` returns `undefined`
+ * where the fault can't happen.
+ */
 const rowsOf =
   (on: OnPostgres, expected: End) =>
   (title: string, makeFault: (name: Name, way: Way) => Fault | Effect.Effect<Fault, never, Scope.Scope> | undefined) =>

@@ -1,6 +1,7 @@
 /**
- * The schemas of one collection in an export. Each line says which of them its value was written under, and an import
- * registers them all. So an application reads an imported value exactly as it read the original, by the same migration.
+ * The schemas of one collection in an export. The types are in `SchemaCells.ts`. Each line says which schema its value
+ * was written under, and an import registers them all. So an application reads an imported value exactly as it read the
+ * original, by the same migration.
  */
 import { schemaMismatch } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -41,6 +42,7 @@ const renumbered = (stored: SchemaCells.StoredSchemas) => {
 }
 
 export class ExportedSchemas {
+  /** The collection's entry in the first line of the export. */
   readonly heading: Heading
   /** The schemas as an empty store has them after the import. */
   readonly stored: SchemaCells.StoredSchemas
@@ -69,7 +71,10 @@ export class ExportedSchemas {
     this.current = registered.findLast(({ number }) => !retired.includes(number))?.number ?? registered.length
   }
 
-  /** Makes the schemas of an export from those of a store. `numbers`: those of the store, in the export's order. */
+  /**
+   * Converts the schemas of a store for an export. Also returns `numbers`: the store's schema numbers, in the export's
+   * order.
+   */
   static from(stored: SchemaCells.StoredSchemas, name: string, own: SchemaCells.Description) {
     const numbers = liveSchemas(stored).map(({ number }) => number)
     const subSchemas = [...(stored.subSchemas ?? [])].filter(([, each]) => liveSchemas(each).length > 0)
@@ -88,7 +93,9 @@ export class ExportedSchemas {
     return this.stored.registered.map(descriptionOf)
   }
 
-  /** Converts the values of a schema. `undefined` if the export has no schema with this number. */
+  /**
+   * Returns the JSON converter for the values of a schema. `undefined` if the export has no schema with this number.
+   */
   textOf(number: number): ValueText | undefined {
     const schema = this.stored.registered[number - 1]
     if (schema !== undefined && !this.texts.has(number)) this.texts.set(number, new ValueText(descriptionOf(schema)))
@@ -141,7 +148,7 @@ export class ExportedSchemas {
       .map((each) => ({ ...each, after: Math.max(0, ...numbers.slice(0, each.after)) }))
       .filter(({ from, to }) => !history.readThrough.some((each) => equal(each.from, from) && equal(each.to, to)))
     const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
-    // An imported schema that the export has as retired is retired here only if this store did not have it in use.
+    // A schema that is retired in the export is retired in this store only if it was not in use here.
     // Otherwise an application may still write under it.
     const wasInUse = liveSchemas(target).map(({ number }) => number)
     const next = {

@@ -31,7 +31,7 @@ export type Source = PreparedCollection &
 
 /** What a scan is turned into. Its functions may throw `StoreError`. */
 export interface Output<A> {
-  /** Names the scan among the long snapshots of the reports. */
+  /** The name under which reports list this scan if it holds its snapshot for long. */
   readonly name: string
   /** Called once, before all lines. */
   readonly ofSchemas: (sources: ReadonlyArray<Source>) => ReadonlyArray<A>
@@ -39,7 +39,7 @@ export interface Output<A> {
   readonly ofLines: (source: Source, lines: ReadonlyArray<Line>, isFirst: boolean) => ReadonlyArray<A>
 }
 
-/** The lines of an export without their ends, and without the last one. */
+/** The lines of an export, without line endings and without the final `endLine`. */
 export const asText: Output<string> = {
   name: "Archive.export",
   ofSchemas: (sources) => [firstLine(sources.map(({ schemas }) => schemas.heading))],

@@ -31,7 +31,7 @@ export class ImportError extends Schema.TaggedError<ImportError>()("ImportError"
   /** The line, counted from 1. */
   line: Schema.Int
 }) {
-  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "ImportError")
 }
 
@@ -279,7 +279,7 @@ const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Eff
   Operation.make(base.store, "import", run)
 
 /**
- * Removes all cells of a collection. That includes those which the public `clear` of a collection would keep. Only
+ * Removes all cells of a collection. That includes the cells that its public `clear` would keep. Only
  * the list of a map's indexes stays, so that running processes continue maintaining these indexes.
  *
  * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,

@@ -12,8 +12,8 @@ import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /**
  * The content of one line. Its type follows from the collection's kind. If the layout has `pathOf`, the field `value` is
- * a `Value`, as it is stored. `schema` is a schema number of the store: `write` always gets one, and `read` gives one if
- * a cell without a value has it.
+ * a `Value`, as it is stored. The field `schema` is a schema number of the store. `write` always gets that field.
+ * `read` sets it only for a cell that has a schema number but no value.
  */
 export type Line = Readonly<Record<string, any>>
 
@@ -43,7 +43,7 @@ export interface Layout {
   readonly arrange?: (lines: ReadonlyArray<Line>, isLast: boolean) => ReadonlyArray<Line>
 }
 
-/** Stands for the value of a line, which `ValueText` converts. */
+/** A placeholder Schema for the value of a line, which `ValueText` converts. */
 export const storedValue = Schema.Any
 
 /** The `pathOf` of kinds that store each value whole, in one cell. */
@@ -58,7 +58,7 @@ export const expiryFieldOf = (value: Value): Line => {
   return expiry === undefined ? {} : { expiresMillis: expiry }
 }
 
-/** Adds the expiry time of a line to its value. The store then removes it in time. */
+/** Adds the expiry time of a line to its value. Also schedules its eviction. */
 export const withLineExpiry = (base: Collection<any>, tx: TxView, value: Value, { expiresMillis }: Line): Value => {
   if (expiresMillis === undefined) return value
   scheduleEviction(tx, base.expiring!, expiresMillis, "ownWrite")
@@ -68,8 +68,8 @@ export const withLineExpiry = (base: Collection<any>, tx: TxView, value: Value, 
 const stampsPerVersion = 0x10000
 
 /**
- * The stamp of an imported item. It is below those of all items that are added later: an import makes more than one
- * commit for `stampsPerVersion` lines, so the store's version is higher by then.
+ * Returns the stamp of the imported item with this index. Items that are added later get higher stamps: an import makes
+ * more than one commit per `stampsPerVersion` lines, so the store's version exceeds the version in this stamp.
  */
 export const stampOf = (index: number): Stamp =>
   new Stamp(Math.floor(index / stampsPerVersion), index % stampsPerVersion)

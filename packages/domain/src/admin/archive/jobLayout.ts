@@ -34,7 +34,10 @@ const optionalMillis = Schema.optionalKey(Schema.Finite)
 const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
 const flag = Schema.optionalKey(Schema.Literal(true))
 
-/** The fields of `JobMetadata`, in the order in which a line has them. Those about a current run are not exported. */
+/**
+ * The fields of `JobMetadata`, which explains each of them, in the order in which a line has them. The fields of a
+ * current run are not exported.
+ */
 const metadata = {
   name: Schema.optionalKey(Schema.String),
   serial: optionalCount,
@@ -152,7 +155,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ hasOnDead: Schema.Literal(true) }),
     Schema.Struct({ valueOfDeath: Schema.String, value }),
     Schema.Struct({ death: Death }),
-    // A job that waits for another partition, and the last jobs that have arrived from one.
+    // A job in the outbox for another partition, and the receipt for the last jobs that have arrived from a partition.
     Schema.Struct({
       sent: Schema.String.check(Schema.makeFilter(isSentId, { expected: "the id of a sent job" })),
       value

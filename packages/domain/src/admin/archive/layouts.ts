@@ -205,7 +205,7 @@ const docLayout = (base: Collection<any>): Layout => {
 const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
   const schema = Schema.Struct({
     value,
-    // Lower ones are taken first, also if the queue takes the highest priority first.
+    // Items with a lower `order` are taken first, even if the queue takes the highest priority first.
     order: Schema.optionalKey(Schema.Number),
     dueMillis: Schema.optionalKey(Schema.Number),
     isDead: Schema.optionalKey(Schema.Literal(true)),

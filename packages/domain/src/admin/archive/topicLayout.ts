@@ -28,8 +28,8 @@ interface PositionedLine {
 }
 
 /**
- * Returns a function that puts subscriptions between messages. Those between the same two messages are in the order of
- * their names. All subscriptions are passed to it before the first message.
+ * Returns a function that puts subscriptions between messages. Subscriptions between the same two messages are in the
+ * order of their names. All subscriptions are passed to it before the first message.
  */
 const makeArrange = (): NonNullable<Layout["arrange"]> => {
   const subscriptions: Array<PositionedLine> = []
@@ -51,8 +51,8 @@ const makeArrange = (): NonNullable<Layout["arrange"]> => {
     const out: Array<Line> = []
     for (const positioned of lines as ReadonlyArray<PositionedLine>) {
       if (positioned.kind === "expired") {
-        // Only what has expired before the first message counts as missed. An import puts a subscription with
-        // `hasMissed` before the first message, so a later one would make it read messages again.
+        // Only messages that expired before the first live message count as missed. An import rewinds a subscription
+        // with `hasMissed` to the start. If later expired messages counted, it would read messages twice.
         if (!hasMessages) expired = positioned.cursor
       } else if (positioned.kind === "subscription") subscriptions.push(positioned)
       else {

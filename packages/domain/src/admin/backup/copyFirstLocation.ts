@@ -52,8 +52,8 @@ export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Fr
         })
       )
       const identity = identityOf(yield* findStore(location, keys))
-      // The lost location has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing
-      // tokens.
+      // The new location, which is lost, started in the next epoch. A restore must begin a later epoch, or it would
+      // reissue that location's fencing tokens.
       const beyond = epochOf(version) < maxEpoch ? nextEpoch(version) : version
       const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(location) }
       return Stream.concat(pages, Stream.succeed(last))

@@ -2,8 +2,8 @@
  * Reads a whole store at one version while others write, as records for a backup (`Backup.ts`) or a move (`Mirror.ts`).
  *
  * It reads pages in key order, each at the store's current version. Meanwhile it follows the change stream. After each
- * page it adds the changes of all keys that it has already copied. So the records always give those keys as of one
- * version, and after the last page the whole store.
+ * page it adds the changes of all keys that it has already copied. So the records are always a consistent snapshot of
+ * the copied keys, and after the last page of the whole store.
  *
  * The store's `scan` would keep the version of its first page instead, and need memory for all changes to keys that it
  * has not reached. This module needs memory only for the changes during one page, however long the backup takes.
@@ -141,7 +141,9 @@ interface Position {
   readonly page?: Page | undefined
 }
 
-/** Returns a function that reads the page at a position, up to `last`. The first page has up to `wanted` cells. */
+/**
+ * Returns a function that reads the page at a position, up to `last`. The first page has up to `nextPageCells` cells.
+ */
 export const pageReader = (backend: Pick<Backend["Service"], "read">, last = allKeys.end, wanted = 16) => {
   const read = (position: Position): Effect.Effect<Page, StoreError> => {
     const page = inSmallSteps(wanted, (limit) =>
@@ -219,7 +221,7 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
 /** Time between two frames of a copy that waits for its end. */
 const followMillis = 100
 
-/** Streams the changes until `least` has returned a version, and the buffer has reached that version. */
+/** Streams the changes until `awaitEndVersion` has returned a version, and the buffer has reached that version. */
 const changesUntil = (
   least: Effect.Effect<Version, StoreError>,
   buffer: ChangeBuffer

@@ -87,7 +87,10 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
 export const asRestore = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.provideService(Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)), Fences, [])
 
-/** Runs steps whose failure leaves a store closed. `state` says that, and how to continue. */
+/**
+ * Runs steps whose failure leaves a store closed. `state` is the part of the error message that says so, and how to
+ * continue.
+ */
 export const whileClosed = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   state = "no process can use the store. Run it again"

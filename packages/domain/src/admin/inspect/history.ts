@@ -24,7 +24,7 @@ export interface History {
 export type ReadHistory = (span: Cells.Span) => Effect.Effect<History, StoreError, Store>
 
 /**
- * The range of new reports that a reader adds to the history. Its limit is reached only if no process could roll up for
+ * The range of new reports that a reader adds to the history. The limit is reached only if no process could roll up for
  * a while.
  */
 const newReports = { ...Cells.newReports, limit: 1_024 }

@@ -17,6 +17,7 @@ import { Store } from "../../stm/store/Store.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 
+/** What `weft problems` needs to know of a waiting item or a dead letter. */
 export interface Found {
   /** The version of the commit that has added it. */
   readonly version: number
@@ -25,6 +26,7 @@ export interface Found {
   readonly failure?: string | undefined
 }
 
+/** An item that a consumer has taken, and has not acknowledged yet. */
 export interface Lease {
   /** The key of the cell in flight. */
   readonly key: Key

@@ -1,7 +1,7 @@
 /**
  * Prefilters collections for the checks of `weft problems`: it finds the *calm* ones, with one call for hundreds of
- * them. A calm collection has no work that could be late or dead, and its counters can be read. So a check for problems
- * need not read it.
+ * them. A calm collection has no jobs or items that could be overdue or dead, and its counters can be read. So a check
+ * for problems need not read it.
  *
  * A *probe* has the few reads that tell this for one collection. It must cover each cell in which the full checks of
  * that kind could find a problem. In doubt, a collection is not calm: that only costs the calls of its own check.
@@ -33,7 +33,7 @@ const maxCallReads = 4_000
 
 /**
  * Makes many reads in few calls. If the store refuses a call, for example for one corrupted cell, each half is sent by
- * itself. So only the read that is to blame gets the error.
+ * itself. So only the read that caused the error gets it.
  */
 export const readTogether = Effect.fnUntraced(function* (all: ReadonlyArray<Reads>) {
   const { backend } = (yield* Store).engine
@@ -194,7 +194,7 @@ export const probeOfJobs = (name: string): Probe => {
 /** The probe for a kind whose keys only another package knows. `work` has the ranges of its items. */
 export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe => without(name, work, nothing)
 
-/** The probes of Weft's own kinds. Kinds with the probe `nothing` have no cell that a check reads. */
+/** The probes of Weft's own kinds. Kinds with the probe `alwaysCalm` have no cell that a check reads. */
 export const probesByKind: ReadonlyMap<string, (name: string) => Probe> = new Map([
   ["DBytes", () => nothing],
   ["DCounter", ofCounter],

@@ -14,7 +14,7 @@ export interface Surveyed {
   readonly name: string
   /** As in `Catalog.Entry`, or as it is stored if Weft has no handle for it. Empty if it is corrupted. */
   readonly kind: string
-  /** `undefined` if the collection needs a check of its own. */
+  /** Set if the probe has ruled out problems. `undefined` if the collection needs a full check. */
   readonly calm: Calm | undefined
   /** Opens the collection at the first call. That reads nothing, but costs far more CPU time than the survey. */
   readonly entry: () => Catalog.Entry | Catalog.Unreadable
@@ -32,8 +32,8 @@ const describe = (stored: SchemaCells.StoredSchemas) => {
 }
 
 /**
- * Surveys the collections with these names, without those that don't exist. `workOfSpace` returns the ranges in which a
- * tuple space has its tuples.
+ * Surveys the collections with these names, and skips the names that don't exist. `tupleRangesOf` returns the ranges in
+ * which a tuple space has its tuples.
  */
 export const of = Effect.fnUntraced(function* (
   names: ReadonlyArray<string>,

@@ -18,7 +18,9 @@ import { pagesOf } from "./storedValues.ts"
 /** The search stops after this many entries, which the message lists. */
 const maxListedEntries = 10
 
-/** Returns the entries that have not expired. No call would find the others, in any partition. */
+/**
+ * Returns the entries that have not expired. Expired entries don't matter: no call would find them in any partition.
+ */
 const liveAmong = <A extends Item>({ counterCells }: Description, tx: TxView, items: ReadonlyArray<A>) => {
   if (counterCells === undefined) return items.filter(({ value }) => !isExpiredNow(tx, value))
   counterCells.prefetchPeriods(
@@ -70,7 +72,9 @@ export const misplacedEntries = Effect.fnUntraced(function* (
   ].join("\n")
 })
 
-/** An export also has a line for a counter that is 0 again, and for bytes that were emptied. */
+/**
+ * Whether a line of an export has data. The line of a counter that is back at 0, or of an emptied `DBytes`, has none.
+ */
 const isData = ({ size, value }: Line) => size !== 0 && value !== 0
 
 /** For a collection without keys that lives in the partition `home`: returns a message if it has data in this one. */

@@ -1,6 +1,6 @@
 /**
- * Remembers in a tenant's store which releases have passed `layerCheck`. A rarely used tenant opens for each request,
- * which would otherwise wait for a check of 2,000 entries of each collection.
+ * Remembers in a tenant's store which releases have passed `layerCheck`. A rarely used tenant is reopened for each
+ * request. Each request would otherwise wait for a check of 2,000 entries of each collection.
  *
  * One cell has the latest digests of each collection. A digest covers what the release declares, and the other Schemas that
  * stored values may have. So the entries are checked again once another release has written under a new Schema. The
@@ -79,7 +79,7 @@ interface PassedChecks {
 
 const none: PassedChecks = { has: () => false, add: () => Effect.void }
 
-/** Reads the cell if `Store` is an open tenant. `extent` is JSON that says which entries the check reads. */
+/** Reads the cell if `Store` is an open tenant. `coverage` is JSON that says which entries the check reads. */
 export const readPassedChecks = Effect.fnUntraced(function* (
   extent: unknown
 ): Effect.fn.Return<PassedChecks, StoreError, any> {

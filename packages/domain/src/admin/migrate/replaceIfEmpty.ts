@@ -1,6 +1,6 @@
 /**
- * Gives an empty collection the Schema of this process, if it would refuse that Schema otherwise. `Migrations.migrate`
- * tries this before it rewrites anything.
+ * Gives an empty collection the Schema of this process, if that Schema is incompatible with the stored ones.
+ * `Migrations.migrate` tries this before it rewrites anything.
  *
  * One transaction finds no value, marks the stored schemas as dropped, and registers the new one. So no value of an old
  * process can slip in between, and these processes are fenced off as after a drop. Unlike a drop, it removes no cell: a
@@ -18,8 +18,8 @@ import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 
 /**
- * The maximum number of other cells than values, such as used ids of jobs, that the transaction reads. A collection
- * with more does not count as empty.
+ * The maximum number of cells without a value of the collection, such as used ids of jobs, that the transaction reads.
+ * A collection with more does not count as empty.
  */
 const maxOtherCells = 10_000
 

@@ -34,7 +34,7 @@ type Work<A> = Effect.Effect<A, StoreError, any>
 const isComplete = (result: Result.Result<unknown, StoreError>): boolean =>
   Result.isSuccess(result) && result.success === undefined
 
-/** This step of one call of `migrate`. */
+/** Runs this step for one call of `migrate`. */
 export class Retirement {
   private readonly base: Collection<any>
   private readonly opening: Opening<any>
@@ -79,10 +79,10 @@ export class Retirement {
 
   /**
    * The history records when a later release has read the values of this process's Schema through a migration
-   * (`readThrough`). This removes these entries. After a rollback to this Schema, they would refuse a next release that
-   * makes the new field optional, and so needs no migration.
+   * (`readThrough`). This method removes these records. Otherwise, after a rollback to this Schema, they would reject a
+   * next release that makes the new field optional and so needs no migration.
    *
-   * An entry stays if the old values also match the later Schema as they are. It is then the only sign that they need
+   * A record stays if the old values also match the later Schema as they are. It is then the only sign that they need
    * the migration.
    */
   private clearReadThrough(tx: TxView): void {
@@ -135,7 +135,7 @@ export class Retirement {
   }
 
   /**
-   * Marks the unneeded schemas as `retiring`, and returns the new revision. Those that another call of `migrate` has
+   * Marks the unneeded schemas as `retiring`, and returns the new revision. Schemas that another call of `migrate` has
    * marked stay as they are, so that both calls can finish.
    */
   private markAsRetiring(tx: TxView): number {

@@ -20,7 +20,7 @@ export const spansOf = ({ items, registration }: Collection<any>): ValueLocation
     ? Effect.succeed([{ start: items, end: prefixEnd(items) }])
     : registration.locations.spans
 
-/** The cells of these ranges, page by page. Each page has a version of its own. */
+/** Streams the cells in the ranges of `spansOf`, page by page. Each page may be read at a different version. */
 export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item>, StoreError, any> =>
   Stream.flatMap(Stream.fromIterableEffect(spansOf(base)), ({ end, start: first }) =>
     Stream.paginate(
@@ -33,7 +33,10 @@ export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item
     )
   )
 
-/** Returns for each cell what its `Examiner` says, or why this process can't read or migrate it. */
+/**
+ * Returns for each cell the result of the collection's `Examiner`, which tests whether this process can write the value
+ * back. A failure says why this process can't read or migrate the value.
+ */
 export const examineAll = (
   base: Collection<any>,
   tx: TxView,

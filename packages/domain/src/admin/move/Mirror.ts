@@ -140,7 +140,8 @@ export class Mirror {
       yield* forEachPage(this.target.backend, page, readBack, { firstCells: page.records.length + changed.size + 1 })
       for (const key of differing.keys()) {
         if (changed.has(key) || key.startsWith(InboxCells.all.start)) continue
-        // The cause may be that another mover has taken over and emptied the target. `confirm` then fails with that.
+        // The cause may be that another mover has taken over and emptied the target. `confirm` then fails with that
+        // more accurate error.
         yield* this.source.confirm
         const message = `The target of the move differs from the store at ${formatEntry(key)}. The store stays where it is. Check that nothing else writes to the target or evicts its keys, and run the move again`
         return yield* corrupt(message, { key: format(key) })

@@ -274,8 +274,8 @@ export const cancel = <E, R>(options: {
   readonly from: Layer.Layer<Backend, E, R>
   readonly to?: Layer.Layer<Backend, E, R> | undefined
   /**
-   * Cancels the move only if it goes to the location of this name. That guards against a wrong `to`: after such a
-   * cancel, no later one could delete the real copy.
+   * Cancels the move only if it goes to the location of this name. That guards against a wrong `to`: after a cancel
+   * with the wrong target, no later cancel could delete the real copy.
    */
   readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>

@@ -2,7 +2,7 @@
  * The old location of a move, as the mover (`Move.ts`) reads and changes it.
  *
  * The old location has a fence, a cell with the state of the move and the name of its mover. Two movers may run
- * concurrently, for example after a restart. The one that has written the fence last owns the move. Each commit here
+ * concurrently, for example after a restart. The mover that has written the fence last owns the move. Each commit here
  * checks the fence, so the other mover stops with `overtaken`. docs/internals/MOVES.md has the protocol.
  */
 import * as Effect from "effect/Effect"
@@ -29,7 +29,10 @@ export class Source {
   /** The fence as this mover has last read or written it, and its version. */
   fence: Cells.Fence | undefined
   fenceVersion: Version = 0
-  /** The store's version at that time. The next commit has it as its base, and so fails if a new epoch has begun. */
+  /**
+   * The store's version at the mover's last read or commit. The next commit has it as its base, and so fails if a new
+   * epoch has begun.
+   */
   version: Version = 0
   private readonly writer: DirectWriter
 
@@ -38,6 +41,7 @@ export class Source {
     this.writer = writer
   }
 
+  // The id of this mover.
   get mover(): string {
     return this.writer.client
   }
@@ -46,6 +50,7 @@ export class Source {
     return this.backend.read({ keys: [Cells.fence], ranges: [] })
   }
 
+  // Reads the fence again, and returns it.
   get refresh(): Effect.Effect<Cells.Fence | undefined, StoreError> {
     return Effect.map(this.read, ({ cells: [cell], version }) => {
       this.version = version

@@ -4,7 +4,8 @@
  *
  * As in a restore, the cell `restoreMarker` blocks all use of the target until the copy is complete. Each step checks
  * that this restore marker is still the one that this mover has written. Unlike a restore, a move keeps the sessions.
- * So a lock stays with its holder until that holder has stopped.
+ * So a lock stays with its holder until that holder has stopped. The value of the marker is a `Claim`, which names the
+ * move.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
@@ -49,7 +50,10 @@ export class Target {
     this.writer = writer
   }
 
-  /** Reads what the target has. The next commit fails if its marker or its fence changes. */
+  /**
+   * Reads the state of the target. The next commit fails if the target's marker or fence changes after this read.
+   * `hasArrived`: the handover of `mover` has opened the target.
+   */
   inspect(mover: string) {
     const keys = [Cells.fence, restoreMarker, Cells.arrivalKey(mover)]
     const read = this.backend.read({ keys, ranges: [...firstCells, { ...Cells.arrivals, limit: 1 }] })
@@ -88,8 +92,8 @@ export class Target {
 
   /**
    * Sets this mover's marker in the target, and empties the target. Call `inspect` first. A mover that has been
-   * replaced may get here late, and must not delete the copy of the newer one. So between reading the marker and
-   * replacing it, a mover confirms that it still owns the move (`Source.confirm`).
+   * replaced may get here late, and must not delete the copy that its successor has made. So between reading the marker
+   * and replacing it, a mover confirms that it still owns the move (`Source.confirm`).
    */
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -142,8 +146,8 @@ export class Target {
   }
 
   /**
-   * Opens the target for processes, by removing the marker. It first begins an epoch above that of the copy and that of
-   * `above`, which ends all copied sessions.
+   * Opens the target for processes, by removing the marker. It first begins an epoch later than the epochs of the copy
+   * and of the version `above`. That ends all copied sessions.
    */
   open(arrivals: ReadonlyArray<BackupRecord>, above: Version): Effect.Effect<void, StoreError> {
     return Effect.andThen(

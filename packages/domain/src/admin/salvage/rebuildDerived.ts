@@ -4,7 +4,7 @@
  * docs/internals/COLLECTIONS.md lists the keys.
  *
  * A salvage can't tell which cells it has lost, so this trusts no derived cell. It has no code of the application either.
- * So it removes the indexes and totals of maps, and their next user builds them as it builds new ones.
+ * So it removes the indexes and totals of maps, and the next process that uses a map rebuilds them as if they were new.
  */
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"

@@ -21,14 +21,14 @@ import { DirectWriter } from "../DirectWriter.ts"
 
 type Service = Backend["Service"]
 
-/** Stands in for a backend without `location`. Only their versions tell such locations apart. */
+/** The location of a backend that has no `location`. Such stores can be told apart only by their versions. */
 const nameless: Location = { name: "" }
 
 export const locationOf = (backend: Service): Location => backend.location?.() ?? nameless
 
 /**
- * Reads what identifies the store that a backend has now. `first` has further keys to put at the front of the read. If
- * the first is the fence of moves, `Forwarding.ts` neither follows a move nor waits for one.
+ * Reads what identifies the store that a backend has now. `leadingKeys` are put at the front of the read. If the read
+ * begins with the key of a move's fence, `Forwarding.ts` neither follows a move nor waits for one.
  */
 export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
   Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
@@ -43,7 +43,10 @@ export const findPredecessors = (backend: Service) =>
 /** How long the call that has noticed a loss waits for the write that records it, in milliseconds. */
 const recordMillis = 2_000
 
-/** Logs a loss, and records it unless the store refuses that. `base` is a version of the present epoch. */
+/**
+ * Logs a loss of commits, and records it in the store unless the store refuses the write. `base` is a version of the
+ * present epoch.
+ */
 export const reportLostCommits = (backend: Service, loss: LostCommits, base: Version): Effect.Effect<void> =>
   Effect.gen(function* () {
     yield* Effect.logWarning(lossWarning(loss))

@@ -78,7 +78,10 @@ export const inMillis = (what: string, input: Duration.Input): Effect.Effect<num
 
 const units = ["weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds", "nanoseconds"]
 
-/** Effect reads NaN as 0, and also what it doesn't know in an object: `{ seconds: NaN }`, `{ day: 1 }` or a `Date`. */
+/**
+ * Whether Effect would silently read the input as 0. It does that for NaN, and for objects that it doesn't understand:
+ * `{ seconds: NaN }`, `{ day: 1 }` or a `Date`.
+ */
 const isMisread = (input: unknown): boolean => {
   if (typeof input !== "object" || input === null || Duration.isDuration(input)) return Number.isNaN(input)
   if (Object.values(input).some(Number.isNaN)) return true

@@ -22,7 +22,7 @@ export type KnownOptions<T, O> = T & {
     : `There is no option ${N & string}`
 }
 
-/** Accepts the names `N` if none of `T` is missing, and there is no other. */
+/** Accepts the object of names `N` only if it has exactly the keys of the options `T`. */
 type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
   readonly [K in keyof N]: K extends keyof T
     ? N[K] extends object
@@ -44,9 +44,9 @@ type Advice = Readonly<Record<string, string>>
 const listed = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
 
 /**
- * The second argument that a write ignores if it is used as a callback: the index of `Effect.forEach(values, set.add)`,
- * or the run, dead job or delivery of `queue.process(set.add)`. Any other object would be read as options, so such a
- * callback does not compile.
+ * A write may be passed as a callback, and then gets a second argument that is not its options. It ignores these
+ * arguments: the index of `Effect.forEach(values, set.add)`, or the run, dead job or delivery of
+ * `queue.process(set.add)`. Any other object would be read as options, so such a callback does not compile.
  *
  * The overload that takes this argument has `this: never`, so that the call `set.add(value, 5000)` does not match it.
  * It comes first, because the compiler explains a wrong call by the last overload. It intersects this type with

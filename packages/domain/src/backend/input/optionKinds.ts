@@ -1,7 +1,8 @@
 /**
  * The kinds of values that options take, for `knownOptions.ts`. An option's name has one meaning in all of Weft, so one
- * table serves all functions. It lists the options that nothing converts when they are declared. Without a check,
- * `retry: { times: 3 }` would fail only at the first conflict, and `force: "false"` would count as true.
+ * table serves all functions. It lists the options that are not already validated by a conversion when they are
+ * declared. Without a check, `retry: { times: 3 }` would fail only at the first conflict, and `force: "false"` would
+ * count as true.
  */
 import * as Predicate from "effect/Predicate"
 import * as Schedule from "effect/Schedule"

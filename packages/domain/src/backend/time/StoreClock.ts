@@ -51,7 +51,10 @@ export class StoreClock {
   /** How far the process's clock was ahead at the last response, in milliseconds. `undefined` if it was about right. */
   skewMillis: number | undefined = undefined
 
-  /** Makes one for the clock and the logger of the caller. `label` names the store in the warning of a wrong clock. */
+  /**
+   * Makes a `StoreClock` for the clock and the logger of the caller. `label` names the store in the warning of a wrong
+   * clock.
+   */
   static readonly make = (label: string): Effect.Effect<StoreClock> =>
     Effect.map(Effect.all([Clock.Clock, Effect.context<never>()]), ([own, context]) => {
       const warn = (skew: string) =>
@@ -83,8 +86,8 @@ export class StoreClock {
     const now = (this.observedMillis = this.monotonicMillis())
     this.ownOffset = this.own.currentTimeMillisUnsafe() - now
     // The store has read its clock at some moment of the round trip, so the response only tells that the offset is
-    // between `least` and `most`. If our offset is within these bounds, we keep it. Otherwise the time would jitter
-    // with each slow response.
+    // between `minOffset` and `maxOffset`. If our offset is within these bounds, we keep it. Otherwise the time would
+    // jitter with each slow response.
     const least = millis - now
     const most = millis + 1 - sentMillis
     const nearest = Math.min(most, Math.max(least, this.offset))

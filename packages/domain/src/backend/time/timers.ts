@@ -26,11 +26,11 @@ interface Wait {
   readonly end: () => void
 }
 
-/** All waits of this process for a time. They share one timer. */
+/** The pending `sleepUntil` calls of this process. They share one timer. */
 const waits = new Set<Wait>()
 let checkTimer: ReturnType<typeof setInterval> | undefined
 
-/** Number of waits for a time of this clock. */
+/** Returns how many `sleepUntil` calls with this clock are waiting. */
 export const countWaits = (clock: Clock.Clock): number => [...waits].filter((wait) => wait.clock === clock).length
 
 const endReachedWaits = (): void => {

@@ -14,9 +14,7 @@ import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 import { rangesOf } from "./Writes.ts"
 
-/**
- * The maximum number of keys and ranges that a footprint lists. Beyond that, a whole collection stands for its keys.
- */
+/** The maximum number of keys and ranges that a footprint lists. Beyond that, the footprint is widened. */
 export const maxFootprintKeys = 512
 
 /**
@@ -52,7 +50,7 @@ export class Footprint {
     return Object.assign(new Footprint(), { isTurn: true, ranges: [...ranges].slice(0, maxFootprintKeys) })
   }
 
-  /** Returns a range in which one of the writes changes a single key. */
+  /** Returns the first range of this footprint that contains the key of a single-key write in `writes`. */
   rangeWith(writes: ReadonlyArray<Write>): KeySpan | undefined {
     return this.ranges.find(({ end, start }) =>
       writes.some((each) => "key" in each && start <= each.key && each.key < end)

@@ -70,9 +70,9 @@ const noEntries: Array<JournalEntry> = []
 const noIndex = 2 ** 30 - 1
 
 /**
- * Removes a key from the read set, because its operation will run again. The snapshot may move before that, and a move
- * checks only the read set. The cell that was read (`entry.base`) could then be outdated without anyone noticing, so it
- * is forgotten, too.
+ * Removes a key from the read set, because its operation will run again. The snapshot may advance before that, and
+ * advancing validates only the read set. The cell that was read (`entry.base`) could then be outdated without anyone
+ * noticing, so it is forgotten, too.
  */
 const forgetRead = (entry: JournalEntry): void => {
   entry.read = false
@@ -103,7 +103,7 @@ export class Journal {
   /** Number of entries to be written. */
   writeCount = 0
   /**
-   * Counts the changes of the writes. A branch remembers this number, so that `hasChanged` can tell later writes from
+   * Rises with each write. A branch remembers this number, so that `hasChanged` can tell later writes from
    * earlier writes.
    */
   changeCount = 0
@@ -174,7 +174,7 @@ export class Journal {
     this.ranges = ranges === 0 ? undefined : this.ranges?.slice(0, ranges)
   }
 
-  /** Whether this transaction has deleted the range of a key, so that its stored cell is hidden. */
+  /** Whether this transaction has deleted a range that contains the key, so that its stored cell is hidden. */
   isInDeletedRange(key: Key): boolean {
     const { deletedRanges } = this
     if (deletedRanges === undefined) return false
@@ -259,7 +259,7 @@ export class Journal {
     return kind === WriteKind.none ? base === undefined || this.isInDeletedRange(key) : kind === WriteKind.delete
   }
 
-  /** Deletes a key. Within `asTake`, `held` is the value that a requeue gives it again. */
+  /** Deletes a key. Within `asTake`, `requeueValue` is the value that the key gets if the item is requeued. */
   delete(key: Key, held?: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     const { taking } = this
@@ -551,8 +551,8 @@ export class Journal {
   }
 
   /**
-   * Called when the snapshot moves. A move checks only the read set, so any other cell that the journal knows may be
-   * outdated afterwards, and is forgotten.
+   * Called when the snapshot advances. Advancing validates only the read set, so any other cell that the journal knows
+   * may be outdated afterwards, and is forgotten.
    */
   forgetUnread(): void {
     for (const entry of this.entries) if (!entry.read) entry.known = false

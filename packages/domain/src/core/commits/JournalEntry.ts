@@ -61,7 +61,7 @@ export class JournalEntry {
   /** In the entry of a counter: the entries whose `counter` is this entry. */
   counted: Array<JournalEntry> | undefined = undefined
   appendedKey: AppendedKey | undefined = undefined
-  /** The value of `Journal.changeCount` when the write last changed. 0 if there was none. */
+  /** The value of `Journal.changeCount` at the last write of this key. 0 if it was never written. */
   changed = 0
 
   constructor(key: Key) {

@@ -51,13 +51,13 @@ interface Rows<Row> {
   /** The log has the commits after this row. */
   readonly first: Row
   readonly last: Row
-  /** Returns the oldest row that has at least this count. */
+  /** Returns the oldest row whose cumulative `commits` is at least this number. */
   readonly rowReaching: (commits: number) => Row
 }
 
 /**
- * Returns the row `end` up to which a log is truncated next, once the row `marginEnd` is old. `undefined` if the log is
- * too short.
+ * Plans the next truncation: the log may be truncated up to the row `end` once the row `marginEnd` is old. `undefined`
+ * if the log is too short.
  */
 export const nextStep = <Row extends { readonly commits: number }>(
   log: Rows<Row>

@@ -32,7 +32,7 @@ export interface TakenItems {
   readonly version: Version
 }
 
-/** An immutable list of taken items, the last one first. A journal undoes a take by keeping the earlier list. */
+/** An immutable linked list of taken items, the latest first. A journal undoes a take by keeping the earlier list. */
 export type TakenList = { readonly item: TakenItem; readonly earlier: TakenList } | "empty"
 
 /** Returns the items of a list in the order of their takes. */

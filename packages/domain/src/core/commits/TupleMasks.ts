@@ -1,6 +1,7 @@
 /**
- * A tuple space has an index for each set of fields that takers have searched by. That set of fields is called a mask.
- * One cell for each mask says whether its index is complete. Whoever requeues a tuple must keep these cells accurate.
+ * Defines the cells that hold the build state of a tuple space's indexes. A tuple space has an index for each set of
+ * fields that takers have searched by. That set of fields is called a mask. One cell for each mask says whether its
+ * index is complete. Whoever requeues a tuple must keep these cells accurate.
  */
 import type { Key } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"

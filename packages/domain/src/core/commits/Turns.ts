@@ -21,7 +21,7 @@ export const maxTurnKeys = 64
 /** The maximum number of turns that one client holds or waits for. */
 export const maxClientTurns = 16
 
-/** Names one turn of a client. */
+/** Returns the id of one turn of a client. */
 export const turnName = (client: string, turnNumber = 0): string => `${turnNumber} ${client}`
 
 /**
@@ -43,11 +43,11 @@ interface Ticket<A> {
   readonly client: string
   readonly waiter: A
   readonly links: Array<Link<A>>
-  /** On how many of its keys another ticket comes first. */
+  /** The number of this ticket's keys for which an earlier ticket is still queued. */
   blockedKeys: number
 }
 
-/** A ticket in the doubly linked list of those that have or want one key. */
+/** A node in the doubly linked list of the tickets that hold or wait for one key. */
 interface Link<A> {
   readonly key: Key
   readonly ticket: Ticket<A>

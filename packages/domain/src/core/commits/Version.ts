@@ -9,8 +9,8 @@
  *
  * A store can also lose the commit that began an epoch, as when the same backup is put back twice. The store then
  * begins that epoch a second time, and counting from 0 would give out the same versions again. So the first number of a
- * new epoch comes from the wall time, which rises faster than commits are made. The second beginning is then past all
- * numbers of the first.
+ * new epoch comes from the wall time, which rises faster than commits are made. The repeated epoch then starts above
+ * all numbers that were used the first time.
  */
 
 /** An epoch and a number, packed as `epoch * 2^43 + number`. 0 for a cell that was never written. */

@@ -10,9 +10,9 @@ interface Batch {
 }
 
 /**
- * Whether a batch keeps its meaning when it is appended to other batches. A range that was read on top of earlier
- * requests of its batch names only the last of them, and means all up to it. Behind another batch, these would include
- * foreign requests. A read with an invalid `after` could name a foreign request, too.
+ * Whether a batch keeps its meaning when it is appended to other batches. A range check with `after: i` depends on
+ * requests 0 to i of its batch. After a join, these would include the requests of the other batches. A read with an
+ * invalid `after` could refer to such a request, too.
  */
 export const canFollowOthers = (requests: ReadonlyArray<CommitRequest>): boolean =>
   requests.every(
@@ -40,7 +40,7 @@ export const joinBatches = (batches: ReadonlyArray<Batch>): ReadonlyArray<Commit
   return requests
 }
 
-/** Returns the replies of each batch, from those to `joinBatches(batches)`. */
+/** Splits the replies to `joinBatches(batches)` into the replies of each batch. */
 export const splitReplies = (
   batches: ReadonlyArray<Batch>,
   replies: ReadonlyArray<Reply>
@@ -53,7 +53,10 @@ export const splitReplies = (
   })
 }
 
-/** A request names earlier ones of its batch by position. Shifts these by `offset`, the number of requests before it. */
+/**
+ * A read refers to an earlier request of its batch by index (`after`). Shifts these indexes by `offset`, the number of
+ * requests that now precede the batch.
+ */
 const withOffset = (batch: ReadonlyArray<CommitRequest>, offset: number): ReadonlyArray<CommitRequest> => {
   if (offset === 0 || batch.every(({ reads }) => reads.every(({ after }) => after === undefined))) return batch
   return batch.map((request) => ({

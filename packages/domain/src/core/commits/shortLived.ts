@@ -4,7 +4,7 @@
  * The objects are copies of a template, not literals. If a garbage collection once finds most objects of a literal
  * alive, V8 allocates all later ones in the old generation ("pretenuring"). That happens during a large commit. Dead
  * objects there keep their keys and values until a full collection, which adds 150 MB to the peak of a bulk load. V8
- * tracks neither copies nor instances of classes.
+ * pretenures neither copies nor instances of classes.
  */
 import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"

@@ -6,7 +6,7 @@
  * used. The caller loads and stores the state in a transaction, and ensures that `now` is never before the time at
  * which the state was written.
  *
- * A limit hands out *tokens*, and one token comes back every `refillMillis`.
+ * A limit hands out *tokens*, and one token is refilled every `refillMillis`.
  */
 
 /** The state to store, and its expiry time. */
@@ -63,9 +63,9 @@ export const takeFromWindow = (
 // Token buckets --------------------------------------------------------------------------------------------------------
 
 export interface Bucket {
-  /** Negative if tokens were promised that are not there yet. */
+  /** Negative if callers have borrowed tokens from future refills. */
   readonly tokens: number
-  /** When the last token came back. */
+  /** When the last token was refilled. */
   readonly refilledMillis: number
 }
 
@@ -73,13 +73,13 @@ export interface BucketRequest {
   readonly tokens: number
   readonly limit: number
   readonly refillMillis: number
-  /** Whether a request may take tokens that come back later. */
+  /** Whether a request may borrow tokens from future refills. */
   readonly allowOverflow: boolean
 }
 
 /**
- * Returns the tokens that are left, and the time since the last token came back. If too few tokens were
- * there, the result is negative, and the tokens are taken only with `allowOverflow`.
+ * Returns the tokens that are left, and the time since the last refill. If the bucket had too few tokens, the result is
+ * negative, and the tokens are taken only with `allowOverflow`.
  */
 export const takeFromBucket = (
   before: Bucket | undefined,
@@ -120,7 +120,7 @@ export type LearnedLimit =
       readonly epoch: number
       readonly limit: number
       readonly windowMillis: number
-      /** Tokens taken since the last pause, and when they have all come back. */
+      /** Tokens taken since the last pause, and when they will all be refilled. */
       readonly tokens: number
       readonly endMillis: number
     }

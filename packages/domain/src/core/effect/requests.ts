@@ -17,7 +17,7 @@ export interface StoredRequest {
   readonly entityType: string
   readonly entityId: string
   readonly json: string
-  /** Identifies the request among all. A second request with the same key gets the replies of the first. */
+  /** The deduplication key of the request. A second request with the same key gets the replies of the first. */
   readonly primaryKey: string | null
   /** The request is not delivered before this time, in milliseconds since 1970. */
   readonly deliverAtMillis: number | null

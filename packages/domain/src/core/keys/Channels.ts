@@ -10,8 +10,8 @@
  * | up to the end of the next string | a subset of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
  * | the last part of a wake key (`WakeKeys.ts`) | the keys that end with it | the cells of one idle worker |
  *
- * That string counts only if it follows `null`, `false`, or the kind of one of Weft's own cells. The keys of users'
- * entries follow `true`, so they never make a channel of their own.
+ * The string in the third row makes a channel only if it follows `null`, `false`, or the kind of a system key, such as
+ * `"lock"`. The keys of users' entries follow `true`, so they never make a channel of their own.
  *
  * The Lua scripts of Redis have a copy of `channelsOf`. The conformance tests of change streams check that both agree.
  */
@@ -57,7 +57,7 @@ export const channelsOf = (key: Key): ReadonlyArray<Channel> => {
 export const channelOf = ({ end, start, suffix = "" }: FollowedRange): Channel =>
   wakeKeyOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
 
-/** Returns channels that together have some keys and ranges. */
+/** Returns channels that together cover the keys and ranges of a read. */
 export const channelsOfReads = ({ keys, ranges }: ReadRequest): Set<Channel> => {
   const channels = new Set(ranges.map(channelOf))
   for (const key of keys) channels.add(prefixOf(key))

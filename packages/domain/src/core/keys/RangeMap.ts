@@ -1,5 +1,5 @@
 /**
- * Values by range of keys. Finds the ranges that contain a key, among many.
+ * Maps ranges of keys to values. Finds the ranges that contain a key, among many.
  *
  * It is an interval tree: an AVL tree in the order of the starts, in which each node knows the highest end below it.
  * Adding and removing cost O(log n). A look-up costs O(log n) for each range that it finds, or once if there is none.

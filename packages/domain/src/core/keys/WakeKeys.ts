@@ -8,7 +8,7 @@ import { murmur3 } from "./murmur3.ts"
 
 const digits = 8
 
-/** The last part of a wake key is this, the digits of its channel, and a zero byte. */
+/** The last part of a wake key consists of this marker, the hash of its channel in hex, and a zero byte. */
 export const wakeKeyMarker: Key = encodePart("signal:").slice(0, -1)
 
 /** Bytes of that part. */

@@ -31,7 +31,7 @@ export const electionTree = "elections"
 /** The kinds of locks with modes. */
 export const modeKinds = ["semaphore", "lock with modes"] as const
 
-/** What the keys of all requests for locks with modes begin with. */
+/** The key prefix of all requests for locks with custom modes. */
 export const modesRoot: Key = SystemKeys.shared.modeLocks
 
 /** Key of a request for a lock with modes, without its stamp. */
@@ -51,8 +51,8 @@ export interface StoredModeRequest {
   /** The stamps of the requests for this lock that the caller held when it made this one. */
   readonly holding: ReadonlyArray<Key>
   /**
-   * How the process has defined the lock: the names of its modes, or the permits of a semaphore. It must be the same
-   * for all requests in the queue, except for a semaphore.
+   * How the requesting process has defined the lock: the names of its modes, or the permits of a semaphore. It must be
+   * the same for all requests in the queue, except for a semaphore.
    */
   readonly definition: string
 }

@@ -141,7 +141,7 @@ export const latestBlocker = <Node, St extends Stamp>(
   return latest
 }
 
-/** Returns the nodes at which `target` needs more than `base` holds, with the combined mode. */
+/** Returns the nodes at which `target` needs a stronger mode than `base` holds, with the combined mode. */
 export const strengthened = <Node>(
   base: ReadonlyArray<NodeMode<Node>>,
   target: ReadonlyArray<NodeMode<Node>>

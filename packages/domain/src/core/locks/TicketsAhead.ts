@@ -27,8 +27,8 @@ export interface Demand {
 export const exclusive: Demand = { weight: 1, permits: 1 }
 
 /**
- * The demand of a ticket ahead of such a request. The ticket is in the way whether it holds or waits, so its own
- * permits must not matter.
+ * The demand of a ticket ahead of a request for a tree lock. The ticket blocks that request whether it holds or waits,
+ * so its own permits must not matter.
  */
 export const conflicting: Demand = { weight: 1, permits: Number.POSITIVE_INFINITY }
 
@@ -101,9 +101,9 @@ export class TicketsAhead {
   }
 
   /**
-   * Returns how many tickets a new waiter must read instead, or `undefined` if it has read enough. If the tickets that
-   * it has read weigh too little, they don't prove that it must wait, and it would not be notified of the unread ones
-   * before them.
+   * Returns the higher limit with which a new waiter must repeat its read, or `undefined` if it has read enough. If the
+   * tickets that it has read weigh too little, they don't prove that it must wait, and it would not be notified of the
+   * unread ones before them.
    */
   get nextLimit(): number | undefined {
     const { lowWatermark, own, tickets, weight } = this

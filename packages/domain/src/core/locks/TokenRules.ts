@@ -1,10 +1,10 @@
 /**
  * Decides how versions become fencing tokens. A token is a version plus an offset that all sessions of an epoch share.
  *
- * Versions alone would not do as tokens. They begin again in a new store, and after a loss of commits the highest token
+ * Versions alone would not do as tokens. Versions restart in a new store, and after a loss of commits the highest token
  * that was given out is not known. So the tokens of an epoch begin at the wall time in microseconds. They then rise by
- * one with each commit, far slower than the clock. Whatever happens to the store, the next origin is past all earlier
- * tokens. Within an epoch, the order of tokens needs no clock.
+ * one with each commit, far slower than the clock. Whatever happens to the store, the first token of the next epoch
+ * (its origin) is above all earlier tokens. Within an epoch, the order of tokens needs no clock.
  */
 import { epochOf, type Version } from "../commits/Version.ts"
 import { encodePart } from "../keys/KeyCodec.ts"

@@ -41,7 +41,9 @@ export const quotaKey = (queue: Key, sid: string): Key => queuePrefix(queue, sid
  */
 export const actionName = (queue: Key): Key => encodePart("waiters") + encodePart(queue)
 
-/** Returns the quota after it grows by a block, or as much as is left of `max`. `taken` is the sum of all quotas. */
+/**
+ * Returns the quota after it grows by a block, or as much as is left of `max`. `totalQuota` is the sum of all quotas.
+ */
 export const growQuota = (own: number, taken: number, max: number): number =>
   own + Math.max(0, Math.min(blockSize(max), max - taken))
 

@@ -1,4 +1,4 @@
-/** Splits the text of a lock's path, so that all spellings of one path have the same steps. */
+/** Splits the text of a lock's path, so that all spellings of one path have the same segments, called steps. */
 
 /**
  * Returns the steps from the root. As in a file system, empty steps and `.` are dropped, and `..` removes the step before

@@ -5,7 +5,7 @@
  * The `StoredCell` of a deleted key stays in the map for a while. If a key is deleted from a `Map` and set again many
  * times, V8 gets up to 60 times slower.
  *
- * Invariants: A `StoredCell` is in `present` exactly if it has a value. It is in `toRemove` exactly if `isQueued`.
+ * Invariants: A `StoredCell` is in `present` exactly if it has a value. It is in `tombstones` exactly if `isQueued`.
  */
 import type { Cell, Entry, Range } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
@@ -52,7 +52,7 @@ export class Cells {
   private readonly present = new OrderedKeys<StoredCell>()
   /** Cells to be removed from the map. They were absent when they were added here. */
   private toRemove: Array<StoredCell> = []
-  /** Length of `toRemove` at which it is next cleaned up. */
+  /** Length of `tombstones` at which it is next cleaned up. */
   private maxToRemove = minToRemove
 
   /** Number of present keys. */

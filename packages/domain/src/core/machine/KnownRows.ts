@@ -70,8 +70,8 @@ export class KnownRows {
    * Adds the rows that the store returned for an unknown range. If the cache is full, it is cleared first.
    *
    * A reader may need more rows at a time than fit. The cache would then evict what that reader has just read, and it
-   * would read again forever. So the reader passes as `since` the value that `overflows` had when it began. If the
-   * cache has overflowed since then, the next overflow doubles the limit.
+   * would read again forever. So the reader passes as `overflowsAtStart` the value that `overflows` had when it began.
+   * If the cache has overflowed since then, the next overflow doubles the limit.
    */
   addRead(range: Range, rows: ReadonlyArray<Entry>, since: number): void {
     const isAgain = since < this.overflows

@@ -57,7 +57,7 @@ export class Machine implements Apply.View {
   private readonly epochListeners = new Set<() => void>()
   /** Version of the last commit that was reported to the listeners. */
   private lastReported: Version.Version = Version.none
-  /** The version after the last batch. */
+  /** The version after the last batch. The log is trimmed by age only if the version has risen since. */
   private lastTrimmed: Version.Version = Version.none
   private isReporting = false
   private readonly recentBytes: number
@@ -101,9 +101,9 @@ export class Machine implements Apply.View {
    * Whether a commit after `since` has changed a key in [start, end). `undefined` if some of these commits are
    * forgotten.
    *
-   * It either searches the commits since then, or the cells of the range and the deletions since then, whichever is
-   * less. It doesn't know the number of cells beforehand, so it abandons the scan of the cells after as many cells as
-   * there are commits.
+   * It searches either the commits since then, or the cells of the range and the deletions since then, whichever is
+   * cheaper. It doesn't know the number of cells beforehand, so it abandons the scan of the cells after as many cells
+   * as there are commits.
    */
   changed(start: Key, end: Key, since: Version.Version): boolean | undefined {
     const { recent } = this
@@ -170,7 +170,7 @@ export class Machine implements Apply.View {
     return { version, versionWatermark: outcomes.versionWatermark, clients: outcomes.states, commits }
   }
 
-  /** Continues from another machine's memory. This machine must be new, and have that machine's limits and cells. */
+  /** Restores the `Memory` of another machine. This machine must be new, and have that machine's limits and cells. */
   remember({ commits, versionWatermark, clients, version }: Memory): void {
     this.version = version - commits.length
     this.recent = this.makeRecent()

@@ -49,7 +49,7 @@ export interface Log extends Pick<Machine, "record" | "remembers" | "version"> {
   readonly lacksValues?: (version: Version.Version) => boolean
 }
 
-/** Returns what a stream reports instead of a commit whose values it can't have. */
+/** Returns the `Gap` that a stream reports instead of a commit whose values the log has not kept. */
 export const gapFor = ({ changes, version }: CommitRecord): Gap => ({
   _tag: "Gap",
   from: version - 1,

@@ -20,7 +20,7 @@ export class MachineSnapshot {
     for (let next = version + 1; next <= machine.version; next++) this.log.add(machine.record(next))
   }
 
-  /** Keeps the snapshot right while the machine commits, until the returned function is called. */
+  /** Keeps the snapshot consistent while the machine commits, until the returned function is called. */
   follow(): () => void {
     return this.machine.watch((record) => this.log.add(record))
   }

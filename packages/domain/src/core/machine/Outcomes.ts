@@ -151,9 +151,7 @@ export class Outcomes {
   /** Lowest base accepted from an unknown client. `none` until the first client is forgotten. */
   versionWatermark: Version
 
-  /**
-   * `since` is for a store that has had commits before, whose outcomes this object lacks. It is that store's version.
-   */
+  /** If the store already has commits whose outcomes this object lacks, pass the store's version as `since`. */
   constructor(limits: { readonly outcomesPerClient: number; readonly clients: number }, since: Version = 0) {
     this.versionWatermark = since
     this.window = limits.outcomesPerClient

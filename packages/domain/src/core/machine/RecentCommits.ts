@@ -60,8 +60,8 @@ export class RecentCommits {
   private atMillis: Array<number> = []
   /**
    * For a commit of one key: that key. The next columns have its value and version before, and its value after. For a
-   * commit of several keys this is `undefined`, and `severalChanges` has them. The columns hold no `Cell`, because that
-   * would be one more object that lives as long as the ring.
+   * commit of several keys this is `undefined`, and `multiKeyChanges` has them. The columns hold no `Cell`, because
+   * that would be one more object that lives as long as the ring.
    */
   private keys: Array<Key | undefined> = []
   private before: Array<Value | undefined> = []
@@ -356,7 +356,7 @@ export class RecentCommits {
     return i
   }
 
-  /** Makes room for a commit: enlarges the ring up to `maxSize`, or drops the oldest commit. */
+  /** Makes room for a commit: enlarges the ring up to `maxCapacity`, or drops the oldest commit. */
   private makeRoom(): void {
     if (this.size >= this.maxSize) {
       this.forgetOldest()

@@ -2,8 +2,9 @@
  * Reads a store as it was at an earlier version, from its present cells and the changes since.
  *
  * A present cell that is no newer than that version is still valid for it. Each other cell of that version has been
- * replaced or deleted since, so it is the `before` of a change. This log keeps those, as long as an open snapshot can
- * see them. Keys that come and go after the newest snapshot take no memory, and a key that changes often is kept once.
+ * replaced or deleted since, so it is the `before` of a change. This log keeps those old cells as long as an open
+ * snapshot can see them. Keys that come and go after the newest snapshot take no memory, and a key that changes often
+ * is kept once.
  *
  * Before a read, the log must have all commits between the snapshot's version and that of the present cells. It may
  * have later ones, and it may get a commit twice.
@@ -21,7 +22,7 @@ export interface OpenSnapshot {
   readonly mayRead?: ((key: Key) => boolean) | undefined
   /**
    * The ranges that the snapshot is reading now. Default: all keys. The log also keeps cells outside them, in case the
-   * snapshot reads them later, but gives those up first when it is full.
+   * snapshot reads them later, but evicts those cells first when it is full.
    */
   readonly ranges?: ReadonlyArray<Range> | undefined
 }
@@ -78,7 +79,7 @@ const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
 const sees = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
   cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false
 
-/** Like `sees`, but only for the ranges that the snapshot is reading. */
+/** Like `isVisibleTo`, but only for the ranges that the snapshot is reading. */
 const needs = (snapshot: OpenSnapshot, key: Key, replaced: Replaced): boolean =>
   sees(snapshot, key, replaced) && snapshot.ranges?.some(({ end, start }) => start <= key && key < end) !== false
 
@@ -100,7 +101,7 @@ export class UndoLog<S extends OpenSnapshot> {
   private readonly own: (cell: Cell) => Cell
 
   /**
-   * A cell may be a small part of a large buffer, which the log would keep alive. `own` can return a copy to keep
+   * A cell may be a small part of a large buffer, which the log would keep alive. `retain` can return a copy to keep
    * instead.
    */
   constructor(maxBytes: number, own: (cell: Cell) => Cell = (cell) => cell) {
@@ -239,7 +240,7 @@ export class UndoLog<S extends OpenSnapshot> {
     this.sweepAtBytes = Math.min(Math.max(2 * bytes, minSweptBytes), Math.max(maxBytes, bytes + maxBytes / 8))
   }
 
-  /** Returns the cell that a key had at a version. `present` is its cell at a later one. */
+  /** Returns the cell that a key had at a version. `present` is its cell at a later version. */
   cell(key: Key, present: Cell | undefined, version: Version): Cell | undefined {
     if (isOfVersion(present, version)) return present
     const chain = this.chains.get(key)
@@ -247,7 +248,8 @@ export class UndoLog<S extends OpenSnapshot> {
   }
 
   /**
-   * Returns up to `wanted` entries that a range had at a version. `present` is the result of reading it at a later one.
+   * Returns up to `wanted` entries that a range had at a version. `present` is the result of reading the range at a
+   * later version.
    */
   range(range: Range, present: ReadonlyArray<Entry>, version: Version, wanted = range.limit ?? Infinity): UndoneRange {
     if (wanted <= 0) return { entries: [], rest: undefined }
@@ -266,7 +268,7 @@ export class UndoLog<S extends OpenSnapshot> {
       const cell = cellAt(chain, version)
       if (cell === undefined) return true
       addPresentBefore(chain.key)
-      // If the log is ahead of the present cells, both have this one.
+      // If the log is ahead of the present cells, this cell is in both, so skip the duplicate.
       if (present[next]?.key === chain.key) next++
       return entries.push({ key: chain.key, cell }) < wanted
     })

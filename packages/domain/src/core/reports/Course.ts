@@ -6,7 +6,7 @@
  * Times are those of the reports, in milliseconds by the store's clock. Pure.
  */
 
-/** A failure that the application does not expect. `cause` is the innermost one. */
+/** A failure that the application does not expect. `cause` is its innermost cause. */
 export interface Fault {
   readonly atMillis: number
   readonly process: string
@@ -32,12 +32,13 @@ export interface Course {
   /** The `waitMillis` of the first report. */
   readonly firstWaitMillis: number
   /**
-   * The longest *stalls*, the longest first: times in which work has waited, and no call has ended. An outage gives one
-   * stall, however long its backlog takes. A worker that cron starts gives one at each start.
+   * The longest *stalls*, the longest first: times in which work has waited, and no call has ended. An outage causes
+   * one stall, however long its backlog takes. A worker that runs only when cron starts it causes a stall before each
+   * start.
    */
   readonly stallsMillis: ReadonlyArray<number>
   readonly faults: number
-  /** The number of consecutive faults at the end, since the last call without one. */
+  /** The number of consecutive faults since the last call without a fault. */
   readonly streak: number
   readonly fault: Fault | undefined
 }
@@ -56,7 +57,8 @@ export const unknownWaitMillis = 2 ** 31
 
 const stallsOf = (a: Course, b: Course): ReadonlyArray<number> =>
   [...a.stallsMillis, ...b.stallsMillis, Math.min(b.firstMillis - a.lastMillis, b.firstWaitMillis)]
-    // Work is late after twice its usual wait, so shorter stalls would change nothing.
+    // Work is overdue after twice its usual wait, but never before `minOverdueMillis`. So shorter stalls would change
+    // nothing.
     .filter((millis) => 2 * millis > minOverdueMillis)
     .toSorted((x, y) => y - x)
     .slice(0, maxStalls)
@@ -66,6 +68,7 @@ interface Calls {
   readonly course?: Course | undefined
 }
 
+/** Merges the courses of two periods, given in either order. */
 export const add = (first: Calls, second: Calls): Course | undefined => {
   const [a, b] = [first.course, second.course]
   if (a === undefined || b === undefined) return a ?? b

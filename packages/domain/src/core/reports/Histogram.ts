@@ -30,7 +30,7 @@ export const add = (a: Histogram, b: Histogram): Histogram => {
   return sum
 }
 
-/** Returns the duration in milliseconds that `share` (0 to 1) of all don't exceed, or `undefined` if there are none. */
+/** Returns the quantile `share` (0 to 1) in milliseconds, or `undefined` for an empty histogram. */
 export const percentile = ([first = 0, ...counts]: Histogram, share: number): number | undefined => {
   let rank = share * counts.reduce((sum, count) => sum + count, 0)
   for (const [i, count] of counts.entries()) {

@@ -26,7 +26,10 @@ export const spans = {
   hour: { stepMillis: 60_000, steps: 60 },
   day: { stepMillis: 600_000, steps: 144 },
   week: { stepMillis: 3_600_000, steps: 168 },
-  /** The baseline of what is usual for a name. It is small, because each check for problems reads it. */
+  /**
+   * The baseline against which `weft problems` compares recent stats. It is small, because each check for problems
+   * reads it.
+   */
   days: { stepMillis: 86_400_000, steps: 14 }
 } as const
 
@@ -45,11 +48,11 @@ export const rollupsKey: Key = shared.reports + encodePart("rollups")
 
 export const probeKey: Key = shared.reports + encodePart("probe")
 
-/** Returns when the step begins that a time is in. */
+/** Returns the start of the step that contains a time. */
 export const stepAt = (span: Span, millis: number): number =>
   Math.floor(millis / spans[span].stepMillis) * spans[span].stepMillis
 
-/** Returns when the oldest step begins that is still kept. */
+/** Returns the start of the oldest step that is still kept. */
 export const firstStep = (span: Span, nowMillis: number): number =>
   stepAt(span, nowMillis) - spans[span].steps * spans[span].stepMillis
 

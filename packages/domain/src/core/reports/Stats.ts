@@ -77,9 +77,7 @@ export interface Stats {
   readonly conflicts: number
   readonly roundTrips: number
   readonly times: Histogram.Histogram
-  /**
-   * The keys that have caused the most conflicts, each with its count. The first key of a range stands for the range.
-   */
+  /** The keys that have caused the most conflicts, each with its count. A range is listed by its first key. */
   readonly lost: ReadonlyArray<readonly [Key, number]>
   /** The latest error, how far a clock is off, or the oldest busy tenants. Empty if there is none. */
   readonly detail: string
@@ -103,7 +101,7 @@ const maxJobNames = 50
  */
 export const maxBytes = 44 * 1024
 
-/** Stands for the names of a kind that there was no room for. */
+/** The name of the row that sums up the rows of a kind that did not fit into a report. */
 export const otherNames = "(others)"
 
 const addConflictKeys = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
@@ -205,7 +203,8 @@ const hasProblem = ({ course, running }: Stats): boolean => (course?.fault ?? ru
 /**
  * The order in which rows are kept if a report is too large. Rows with a fault, or with a call that has not ended, come
  * first. Locks come last, because their names may contain ids, so there may be very many. The others are sorted by
- * their errors and conflicts, then job queues first, because the first screen shows them, and then by their calls.
+ * their errors and conflicts, then job queues first, because the dashboard's first screen shows them, and then by their
+ * calls.
  */
 const byInterest = (a: Stats, b: Stats): number =>
   Number(hasProblem(b)) - Number(hasProblem(a)) ||
@@ -227,7 +226,7 @@ const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
 }
 
 /**
- * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are
+ * Encodes a report in at most `bytes`, if that has room for one row of each kind. The rows of the lowest priority are
  * summed up as `otherNames`, so the totals stay right.
  */
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {

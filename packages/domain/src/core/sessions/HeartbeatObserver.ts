@@ -1,9 +1,9 @@
 /**
  * Decides which other processes have died. For this, a process reads the heartbeats of their sessions.
  *
- * A session has expired if its heartbeat didn't change for a full lease of its own, by the observer's monotonic clock.
- * Only time between two successful reads counts. It starts again if the store may have lost commits (a new epoch). So
- * an outage removes no session, however long it is.
+ * A session has expired if its heartbeat didn't change for the full duration of that session's lease, by the observer's
+ * monotonic clock. Only time between two successful reads counts. The count restarts if the store may have lost commits
+ * (a new epoch). So an outage removes no session, however long it is.
  *
  * An expired session may still be alive. Its removal is a commit that fails if there was a heartbeat after all.
  */

@@ -66,7 +66,9 @@ export const userOf = (sid: string): string | undefined => userBefore("/", sid)
 /** Returns the user for whose client a server holds a session. `undefined` for all other sessions. */
 export const clientUserOf = (sid: string): string | undefined => userBefore(":", sid)
 
-/** Returns the cells with one of the `prefixes` that a user reaches. An administrator reaches all. */
+/**
+ * Returns the range of the cells under one of the `prefixes` that a user may access. An administrator may access all.
+ */
 export const rangeOf = (prefix: Key, user: string | undefined): KeySpan => {
   const start = user === undefined ? prefix : prefix + encodeStringPrefix(ownPrefix(user))
   return { start, end: prefixEnd(start) }
@@ -94,7 +96,7 @@ export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, se
 /**
  * The key of a cleanup action that does nothing. It only says that the session has ended by an orderly stop or in a new
  * epoch, so that its jobs and items are not charged an attempt. Actions are run and deleted in key order. The name of
- * this one is a tuple, which sorts last, so the cell is still there while the other actions run.
+ * this action is a tuple, which sorts last, so the cell is still there while the other actions run.
  */
 export const plannedEndKey = (sid: string): Key => cleanupPrefix(sid) + encodePart(["planned"])
 
@@ -153,7 +155,10 @@ export const leaseOf = (value: Value): number | undefined => {
   return millis > 1 ? millis : undefined
 }
 
-/** `atMillis` is the store's time. A heartbeat without it never makes its session suspect. */
+/**
+ * `atMillis` is the store's time. Without it, other processes can't tell from the age of the heartbeat that the session
+ * may be dead.
+ */
 export const heartbeatValue = (count: number, atMillis?: number): Value =>
   atMillis === undefined ? fromCounter(count) : jsonValue([count, Math.floor(atMillis)])
 

@@ -16,15 +16,15 @@ export type Path = ReadonlyArray<string>
  */
 const mask: Json = { $weft: "redacted" }
 
-/** `mask` as it occurs in the text of some JSON. */
+/** `redactedMarker` as it occurs in the text of some JSON. */
 export const maskText = '{"$weft":"redacted"}'
 
 export const isMask = (json: unknown): boolean =>
   Predicate.hasProperty(json, "$weft") && JSON.stringify(json) === maskText
 
 /**
- * Whether some JSON has a `mask` at any depth. That includes its text within a string, because a table shows a long
- * value as a string.
+ * Whether some JSON has a `redactedMarker` at any depth. That includes its text within a string, because a table shows
+ * a long value as a string.
  */
 export const hasMask = (json: unknown): boolean =>
   typeof json === "string"
@@ -159,7 +159,7 @@ const mapChildren = (json: Json, f: (part: Json, step: string) => Json): Json =>
       ? Object.fromEntries(Object.entries(json).map(([name, part]) => [name, f(part, name)]))
       : json
 
-/** Replaces the parts at these paths by `mask`. */
+/** Replaces the parts at these paths by `redactedMarker`. */
 const hide = (json: Json, paths: ReadonlyArray<Path>): Json => {
   if (paths.length === 0) return json
   if (paths.some((path) => path.length === 0)) return mask

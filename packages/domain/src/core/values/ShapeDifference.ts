@@ -68,7 +68,10 @@ export const isCompatibleInRequiredFields = (old: Shape, next: Shape): boolean =
   return comparison.found.size === 0
 }
 
-/** Returns the fields of `next`, at any depth, that their struct lacks in `old`, or whose default it omits. */
+/**
+ * Returns the fields of `next`, at any depth, that old values may lack: new fields, and fields that `old` may omit
+ * because they have a default.
+ */
 export const missingFields = (old: Shape, next: Shape): ReadonlySet<Field> => {
   const comparison = new Comparison(old, next)
   comparison.compareRoots(old, next, "value")
@@ -375,7 +378,7 @@ const hasCount = ({ elements, rest }: ShapeOf<"array">): boolean =>
 const elementAt = ({ elements, rest }: ShapeOf<"array">, index: number): Shape | undefined =>
   elements[index]?.shape ?? rest[0]
 
-/** Whether `next` has an element for each one of an old array, and requires no more. */
+/** Whether `next` accepts arrays of every length that `old` allows. */
 const includesLengths = (next: ShapeOf<"array">, old: ShapeOf<"array">): boolean => {
   const required = ({ elements }: ShapeOf<"array">) => elements.filter((element) => !element.optional).length
   if (required(next) > required(old)) return false

@@ -40,7 +40,7 @@ export const mayGetTypeTag = (
   other: Shape,
   members: ReadonlyArray<Shape>
 ): boolean => {
-  // Another native member of a kind that the union has already, such as one more string, causes no new type tag.
+  // Another JSON-native member of a kind that the union has already, such as one more string, causes no new type tag.
   if (isNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
   const looksLike = (own: Shape, theirs: Shape): boolean => {
     const [type, otherType] = [jsonTypeOf(own), jsonTypeOf(theirs)]

@@ -1,5 +1,5 @@
 /**
- * Says how `SchemaBinary` lays out the values of a shape, as far as that matters for reading them under another one.
+ * Says how `SchemaBinary` lays out the values of a shape, as far as that matters for reading them under another shape.
  * It mirrors `compileLayout` of that module. `docs/internals/VALUES.md` describes the bytes.
  */
 import { isInt, type Shape, type ShapeOf, symbolPrefix, widthPrefix } from "./Shape.ts"

@@ -2,19 +2,19 @@
  * Tells most shapes apart without comparing them. A collection has a shape for each release, and `ShapeDifference.ts`
  * is too slow to compare all pairs of these.
  *
- * For each shape, this file lists its fields and their types, each with its path. A compatible change only adds to that
- * list. So such an outline can prove that a shape is incompatible with another one, but never that it is compatible. It
- * ignores checks, and the order and the layout of members.
+ * The outline of a shape is a list of facts, encoded as strings: which fields it has, and their types, each with its
+ * path. A compatible change only adds to that list. So such an outline can prove that a shape is incompatible with
+ * another one, but never that it is compatible. It ignores checks, and the order and the layout of members.
  */
 import { murmur3 } from "../keys/murmur3.ts"
 import { type Shape, versionOf } from "./Shape.ts"
 import { childrenOf, kindOf, Layouts } from "./ShapeLayout.ts"
 
-/** The part of an outline whose paths have the same number of fields. */
+/** The part of an outline at one depth of nesting. */
 interface Level {
   /** Each fact about a path, with the fact that may replace it in a wider shape: a literal may become its type. */
   readonly facts: Map<string, string>
-  /** The fields that all structs at a path require, each with the fact that there is such a struct. */
+  /** Maps each field that all structs at a path require to the fact "this path has a struct". */
   readonly required: Map<string, string>
 }
 

@@ -41,7 +41,7 @@ export class Value {
   constructor(bytes: Uint8Array, codec?: object, decoded?: unknown)
   /** For a number or an ASCII text. Its bytes are made when needed. */
   constructor(bytes: undefined, codec: object, decoded: number | string, schema: number)
-  /** For an object of `size` bytes, at most `maxLateBytes`. */
+  /** For an object of `size` bytes, at most `maxLazyBytes`. */
   constructor(bytes: undefined, codec: LateEncoder, decoded: object, schema: number, size: number)
   constructor(bytes: Uint8Array | undefined, codec?: object, decoded?: unknown, schema = 0, size = 0) {
     this.encoded = bytes

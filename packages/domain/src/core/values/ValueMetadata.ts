@@ -151,7 +151,7 @@ export const withoutExpiry = (value: Value): Value =>
 
 /**
  * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
- * no deliveries. A note of `withReader` is kept even without a delivery.
+ * no deliveries. A note of `withUnreadableFor` is kept even without a delivery.
  */
 export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
   withMetadata(
@@ -168,7 +168,10 @@ export const withInterruptions = (value: Value, interruptions: number): Value =>
 export const hasReader = (value: Value, reader: number | undefined): boolean =>
   reader !== undefined && failureOf(value)?.includes(` #${reader};`) === true
 
-/** Notes that a reader can't decode the value. The note goes before the last error, where operators see it. */
+/**
+ * Notes that clients whose Schema has the digest `reader` can't decode the value. The note goes before the last error,
+ * where operators see it.
+ */
 export const withReader = (value: Value, reader: number): Value => {
   if (hasReader(value, reader)) return value
   const last = failureOf(value) ?? readersPrefix

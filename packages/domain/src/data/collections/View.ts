@@ -124,7 +124,8 @@ export const make = <A, R, Id = Store>(
     const store = (options?.store ?? Store) as StoreKey<any>
     const shape: StoreShape = yield* store
     const { engine } = shape
-    // Opens when a confirmation finds that the store has changed, although the stream of changes has not reported that.
+    // Opens when the check for `maxAge` (`confirm`) finds that the store has changed, although the stream of changes
+    // has not reported that.
     const missed = Latch.makeUnsafe()
     const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
       const asked = computed
@@ -214,8 +215,8 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (attempt.nowMillis() < computed.attempt.clockMillis) return false
-  // The snapshot gets the current position of `speculativeReads`, so it is never compared later with the commits that
-  // are known by now. Compare it with them here.
+  // The snapshot starts at the current position of `speculativeReads`, so later checks skip the local commits that are
+  // known by now. Check here that none of these commits has overwritten the copy.
   const copied = { version: computed.version, position: -1 }
   if (speculativeReads.findOverwritten(computed.attempt.journal, copied) !== undefined) return false
   if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)

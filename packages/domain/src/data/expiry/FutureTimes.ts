@@ -50,7 +50,7 @@ class FutureTimes {
     return Math.max(carried, now)
   }
 
-  /** Logs that a time was stored as the present, if it is far in the future. */
+  /** Logs a warning about clock skew if a time that was stored as "now" is far in the future. */
   report(storedMillis: number, clock: Clock.Clock): void {
     const engine = this.engine
     const skewMillis = engine.nowMillis(clock) - storedMillis

@@ -36,13 +36,17 @@ interface Pass {
   readonly phase: "items" | "indexCells" | "done"
   /** The next key, without the prefix of the phase. */
   readonly from: Key
+  /**
+   * Whether items were removed, by this pass or by a writer that has requested a search. Then the indexes must be
+   * searched.
+   */
   readonly hasRemoved: boolean
   /** The first expiry time of the items that stay. */
   readonly nextMillis: number
   readonly steps: number
 }
 
-/** JSON has no infinity. */
+/** Stands for "never". A `Pass` is stored as JSON, which has no infinity. */
 const never = Number.MAX_VALUE
 
 const beginning: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: never, steps: 0 }
@@ -62,7 +66,7 @@ export const requestSearch = (tx: TxView, base: Collection<any>): void => {
   remind(tx, millis)
 }
 
-/** Returns the first requests, the earliest first. */
+/** Returns the first requests for a search, the earliest first. */
 const requestsIn = (tx: TxView, base: Collection<any>, limit: number) => {
   const start = requestsOf(base)
   const cells = tx.peek({ start, end: prefixEnd(start), limit })
@@ -101,7 +105,10 @@ const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number)
   return from === undefined ? { ...pass, phase: "done" } : { ...pass, from }
 }
 
-/** Begins a pass, which takes over the requests that are due. */
+/**
+ * Begins a pass, and deletes the search requests that are due. If there are any, the pass searches the indexes even if
+ * it removes no item.
+ */
 const begin = (tx: TxView, requests: ReturnType<typeof requestsIn>): Pass => {
   const due = requests.filter(({ millis }) => millis <= tx.nowMillis())
   for (const { key } of due) tx.delete(key)

@@ -39,8 +39,9 @@ class Renewals implements Participant {
 }
 
 /**
- * Whether an expiry time that the attempt has read has passed. If not, calls `noteLiveRead`. If it may have passed only after
- * the read, another transaction may have renewed it in time. The engine then checks the reads before it returns a result.
+ * Whether an expiry time that the attempt has read has passed. If not, calls `noteLiveRead`. If the time may have
+ * passed only after the read, another transaction may have renewed the entry in time. The engine then checks the reads
+ * before it returns a result.
  */
 export const hasExpired = (tx: TxView, expiryMillis: number): boolean => {
   if (expiryMillis > tx.nowMillis()) {

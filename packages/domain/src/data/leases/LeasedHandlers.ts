@@ -132,8 +132,8 @@ export interface Leasing<H> {
     isOfWorker: boolean
   ) => Effect.Effect<boolean, StoreError, any>
   /**
-   * The step of `done`: removes the item and its cleanup action. Returns `false`, and does nothing, if that action is
-   * gone, because the item may then belong to another handler.
+   * What `done` does in its transaction: removes the item and its cleanup action. Returns `false`, and does nothing, if
+   * that action is gone, because the item may then belong to another handler.
    */
   readonly remove: (tx: TxView, held: H) => boolean
 }
@@ -344,7 +344,7 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /**
    * Implements `takeLeased`: holds an item until the scope closes. A scope that succeeds acknowledges the item, unless
-   * `needsDone` is set. Reports count the time until then, or until `done`, as that of a handler.
+   * `needsDone` is set. Reports count the time until the scope closes, or until `done`, as the duration of a handler.
    */
   scoped(
     { end, remove, take }: Leasing<H>,
@@ -389,12 +389,13 @@ export class LeasedHandlers<H extends LeasedItem> {
         // A store in a new epoch may have lost the take. Otherwise this transaction has called `done` before.
         throw session.isOutdated() ? leaseLostError(label) : leaseEndedError(label)
       })
-      // Like any acknowledgement, `done` is allowed in a process that `migrate` has fenced off. A transaction around it
-      // is not.
+      // Like any acknowledgement, `done` is allowed in a process that `migrate` has fenced off. A user's transaction
+      // around `done` is not allowed there.
       const release = Effect.catchIf(
         retryingInOutages(base.store, Effect.provideService(removal, IsReleasing, true)),
         isDropped,
-        // After a drop, nothing is left that could refuse a second call. So a transaction must not commit its work.
+        // After a drop, no cell is left that could make a second `done` fail. So a transaction around `done` fails, or
+        // its work could be committed twice.
         (error) => Effect.withFiber(({ context }) => (isInTransaction(context) ? Effect.fail(error) : noteDone))
       )
       // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.

@@ -27,7 +27,7 @@ export const shorten = (text: string, maxCharacters: number): string => {
   return (text.length <= maxCharacters ? text : `${text.slice(0, half)}...${text.slice(-half)}`).toWellFormed()
 }
 
-/** The errors, then their causes and the parts of each `AggregateError`. */
+/** Returns the errors, followed by their causes and the parts of each `AggregateError`. */
 const withCauses = (errors: ReadonlyArray<unknown>): ReadonlyArray<unknown> => {
   const found = new Set(errors)
   for (const error of found) {

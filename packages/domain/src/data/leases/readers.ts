@@ -1,13 +1,15 @@
 /**
- * Lets the leased takes of a server's client skip work that the server can decode, and the client can't.
+ * Lets a server's client skip the items, tuples and jobs that the server can decode, but the client can't. Below they
+ * are called work.
  *
  * The client finds that out only when it has leased the work. It then gives the lease up, and sends the digest of its
  * Schema, which the code calls a *reader*. That digest is stored with the work, and later takes that send the same
  * digest skip it. So the clients of one release need not lease all such work again, however many clients and servers
  * there are.
  *
- * A client sends its digest only for `retryUnreadableMillis` after it has failed to decode something. So it skips
- * nothing just because its Schema has the digest of an older one, or because of a temporary failure long ago.
+ * A client sends its digest only for `retryUnreadableMillis` after it has failed to decode something. So a client does
+ * not skip work merely because an older Schema with the same digest could not decode it, or because of a temporary
+ * failure long ago.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { Key } from "../../core/keys/Key.ts"

@@ -28,7 +28,7 @@ export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean):
   return isOfWorker ? "cancelled" : "interrupted"
 }
 
-/** What a failure of one delivery leads to. */
+/** The settings that decide what follows the failure of one delivery. */
 interface Terms {
   readonly maxDeliveries: number
   readonly backoffMillis: number

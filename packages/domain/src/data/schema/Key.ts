@@ -80,6 +80,7 @@ export class KeyOf<K> {
   private cache = new Map<unknown, Key>()
   private readonly ast: SchemaAST.AST
   private readonly declared: SchemaAST.AST
+  /** The number of parts of a whole key, if keys are tuples. */
   private readonly wholeLength: number
   private encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
   /** Whether a valid key may be stored in a form that `decode` refuses. */

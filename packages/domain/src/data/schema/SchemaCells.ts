@@ -57,7 +57,7 @@ export interface History extends RecordedMigrations {
   readonly isReset?: true
   /** The revision that began with the last drop (`revision.ts`), or 0. */
   readonly droppedIn: number
-  /** Set once `SystemKeys.droppedNames` includes this name. */
+  /** Set once this name has been counted in `SystemKeys.droppedNames`. */
   readonly isCounted?: true
 }
 

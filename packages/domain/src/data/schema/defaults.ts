@@ -17,7 +17,7 @@ const structWith = (field: SchemaAST.AST): FieldWrapper =>
 export const wrapperOf = (field: SchemaAST.AST): FieldWrapper | undefined =>
   !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field)) ? structWith(field) : undefined
 
-/** Returns `None` if the field has no default, or one that fails or waits. */
+/** Returns `None` if the field has no default, or if its default fails or is asynchronous. */
 export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaContext): Option.Option<unknown> => {
   const read = inStruct && runSchema(Schema.decodeUnknownEffect(inStruct)({}), context)
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()

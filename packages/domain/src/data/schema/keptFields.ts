@@ -1,7 +1,7 @@
 /**
  * The rule for migrations: a field that keeps its name and its Schema keeps its value. Each conversion of a value
- * checks the rule. So an index by such kept fields stays valid across a migration, and an old release can index a value
- * that it can't read.
+ * checks the rule. So an index on such *kept* fields stays valid across a migration, and an old release can index a
+ * value that it can't read.
  *
  * The rule covers the top-level fields of a struct or a class.
  */
@@ -23,7 +23,10 @@ const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
 
 const codecs = new WeakMap<Codec<any>, Map<string | undefined, Codec<any>>>()
 
-/** Returns a synchronous codec for the struct of one field of a codec's values, or for the whole values. */
+/**
+ * Returns a synchronous codec for a struct that has only `field` of a codec's values. Without `field`, the codec is for
+ * whole values.
+ */
 const fieldCodecOf = (codec: Codec<any>, field: string | undefined): Codec<any> => {
   const known = codecs.get(codec) ?? new Map<string | undefined, Codec<any>>()
   if (known.has(field)) return known.get(field)!
@@ -55,8 +58,8 @@ export const isStoredAlike = (
   }
   const form = formOf(a, codecA)
   if (form !== undefined && form === formOf(b, codecB)) return true
-  // A Schema that waits, or lacks a service, gives no bytes here, and one that encrypts gives different bytes each
-  // time.
+  // An asynchronous Schema, or one that lacks a service, gives no bytes here. A Schema that encrypts gives different
+  // bytes each time. In these cases the decoded values are compared instead.
   return (form === undefined || form !== formOf(a, codecA)) && looksSame(left, right, "asStored")
 }
 
@@ -75,7 +78,7 @@ export const viewIfSufficient = (
     throw new Error("A migration has changed this field")
   }
   const read = (_: object, name: string | symbol) => {
-    // Effect asks any object for such names, to learn its type.
+    // Effect reads such properties of any object, to learn its type.
     if (String(name).startsWith("~effect/")) return undefined
     return names.includes(name as string)
       ? Result.getOrElse(

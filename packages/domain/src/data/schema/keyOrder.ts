@@ -149,8 +149,8 @@ const numericTypeOf = (ast: AST): string | undefined => {
 
 /**
  * Finds the parts in which a key of `first` and a key of `second` can have different numeric types. The store sorts by
- * type first, so 5 comes before 1n. Returns how many first parts a prefix must fix to rule that out: 0 if it can't
- * happen, and `Infinity` if no prefix is enough.
+ * type first, so 5 comes before 1n. Returns how many leading parts a prefix must specify to rule that out: 0 if it
+ * can't happen, and `Infinity` if no prefix is enough.
  *
  * `outer` has the pairs of tuples that enclose these two Schemas. It stops the recursion for a recursive Schema.
  */
@@ -179,7 +179,7 @@ const mixedParts = (first: AST, second: AST, outer: ReadonlyArray<readonly [AST,
 }
 
 /**
- * Returns how many first parts a prefix must fix, so that the keys with that prefix sort by value. Usually 0.
+ * Returns how many leading parts a prefix must specify, so that the keys with that prefix sort by value. Usually 0.
  * `Infinity` if no prefix is enough.
  */
 export const unorderedParts = (ast: AST): number =>

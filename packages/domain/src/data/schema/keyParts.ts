@@ -32,14 +32,17 @@ export const isString = (ast: AST): boolean =>
   (ast._tag === "Literal" && typeof ast.literal === "string") ||
   (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
 
-/** A key of another type, such as a struct, may encode to a tuple. A tuple that is transformed as a whole has no prefix. */
+/**
+ * Returns the tuples among a key's members. That includes a key of another type, such as a struct, that encodes to a
+ * tuple. It excludes a tuple that is transformed as a whole, which has no prefixes.
+ */
 const tuplesOf = (ast: AST): ReadonlyArray<SchemaAST.Arrays> =>
   membersOf(ast).flatMap((member) => {
     if (member.encoding === undefined) return member._tag === "Arrays" ? [member] : []
     return member._tag === "Arrays" ? [] : tuplesOf(member.encoding.at(-1)!.to)
   })
 
-/** Returns the Schema of the prefixes of a tuple that have at least `least` parts. */
+/** Returns the Schema of the prefixes of a tuple that have at least `minParts` parts. */
 const beginningsOf = ({ elements, rest }: SchemaAST.Arrays, least: number): Schema.Codec<unknown, unknown> => {
   const parts = elements.map((element, i) => (i < least ? element : Schema.optionalKey(schemaOf(element)).ast))
   const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
@@ -52,7 +55,9 @@ export const firstPartsOf = (ast: AST): Schema.Codec<unknown, unknown> | undefin
   return tuples.length > 1 ? Schema.Union(tuples) : tuples[0]
 }
 
-/** Returns how many parts a whole key needs, if a bound may have fewer. Otherwise 0. */
+/**
+ * Returns the minimum number of parts of a complete tuple key, or 0 if range bounds can't be prefixes of this member.
+ */
 const wholePartsOf = (member: AST): number =>
   member._tag === "Arrays" && member.encoding === undefined && member.elements.length > 0
     ? member.elements.length + Math.max(0, member.rest.length - 1)

@@ -1,9 +1,12 @@
-/** Helps to find the migrations and defaults that read the time: they give another result in a later millisecond. */
+/**
+ * Busy-waits for the next millisecond. That helps to detect migrations and defaults that read the clock: they give a
+ * different result when they run again after the wait.
+ */
 
 /** Ends the wait if a test has stopped the clock. */
 const maxClockReads = 200_000
 
-/** Such code runs outside the caller's fiber, so it reads the process's own clock, and never Effect's. */
+/** Migrations and defaults run outside the caller's fiber, so they read the process's own clock, and never Effect's. */
 export const wallMillis = (): number => Date.now()
 
 /** Blocks until `wallMillis` no longer returns `millis`. */

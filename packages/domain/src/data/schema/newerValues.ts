@@ -91,7 +91,7 @@ export interface Origin {
 export interface PartialRead {
   /** The name of its collection. */
   readonly collection: string
-  /** Its shape in this process, by which a copy is recognized. */
+  /** Its shape in this process. A write of a value with this shape may be a copy of it. */
   readonly shape: Shape
   /** Makes the error for a write that would lose the rest. */
   readonly loss: () => StoreError
@@ -129,7 +129,7 @@ class NewerReads {
     sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
   }
 
-  /** What a transaction has seen, by key. `undefined` if that is nothing. */
+  /** Returns a transaction's partial reads by key, or `undefined` if it has none. */
   of(tx: TxView): Map<Key, PartialRead> | undefined {
     return this.isAny ? this.byAttempt.get(tx.root) : undefined
   }
@@ -140,7 +140,7 @@ class NewerReads {
     if (seen !== undefined) noteHalfOfMove(seen, "isRemoved")
   }
 
-  /** What a transaction has seen at the keys with a prefix. */
+  /** Returns a transaction's partial reads of the keys with a prefix. */
   below(tx: TxView, prefix: Key): ReadonlyArray<PartialRead> {
     const sightings = this.of(tx)
     return sightings === undefined

@@ -11,7 +11,7 @@ import { decodeString } from "../../core/values/ValueCodec.ts"
 
 const cellTexts = new WeakMap<Value, string>()
 
-/** Decodes a cell, but only once. Its text has up to one shape for each release. */
+/** Returns the text of a cell, memoized. The text can be long, with up to one shape for each release. */
 export const textOf = (value: Value, codec?: number): string => {
   if (!cellTexts.has(value)) cellTexts.set(value, decodeString(value.bytes, codec))
   return cellTexts.get(value)!

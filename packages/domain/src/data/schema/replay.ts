@@ -2,9 +2,9 @@
  * Tests whether a Schema with transformations sees all of a value that a newer release has written.
  *
  * The test decodes the value, encodes it again, and compares the bytes. But a transformation need not round-trip
- * exactly: it may encrypt with a random IV, or normalize. So each one is *replayed*. If it is asked to encode what it
- * has just decoded, it returns the input from which it decoded that. If a field was dropped in between, even inside
- * encrypted JSON text, it is asked for something else, and the bytes differ.
+ * exactly: it may encrypt with a random IV, or normalize. So each one is *replayed*. Its decoding is recorded, and
+ * encoding the recorded output returns the recorded input. If a field was dropped in between, even inside encrypted
+ * JSON text, the value matches no recording, and the bytes differ.
  *
  * A transformation whose decoded side the newer release has changed may itself drop the new part. It is not replayed,
  * and so it has to be deterministic.
@@ -23,7 +23,10 @@ import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { changed, copy, rewriteAll } from "./astCopies.ts"
 import { Codec, type Format, formatOf } from "./Codec.ts"
 
-/** How much of a value this process sees. `undecidable`: a transformation that has to be deterministic is not. */
+/**
+ * How much of a value this process sees. `undecidable`: the bytes differ, but the cause may be a nondeterministic
+ * transformation that is not replayed.
+ */
 export type Visibility = "whole" | "part" | "undecidable"
 
 type Transformation = SchemaTransformation.Transformation<unknown, unknown, unknown, unknown>
@@ -51,7 +54,10 @@ class Recording {
   }
 }
 
-/** Effect passes its options to each transformation. A service would make a synchronous Schema need a fiber. */
+/**
+ * Carries the recording in the parse options, which Effect passes to each transformation. As a service, the recording
+ * would make a synchronous Schema need a fiber.
+ */
 interface Options extends SchemaAST.ParseOptions {
   readonly recording?: Recording
 }
@@ -70,6 +76,7 @@ const replaying = (original: Transformation): Transformation =>
     })
   )
 
+/** Wraps a transformation that is not replayed. It encodes twice, to detect nondeterminism. */
 const encodingTwice = (original: Transformation): Transformation =>
   new SchemaTransformation.Transformation(
     original.decode,
@@ -152,7 +159,8 @@ const codecs = new WeakMap<Shape.Shape, WeakMap<Codec<any>, Codec<Visibility>>>(
 
 /**
  * Returns the test as a codec, so that it can wait and use services as any other codec does. `whole` is the Schema of
- * the collection, and `newer` its shape in the newer release. `codec` is that of `whole`, or of one cell of it.
+ * the collection, and `newer` its shape in the newer release. `codec` encodes `whole`, or the part of it that is stored
+ * in one cell.
  */
 export const replayCodec = (codec: Codec<any>, whole: Schema.Constraint, newer: Shape.Shape): Codec<Visibility> => {
   const known = codecs.get(newer) ?? new WeakMap<Codec<any>, Codec<Visibility>>()

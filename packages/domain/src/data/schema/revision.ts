@@ -1,9 +1,10 @@
 /**
  * Decides which processes may still write to a collection after `migrate` and `drop`.
  *
- * The *revision* of a collection is a counter in the cell `(name)`, which only these two raise. Every commit checks
- * that cell (`writeFences.ts`). If it has changed, the process opens the collection again, and learns from the `History`
- * what has happened since the revision in which it first opened it.
+ * The *revision* of a collection is a counter in the cell `(name)`, which only `migrate` and `drop` raise. Every commit
+ * checks that cell (`writeFences.ts`). If it has changed, the process opens the collection again, and learns from the
+ * `History` what has happened since it first opened the collection. A schema is fenced off if `migrate` has forbidden
+ * writes under it.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import { schemaMismatch } from "../../backend/errors.ts"
@@ -21,7 +22,8 @@ export const revisionKey = (name: string): Key => encodePart(name)
 
 /**
  * Begins the next revision of a collection, and returns it. A restore may lower the counter, and a process that knows
- * a number from before would then overlook a later fence with that number. So each epoch of the store has higher numbers.
+ * a number from before would then overlook a later fence with that number. So the revisions of each epoch start above
+ * those of all earlier epochs.
  */
 export const raiseRevision = (tx: TxView, name: string): number => {
   const next = Math.max(tx.counter(revisionKey(name)), Version.make(tx.epoch, 0)) + 1
@@ -33,8 +35,8 @@ export const raiseRevision = (tx: TxView, name: string): number => {
 const ownDrops = sharedByCopies("ownDrops", () => new WeakMap<object, Map<string, number>>())
 
 /**
- * The maximum number of drops that a process remembers. For an older drop, its handles fail as those of any other
- * process do.
+ * The maximum number of drops that a process remembers. After an older drop, its handles fail with `Dropped`, as in any
+ * other process.
  */
 const maxOwnDrops = 10_000
 
@@ -66,8 +68,8 @@ export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): Rea
 
 /**
  * Whether a process has a migration from a stored schema that is in use. It is then a later release, even if its Schema
- * equals one that was fenced off. With `countsBack`, a reverse migration counts, too: `migrate` then undoes the earlier
- * migration.
+ * equals one that was fenced off. With `countsReverse`, a reverse migration counts, too: `migrate` then undoes the
+ * earlier migration.
  */
 export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean =>
   verdicts

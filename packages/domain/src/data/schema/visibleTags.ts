@@ -1,6 +1,6 @@
 /**
  * Lets the decoder choose the member of a union by its tag. In a union such as `NullOr(A)`, `SchemaBinary` of Effect
- * 4.2.3 ends each member with a link to `Unknown`, by which it notes its choice while it encodes. That link hides the
+ * 4.2.3 ends each member with a link to `Unknown`, which records the chosen member during encoding. That link hides the
  * tags, so decoding runs the code of all earlier members on the value, and dies if that code throws.
  *
  * `unionTags.test.ts` fails once Effect has fixed that. Then require that version, and delete this file and its

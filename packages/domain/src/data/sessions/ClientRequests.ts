@@ -29,7 +29,7 @@ export interface RequestId {
 /** A request for a lock, or an arrival at a barrier, that a server makes for a client. */
 export interface ClientRequest {
   readonly id: RequestId
-  /** Stamps of the requests for the same tree or lock that the client's caller holds. */
+  /** The stamps of the granted requests that the calling code on the client already holds in the same lock tree. */
   readonly holding: ReadonlyArray<Key>
 }
 
@@ -74,8 +74,8 @@ export const record = (tx: TxView, session: SessionRef, id: RequestId, index: nu
 }
 
 /**
- * Ends a request, and returns its stamp so that the caller can delete its cells. The end may overtake the request
- * itself. The request is then recorded now, so that it does nothing when it arrives.
+ * Ends a request, and returns its stamp so that the caller can delete its cells. The call that ends a request may
+ * arrive before the request itself. The request is then recorded now, so that it does nothing when it arrives.
  */
 export const end = (tx: TxView, session: SessionRef, id: RequestId): Key | undefined => {
   const found = find(tx, session, id)

@@ -206,8 +206,8 @@ interface Stored extends Opened {
 }
 
 /**
- * Reads a client's session, and the *origin* from which its fencing tokens are counted (`TokenRules.ts`). The origin
- * that the store has now is the right one, because it does not change within an epoch while any session is open.
+ * Reads a client's session, and the *origin* from which its fencing tokens are counted (`TokenRules.ts`). The store's
+ * current origin is the session's, because the origin does not change within an epoch while any session is open.
  */
 const read = (tx: TxView, id: string): Stored | undefined => {
   const key = Cells.existsKey(id)

@@ -2,9 +2,9 @@
  * Schedules the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it
  * imports nothing of the engine.
  *
- * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat were sent only after the
- * response to the one before, two round trips would have to fit into a lease. So one is sent every quarter of a lease,
- * without waiting for the others. Each may then take almost three quarters of a lease.
+ * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat waited for the response to the
+ * previous heartbeat, two round trips would have to fit into a lease. So a heartbeat is sent every quarter of a lease,
+ * without waiting for earlier responses. Each may then take almost three quarters of a lease.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

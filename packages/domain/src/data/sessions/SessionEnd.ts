@@ -1,6 +1,6 @@
 /**
- * What all sessions have in common: they end once, and interrupt the work under them. Clients of a server use this too,
- * so it imports nothing of the engine.
+ * The base class of all sessions. It ends a session once, interrupts the work under it, and tracks whether it is idle.
+ * Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -42,9 +42,9 @@ export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain
 const minLeaseMillis = 2_000
 
 /**
- * The lease in milliseconds, for a new connection, which computes from it how soon it must notice a silent store. A
- * lease below the default makes the connection notice that sooner. A longer lease counts as the default, because calls
- * should not hang longer on a dead connection.
+ * The lease in milliseconds, from which a new connection derives its timeout for an unresponsive store. A lease below
+ * the default shortens that timeout. A longer lease counts as the default, because calls should not hang longer on a
+ * dead connection.
  */
 export const currentLeaseMillis: Effect.Effect<number> = /* @__PURE__ */ Effect.map(Lease, (lease) => {
   const { leaseMillis } = timeoutsOf()

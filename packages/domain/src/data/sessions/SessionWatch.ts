@@ -4,9 +4,9 @@
  * only the sessions of that user, and the server sees all.
  *
  * A long-running process polls all heartbeats every quarter of a lease, which is one tick (`HeartbeatObserver.ts`). A
- * short-lived process may end before its first tick. So a process also reads them when it closes its store, or finds a
- * lock taken. It then waits only for the suspects, whose last heartbeat is older than a lease, to see whether they are
- * dead (`suspects.ts`).
+ * short-lived process may end before its first tick. So a process also reads the heartbeats when it closes its store,
+ * or finds a lock taken. It then waits only for the suspects, whose last heartbeat is older than a lease, to see
+ * whether they are dead (`suspects.ts`).
  *
  * A process that waits for work needs no session, but must still recover the work of dead processes. It is *on call*:
  * instead of polling, one transaction waits until the store has a session or a leftover (see below), and then starts
@@ -60,17 +60,17 @@ const ticksPerSearch = 16
 const maxSuspects = 64
 
 /**
- * How long a process that closes its store watches a suspect. The times for which processes have watched it add up,
- * until they make a lease. If processes run often, a second from each is enough. If the session has been silent for
- * minutes, processes seem to run rarely, so each one watches longer.
+ * How long a process that closes its store watches a suspect. The watch times of successive processes add up, until
+ * they reach a lease. If processes run often, one second each is enough. If the session has been silent for minutes,
+ * processes seem to run rarely, so each one watches longer.
  */
 const watchMillisAtClose = ({ silentMillis }: Suspect): number =>
   Math.min(Math.max(checkMillis, Math.floor(silentMillis / 30)), defaultLeaseMillis)
 
 interface Seen extends Suspect {
   /**
-   * A time of this process's monotonic clock, after which it has seen the heartbeat change. `-Infinity` if it never
-   * has.
+   * The session is known to have sent a heartbeat after this time, by this process's monotonic clock. `-Infinity` if
+   * this process has never seen the heartbeat change.
    */
   readonly aliveMillis: number
 }
@@ -133,8 +133,8 @@ class SessionWatch {
   }
 
   /**
-   * Treats a session that has ended like that of another process, and watches until the store has no session. So a dead
-   * process is removed even if all others hold their sessions only briefly. If the session is known to have left
+   * Treats an ended session of this process like a foreign session, and watches until the store has no session. So a
+   * dead process is removed even if all others hold their sessions only briefly. If the session is known to have left
    * nothing and `onCall` is waiting, that wait suffices, and saves the read.
    */
   disown(sid: string, clock: Clock.Clock, hasLeftNothing = false): void {
@@ -199,8 +199,8 @@ class SessionWatch {
   }
 
   /**
-   * For a request that has found a lock taken by some sessions. If one of them is suspect, waits until it has ended or
-   * proves to be alive, for at most `maxMillis`. Returns whether the request should try again.
+   * For a request that has found a lock held by the sessions `holders`. If a holder is a suspect, waits until it has
+   * ended or proves to be alive, for at most `maxMillis`. Returns whether the request should try again.
    */
   waitForSuspects(holders: ReadonlyArray<string>, maxMillis: number): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
@@ -221,6 +221,7 @@ class SessionWatch {
     })
   }
 
+  // Returns whether any session has missed two heartbeats, and if so starts the ticks.
   findSilent(): Effect.Effect<boolean, StoreError> {
     return Effect.map(this.scan(), ({ sessions }) => {
       const isAny = [...sessions.values()].some(({ leaseMillis, silentMillis }) => silentMillis > leaseMillis / 2)
@@ -334,7 +335,8 @@ class SessionWatch {
 
   /**
    * Looks for what other processes have left undone, in one read, and does that work. A process may have died after it
-   * removed a session, and before it ran the cleanup. Or it has set a reminder, and ended before that was due.
+   * removed a session, and before it ran the cleanup. Or a process may have set a reminder, and exited before the
+   * reminder was due.
    */
   private searchLeftovers(
     { mayHaveLeftovers, sessions }: SessionScan,

@@ -9,9 +9,10 @@
  * Whatever must be released when a session ends (queue items in progress, lock requests) is recorded as a cleanup
  * action. Any process may run it after the session has ended.
  *
- * The session that a process shares closes once it has held nothing for a lease, so an idle process sends nothing. The
- * next use opens another one. If only the workers of job queues have used it, it closes as soon as they have all
- * parked. A worker may open and close it in commits of its own (`withOpening`, `withClosing`).
+ * All work of a process uses one *shared session*. It closes once it has held nothing for a lease, so an idle process
+ * sends nothing. The next use opens a new session. If only the workers of job queues have used the session, it closes
+ * as soon as they have all parked. A worker may piggyback the opening and closing on its own commits (`withOpening`,
+ * `withClosing`).
  *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
@@ -297,15 +298,17 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
 
 interface SharedSession {
   session: OpenSession | undefined
-  /** Set while a transaction may close `session`, or that of a worker may open it. Callers wait for its outcome. */
+  /**
+   * Set while a transaction may close `session`, or a worker's transaction may open it. Callers wait for the outcome.
+   */
   changing: Latch.Latch | undefined
   /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<OpenSession, StoreError> | undefined
   /**
-   * Set from when a worker has failed to open the session, until one is open. All callers then share `opening`. In an
-   * outage, the workers would otherwise fail one after another while the rest wait, and each try would leave taken jobs
-   * to requeue.
+   * Set from when a worker has failed to open the session, until a session is open. All callers then share `opening`.
+   * In an outage, the workers would otherwise fail one after another while the rest wait, and each try would leave
+   * taken jobs to requeue.
    */
   hasFailed?: boolean
 }
@@ -325,8 +328,8 @@ const endChange = (sharedSession: SharedSession, changing: Latch.Latch): void =>
 
 /**
  * Returns the session that this process shares for all its work in a store. It is opened at the first use, and again
- * after its end. It closes with the store, or when it has held nothing for a lease (`Session.pin`). In a server's handler
- * of a call with a session, returns that of the client.
+ * after its end. It closes with the store, or when it has held nothing for a lease (`Session.pin`). While a server
+ * handles a call that names a session, returns the client's session instead.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
   Effect.withFiber(({ context }) => currentIn(context, store))
@@ -350,7 +353,7 @@ export const sharedLeaseMillis = Effect.fnUntraced(function* <Id>(store: StoreKe
   return yield* leaseOf(yield* Lease, engine.backend.capabilities.failoverMillis)
 })
 
-/** Like `current`, for a caller whose context is at hand. Returns an `Exit` if there is nothing to wait for. */
+/** Like `current`, for a caller that already has its context. Returns an `Exit` if there is nothing to wait for. */
 export const currentIn = <Id>(
   context: Context.Context<never>,
   store: StoreKey<Id>,
@@ -429,8 +432,8 @@ export type CloseIf = (tx: TxView, isWanted: boolean) => void
 /**
  * Runs a transaction that may close the shared session. Each of its attempts must end with a call of `closeIf`, which
  * closes the session only if the session holds nothing. So the transaction conflicts with a request that takes
- * something under it. `ownJobs` is the part of the session's count of jobs that the transaction ends, or does not take
- * after all.
+ * something under it. `ownJobs` is how many of the jobs counted by `countJobs` this transaction finishes, or turns out
+ * not to take.
  */
 export const withClosing = <A, Id>(
   store: StoreKey<Id>,
@@ -457,7 +460,10 @@ const retire = (sharedSession: SharedSession, session: OpenSession): void => {
   sharedSession.session = sharedSession.close = undefined
 }
 
-/** Calls `onDoubt` if a commit that closes the session fails, and so may have taken effect. */
+/**
+ * Runs a transaction that may close the session. Calls `onUnknownOutcome` if its closing commit fails, because that
+ * commit may still have taken effect.
+ */
 const closing = <A, Id>(
   sharedSession: SharedSession,
   session: OpenSession,

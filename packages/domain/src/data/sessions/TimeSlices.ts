@@ -4,9 +4,9 @@
  *
  * Many handlers can become runnable in one iteration of the event loop: a take brings 16 jobs, their timers are due
  * together, or one response wakes them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
- * So the handlers of one iteration share a *time slice*. Once that has lasted for `longSliceMillis`, it is *long*, and
- * handlers that want to start or to continue wait for a later slice. If a heartbeat is due then, they also wait for its
- * response. A handler can only be stopped where it waits anyway, so an endless loop still loses the lease.
+ * So the handlers of one iteration share a *time slice*. Once the slice has lasted for `longSliceMillis`, it is *long*,
+ * and handlers that want to start or to continue wait for a later slice. If a heartbeat is due then, they also wait for
+ * its response. A handler can only be stopped where it waits anyway, so an endless loop still loses the lease.
  *
  * A fiber that waits for a slice can be interrupted, as at any other yield. Otherwise the loser of a race would
  * continue, and take an item that nobody gets. This has a consequence for code that resumes a fiber with an item. The
@@ -76,8 +76,8 @@ export class TimeSlices {
   noteHeartbeat(): void {
     if (this.endHold === undefined || this.isHeartbeatDue()) return
     this.endHold()
-    // The handlers can continue now. But the caller is the fiber of a heartbeat, which must not run them. So the hold
-    // stays, without a timer, until the end of this iteration.
+    // The handlers can continue now. But the caller is the fiber of a heartbeat, which must not run them. So the wait
+    // continues, without a timer, until the end of this iteration.
     this.endHold = () => {}
     const hold = this.endHold
     this.loop.afterIteration(() => {

@@ -1,6 +1,6 @@
 /**
- * The interface of an open session, and the check of its lease. Both kinds of sessions share them: that of a process
- * (`Sessions.ts`), and one that a server holds for a client (`ClientSessions.ts`).
+ * The interface of an open session, and the check of its lease. They serve both a process's own sessions
+ * (`Sessions.ts`), and the sessions that a server holds for clients (`ClientSessions.ts`).
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
@@ -38,7 +38,7 @@ export interface Session {
    * Returns the longest time for which the event loop of this process was blocked during the session, in milliseconds.
    */
   readonly longestBlock: Effect.Effect<number>
-  /** Whether another process may have removed the session unnoticed, as after a pause of this one. */
+  /** Whether another process may have removed the session unnoticed, for example while this process was paused. */
   readonly mayHaveExpired: () => boolean
   /** Returns a name for a cleanup action, unique within the session. */
   readonly uniqueName: () => Key

@@ -3,8 +3,8 @@
  *
  * A session is *suspect* if its last heartbeat is more than a lease away by the store's clock. That clock may have
  * jumped, so this only says that the session is worth watching. The session ends when its heartbeat has not changed for
- * a lease, by monotonic clocks. A process stores how long it has watched, and a later one counts on from there. It
- * begins to count only after it has read that figure, so no time counts twice.
+ * a lease, by monotonic clocks. A process stores how long it has watched, and a later process adds to that time. Each
+ * begins to count only after it has read the stored time, so no time counts twice.
  */
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"

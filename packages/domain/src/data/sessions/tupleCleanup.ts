@@ -16,10 +16,16 @@ import { afterStoredDelivery, type DeliveryEnd } from "../leases/redelivery.ts"
 /** Value of an index entry. Only its key matters. */
 export const entryValue = new Value(encodeString("", 0))
 
-/** Returns the prefixes of a space's tuples in backoff and of its dead letters. `meta` is that of its collection. */
+/**
+ * Returns the prefixes of a space's tuples in backoff and of its dead letters. `meta` is the prefix of the space's
+ * metadata cells.
+ */
 export const asidePrefixes = (meta: Key) => ({ delayed: meta + encodePart("delayed"), dead: meta + encodePart("dead") })
 
-/** Returns the key of the `TupleEntries` of the tuple in backoff or the dead letter at `key`. */
+/**
+ * `key` is that of a tuple in backoff or of a dead letter. Returns the key under which its `TupleEntries`, the keys of
+ * its index entries, are stored.
+ */
 export const entriesKey = (meta: Key, key: Key): Key => meta + encodePart("entries") + key.slice(meta.length)
 
 /**

@@ -127,7 +127,7 @@ export class Messages {
     })
   }
 
-  /** Returns those of these requests that are open and due, oldest first. */
+  /** Returns the requests among `ids` that are open (`Mailbox.ts`) and due, oldest first. */
   requestsById(ids: ReadonlyArray<bigint>, now: number) {
     return Effect.flatMap(this.mailbox.order.sort(ids), (headers) => this.load(headers, now))
   }
@@ -196,7 +196,7 @@ export class Messages {
     )
   }
 
-  /** The exits of requests, and their chunks from the one that `first` returns. */
+  /** Returns the exits of requests, and their chunks starting at the number that `first` returns. */
   repliesOf(requestIds: ReadonlyArray<string>, first: (request: StoredRequest) => number) {
     return Effect.gen({ self: this }, function* () {
       const ids = requestIds.map(BigInt)

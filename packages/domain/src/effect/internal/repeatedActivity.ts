@@ -13,7 +13,10 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import { isBailout } from "../../stm/kernel/bailouts.ts"
 import { attemptOf } from "../../stm/run/runTransaction.ts"
 
-/** The journal of the handler, and the last repeat that has found no writes in it. */
+/**
+ * The journal of the handler's transaction. `allowed` identifies the last retry that began with no writes in that
+ * journal, and so may run.
+ */
 const Tries = Context.Service<{ readonly journal: Journal; allowed?: Schedule.Metadata }>(
   "@weft/domain/WeftCluster/Tries"
 )

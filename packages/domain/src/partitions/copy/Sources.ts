@@ -39,7 +39,7 @@ export type Targets = ReadonlyArray<number> | "all"
 
 export type Route = (page: Page) => Effect.Effect<Targets, StoreError, any>
 
-/** Returns the cell of a line's key. In a collection without keys, that is the prefix of its items. */
+/** Returns the stored key of a line. For a collection without keys, returns the prefix of its items. */
 export const cellOf = ({ base, layout }: Source, line: Line): string =>
   layout.keyOf === undefined ? base.items : base.items + encodePart(layout.keyOf(line))
 
@@ -96,7 +96,7 @@ export const everywhere: Route = () => Effect.succeed("all")
 
 /** Compares a small collection in all stores. Returns the first difference that it finds, in words. */
 export const differenceIn = Effect.fnUntraced(function* (stores: ReadonlyArray<StoreShape>, stored: Stored) {
-  // Each partition numbers its Schemas on its own, and gets a change at a moment of its own. So equal entries may differ
+  // Each partition has its own schema numbers, and receives a change at a different time. So equal entries may differ
   // in their bytes and their expiry times.
   const entriesOf = ({ lines, source }: Page) =>
     asText.ofLines(source, lines, false).map((text, i) => {

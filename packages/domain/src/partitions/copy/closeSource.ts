@@ -41,8 +41,7 @@ const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
 
 /**
  * The commits of a store in memory check no fence, so this searches its changes for commits that a fence would have
- * rejected. Reports and heartbeats have system keys, and don't count. Neither does what the copy's own store has
- * evicted.
+ * rejected. Reports and heartbeats have system keys, and don't count. Neither do evictions by the copy's own client.
  */
 const refuseWrites = ({ engine }: StoreShape, from: Version, upTo: Version, leave: ReadonlyArray<string>) => {
   const isCopied = ({ key }: { readonly key: string }) => {
@@ -61,7 +60,10 @@ const refuseWrites = ({ engine }: StoreShape, from: Version, upTo: Version, leav
   )
 }
 
-/** Reads the fence first, because the reply to the last commit may have been lost, or another run may own it. */
+/**
+ * Opens the source for writes again. Reads the fence first, because the reply to the last commit may have been lost, or
+ * another run of the copy may own the fence.
+ */
 const reopen = (source: Source): Effect.Effect<void> =>
   Effect.flatMap(source.refresh, (fence) =>
     fence?.mover === source.mover ? Effect.andThen(source.takeOver(fence.name), source.forget) : Effect.void
@@ -74,8 +76,10 @@ const reopen = (source: Source): Effect.Effect<void> =>
  * Checks that a source can be closed, and returns the steps:
  *
  * - `close` returns whether the source has had another commit since this call. If its scope ends with a failure, it
- *   opens the source again. But a source that was closed before stays so, because another copy may be in use.
- * - `confirm` fails unless the source has stayed closed. It returns the source and its own predecessors.
+ *   opens the source again. But a source that was already closed stays closed, because the result of an earlier copy
+ *   may be in use.
+ * - `confirm` fails unless the source has stayed closed. It returns the identities of the source and of the stores that
+ *   the source has replaced (its predecessors).
  */
 export const prepareClose = Effect.fnUntraced(function* (store: StoreShape, leave: ReadonlyArray<string>) {
   const { backend } = store.engine
@@ -105,7 +109,7 @@ export const prepareClose = Effect.fnUntraced(function* (store: StoreShape, leav
   return { close, confirm }
 })
 
-/** The errors of `Source` speak of a move. */
+/** Rewords the errors of the mover's class `Source`, whose messages refer to a move. */
 const explained = Effect.mapError((cause: StoreError) =>
   isDenial(cause)
     ? cause

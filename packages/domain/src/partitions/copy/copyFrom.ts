@@ -68,7 +68,7 @@ const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
   return [yield* Effect.tap(open(Store.layer(source, { reportInterval: 0 })), Markers.refusePartition)]
 })
 
-/** Begins an epoch in each target that is above those of all the stores. */
+/** Raises the epoch of each target above the epochs of all sources and targets. */
 const raiseEpochs = Effect.fnUntraced(function* (
   sources: ReadonlyArray<StoreShape>,
   targets: ReadonlyArray<StoreShape>
@@ -118,7 +118,8 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
     sources,
     targets.map(({ store }) => store)
   )
-  // A failure in this scope opens the source again. A later one must not, because the partitions may be open by then.
+  // A failure in this scope opens the source again. A failure after the scope must not, because the partitions may be
+  // open by then.
   const { left, placed } = yield* Effect.gen(function* () {
     const hasChanged = yield* Effect.forEach(closings, (each) => each.close, unbounded)
     const found = hasChanged.includes(true) ? yield* check : checked

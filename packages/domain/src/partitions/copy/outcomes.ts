@@ -3,7 +3,7 @@
  * once. Only the server knows where it will route that call, so each partition gets all outcomes.
  *
  * If several sources have the same entry, the latest wins. The server's `storedCalls.ts` and `pipelineEntries.ts` keep
- * the format on which `rankOf` and `headOf` rely.
+ * the format on which `rankOf` and `firstChunkKeyOf` rely.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -27,9 +27,9 @@ export const outcomeMaps: ReadonlyArray<Stored> = ["weft.calls", "weft.pipelines
 const headOf = (key: string): string => key.replace(/\.\d+$/, "")
 
 /**
- * Ranks the versions of an entry, the latest highest. An entry begins with the number of its last call, except for an
- * idempotency key. While that number is unchanged, the entry only shrinks, so the shorter text is the later: a mutation
- * stops waiting, or what the call took is requeued.
+ * Returns a sort key that is highest for the latest version of an entry. The text begins with the number of the last
+ * call, unless the entry is for an idempotency key. For equal numbers the shorter text is the later one, because an
+ * entry then only shrinks: when a mutation stops waiting, or the items that the call took are requeued.
  */
 const rankOf = (text: string, expiryMillis = 0) => [Number(/^\d+ /.exec(text) ?? 0), expiryMillis, -text.length]
 
@@ -37,8 +37,8 @@ const isAbove = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
   (a.map((part, i) => part - b[i]!).find((difference) => difference !== 0) ?? 0) > 0
 
 /**
- * Streams the latest of each entry. Looks each page up in all sources, so that memory use does not grow with their
- * size.
+ * Streams the latest version of each entry. Looks each page up in all sources, so that memory use does not grow with
+ * their size.
  */
 export const latestPagesOf = (sources: ReadonlyArray<StoreShape>, stored: Stored) => {
   const { base } = Description.of(

@@ -36,7 +36,7 @@ export interface Placed extends Stored {
   readonly entries: number
 }
 
-/** The kinds whose content from several stores can be joined. Counters add up. */
+/** The kinds whose content from several stores can be merged. Counters add up. */
 const joinableKinds = [...divisibleKinds, "DCounter"]
 
 /** The route of a collection. If it has none, `"local"` says that its `partitionBy` is the reason. */

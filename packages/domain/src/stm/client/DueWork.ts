@@ -18,7 +18,7 @@ import type { StoreClient } from "./StoreClient.ts"
 import { type Alarm, Alarms } from "./Alarms.ts"
 
 export interface CleanupTask {
-  /** Identifies the task within its store. That of a collection begins with the collection's name. */
+  /** Identifies the task within its store. The key of a collection's task begins with the collection's name. */
   readonly key: Key
   /** The `StoreKey` of the store. Naming that type here would be circular. */
   readonly store: Context.Key<any, any>

@@ -63,7 +63,7 @@ const hasClientFields = (error: Fields): boolean =>
 
 /**
  * Whether the bare error of a socket comes from a connection to PostgreSQL. `pg` and Postgres.js may pass on such an
- * error as it is. Then only its stack or its address tells it from the error of an HTTP client.
+ * error as it is. Then only its stack or its address distinguishes it from the error of an HTTP client.
  */
 const isOfSqlSocket = ({ address, port, stack }: Fields): boolean =>
   matches([/node_modules[\\/](pg|pg-pool|postgres)[\\/]/], stack) ||
@@ -72,7 +72,7 @@ const isOfSqlSocket = ({ address, port, stack }: Fields): boolean =>
 
 /**
  * Whether the cause at `index` comes from a SQL client. Effect's `SqlError` wraps a reason, which wraps that cause, so
- * it would stand two places earlier.
+ * a `SqlError` would be at `index - 2`.
  */
 const isOfClient = (causes: ReadonlyArray<Fields>, index: number): boolean =>
   causes[index - 2]?.["_tag"] === "SqlError" ||

@@ -36,7 +36,7 @@ export const tracedCall = <A, E, R>(
 
 /**
  * Runs a traced wait in a fiber of its own, for a caller that must not be interrupted between two of its steps. The
- * supervisor of a workflow must not take that fiber for one of the workflow's.
+ * supervisor of a workflow must not mistake that fiber for a coroutine of the workflow.
  */
 export const forkSpan = (caller: Context.Context<never>, traced: Effect.Effect<void, StoreError>): void =>
   void Effect.runForkWith(Context.add(caller, Supervisor, undefined))(Effect.ignore(traced))

@@ -33,7 +33,7 @@ const maxResendMillis = 250
  */
 const maxSharingBytes = 1024 * 1024
 
-/** What has become of one commit: the store's reply, or what the engine has concluded without one. */
+/** The result of one commit: the store's reply, or what the engine has concluded without one. */
 export type CommitResponse = Reply | Resolution
 
 export class Batch {
@@ -135,7 +135,7 @@ const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, ma
 
 /**
  * A made-up reply for each commit of a batch that the store has refused as a whole when it was sent again. The first
- * copy of the batch may have taken effect. `TooOld` is used because it makes `confirmed` ask for each outcome.
+ * copy of the batch may have taken effect. `TooOld` is used because it makes `verifyRejections` ask for each outcome.
  */
 const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 

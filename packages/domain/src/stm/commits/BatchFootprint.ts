@@ -6,7 +6,7 @@
  * So neither batch may read or write what the other one writes. There are two exceptions, for writes that conflict with
  * nothing and leave the result to the store:
  * - Two additions to one counter may be applied in either order. The sum is the same.
- * - So may appends and takes. No transaction sees their keys before their outcome.
+ * - Appends and takes may be reordered, too. No transaction sees their keys before their outcome.
  */
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"

@@ -51,8 +51,8 @@ const overloadBackoffMillis = 50
 
 /**
  * `Calls.concurrency` is the usual number of concurrent commits. A batch may be *halved*: sent as soon as half of that
- * number is queued, so that the store works on it while this process makes the other half (`isComplete`). Such a half
- * must have at least this many commits.
+ * number is queued, so that the store works on it while this process makes the other half (`shouldSendNow`). Such a
+ * half must have at least this many commits.
  */
 const minHalfLength = 4
 
@@ -88,17 +88,20 @@ export class GroupCommit {
   private queue: Array<PendingCommit> = []
   /** The batches whose outcomes are not recorded yet, oldest first. */
   private inFlight: Array<Batch> = []
-  /** Number of their commits. */
+  /** The number of commits in `inFlight`. */
   private sentCount = 0
   /** The highest version that a read has shown. */
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
-  /** How many calls of `waitWhileAccepting` in a row have brought no commit. */
+  /** How many calls of `waitForNewConnections` in a row have brought no commit. */
   private uselessWaits = 0
   /** The number of turns whose members still run. Their commits are about to join the queue. */
   gatheringTurns = 0
-  /** The labels whose last transaction has written, and a listener for each response (`reads/ReadsInStep.ts`). */
+  /**
+   * For `reads/ReadsInStep.ts`: the labels whose last transaction has written. `onResponse` is called after each
+   * batch's response.
+   */
   readonly writingLabels = new Set<string | undefined>()
   onResponse: (() => void) | undefined = undefined
   /** No batch is halved until `stats.batches` has reached this. */
@@ -199,9 +202,9 @@ export class GroupCommit {
   }
 
   /**
-   * Returns the newest commit in flight that may have made a version beyond the lineage. Its outcome tells whether this
-   * process or another one has made that version. Batches that were sent after the version was noticed don't count. A
-   * busy process always has some, and the caller would wait forever.
+   * Returns the newest commit in flight that may have produced `version`, which is beyond the lineage. Its outcome
+   * tells whether this process or another one has produced that version. Batches that were sent after the version was
+   * noticed don't count. A busy process always has such batches, and the caller would wait forever.
    */
   mayHaveMade(version: Version): PendingCommit | undefined {
     if (version <= this.speculativeReads.version) return undefined
@@ -281,7 +284,7 @@ export class GroupCommit {
     else writingLabels.delete(label)
   }
 
-  /** Whether several commits were lately open concurrently. */
+  /** Whether this process has recently had several commits outstanding concurrently. */
   get hasCompany(): boolean {
     return this.calls.concurrency > 1
   }
@@ -323,8 +326,8 @@ export class GroupCommit {
   }
 
   /**
-   * Whether the queue has all the commits that are worth waiting for, so that it should be sent immediately. That is so
-   * for the commit of a caller that is usually alone.
+   * Whether the queue has all the commits that are worth waiting for, so that it should be sent immediately. That holds
+   * for a single commit if the process usually has only one outstanding.
    *
    * It is also so if half of the usual number of concurrent commits is queued. If all callers shared one batch, the
    * store and this process would take turns in being idle. But a second batch only pays if it needs no sync, need not

@@ -105,8 +105,8 @@ export class LastWriters {
   }
 
   /**
-   * Returns the keys of [start, end) that a commit has written which is acknowledged, but not in the store at
-   * `version`.
+   * Returns the keys of [start, end) that were written by acknowledged commits which the store at `version` does not
+   * include yet.
    */
   storedSince(start: Key, end: Key, version: Version): ReadonlyArray<Key> {
     const keys: Array<Key> = []

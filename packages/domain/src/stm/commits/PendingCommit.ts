@@ -263,8 +263,8 @@ const rangeCheckOf = (
   { end, entries, isAssumed, start }: RangeRead,
   batchIndex: number
 ): RangeCheck | undefined => {
-  // The content of this range was assumed and never read, so it has no version. The check names one that no store has
-  // reached. That makes the store compare the entries, instead of looking at its recent commits.
+  // The content of this range was assumed and never read, so it has no version. The check names a version that no store
+  // has reached. That makes the store compare the entries, instead of looking at its recent commits.
   if (isAssumed) return { start, end, version: Number.MAX_SAFE_INTEGER, entries: entries.map(keyAndVersion) }
   const stored = isChained ? undefined : entries.map(keyAndVersion)
   if (lineage !== undefined && !lineage.isBroken) {

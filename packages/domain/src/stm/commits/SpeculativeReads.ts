@@ -37,7 +37,10 @@ import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./
 const maxRememberedWrites = 16_384
 const maxRememberedBytes = 16 * 1024 * 1024
 
-/** They are also forgotten once they span this many milliseconds. So a store that writes rarely does not grow. */
+/**
+ * Resolved commits are also discarded once they span this many milliseconds. So a process that rarely writes does not
+ * accumulate them.
+ */
 const maxRememberedMillis = 60_000
 
 /**

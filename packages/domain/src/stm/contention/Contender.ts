@@ -45,7 +45,10 @@ import { slowMillisOf } from "./SharedPriority.ts"
 import { maxBodyMillis, type MemberCommit, noticeAfterTurn, type Ticket, type Turn, type TurnEngine } from "./Turn.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
-/** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
+/**
+ * What an attempt has shown about the reads of its transaction. An attempt that serves this purpose is a trial run: a
+ * turn prefetches these reads for its members.
+ */
 export interface TrialRun {
   /** `reads` is what another attempt would probably read. `fetched` is what this one did not find in memory. */
   readonly reads: Reads
@@ -91,8 +94,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    */
   private conflictKeys: Set<Key> | undefined = undefined
   /**
-   * The names of the ranges on which it has conflicted with other processes since the last wait. Set at the first such
-   * conflict.
+   * The start keys of the ranges on which it has conflicted with other processes since the last wait. Set at the first
+   * such conflict.
    */
   conflictRanges: Set<Key> | undefined = undefined
   /** The time of the first conflict. */
@@ -146,7 +149,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private get limit(): History["limit"] {
     const { context, options } = this.transaction
     if (Context.get(context, IsYielding)) return "optimistic"
-    // A priority of its own would come after the inherited one, and so wait for the transaction that waits for it.
+    // This transaction inherits a priority (`inheritance.ts`). Its own priority would rank after the donor's, so it
+    // would wait for the donor, which is waiting for it.
     if (donorsOf(this.transaction).length > 0) return "optimistic"
     if (options.external !== undefined && this.escalate !== true) return "turn"
     return this.escalate === false ? "localPriority" : "sharedPriority"
@@ -300,8 +304,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // has waited for.
     const isBeaten = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can commit. It can after a conflict within this process. It also can
-    // if `isBeaten` holds and the turn has a priority cell, because the other process has learned of that cell from the
-    // reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
+    // if `lostDespiteTurn` holds and the turn has a priority cell, because the other process has learned of that cell
+    // from the reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
     const canWinInTurn = turn?.isOpen === true && (outdated.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.missTurn()
     const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
@@ -374,8 +378,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private deservesTurn(attempt: Attempt, range: Range): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
-    // A body that reads a range, and then fetches the keys that it found there, mostly conflicts at that fetch. It has
-    // not come to its write then, so it is assumed to change the range.
+    // A body that reads a range, and then fetches the keys that it found there, mostly conflicts at that fetch. The
+    // body has not reached its write by then, so it is assumed to change the range.
     const mayChange = changes(attempt, range) || (!attempt.hasBodyEnded && range.end !== successor(range.start))
     return this.foreign > fewConflicts || (hasWriterLease === undefined && mayChange)
   }

@@ -48,7 +48,7 @@ export class HeldPriority implements Priority {
    *
    * Another process learns of a new priority cell only from the response to its next commit, and that commit may still
    * cause a conflict. Such a conflict is costly for a slow attempt, and likely for a transaction that has had a turn or
-   * a cell before. In these cases the transaction sleeps before its attempt (`givesNotice`), so that those commits come
+   * a cell before. In these cases the transaction sleeps before its attempt (`sleepsFirst`), so that those commits come
    * first. It sleeps for `noticeMillis`, usually as long as its last body took. That body had a conflict, so the other
    * writers commit within such a time.
    */

@@ -2,7 +2,7 @@
  * The keys and ranges for which the writers of this process wait for a turn. Pure.
  *
  * A single key counts as a range with one key. A range is identified by its start, which is called its
- * *name*. That stays the same while entries in the range come and go.
+ * *name*. The name stays the same when entries are added to the range or removed.
  *
  * A range becomes *hot* when a transaction keeps conflicting on it with other processes (`Contender.ts`). Each turn
  * that finds a change by another process keeps it hot for longer. Once it has cooled, writers commit without waiting
@@ -20,8 +20,8 @@ import { fewConflicts } from "./nextMove.ts"
 const firstHeatMillis = 100
 
 /**
- * A turn that was needed keeps its ranges hot for this many times as long as it took. If writes are rarer than that,
- * they mostly commit without a turn.
+ * If another process has changed a range since the last turn, the range stays hot for this many times the turn's
+ * duration. If writes are rarer than that, they mostly commit without a turn.
  */
 const hotTurns = 16
 
@@ -29,8 +29,8 @@ const hotTurns = 16
 export const averageWindow = 16
 
 /**
- * A turn also makes those writers wait for each other that only read the range, and write elsewhere. That pays only if
- * at least this share of the range's writers change it.
+ * A turn also serializes transactions that only read the range, and write elsewhere. So turns are worthwhile only if at
+ * least this share of the writing transactions that read the range also change it.
  */
 const minWriteShare = 0.25
 
@@ -103,8 +103,9 @@ export class HotRanges {
   }
 
   /**
-   * Exempts a collection whose takers have their own way to share work, as those of queues and jobs do. An application
-   * may use ever new names, so this lasts only as long as the collection has a handle.
+   * Exempts a collection from turns, because its consumers avoid conflicts in their own way, as in queues and job
+   * queues. An application may create any number of collections, so the exemption lasts only as long as the collection
+   * has a handle.
    */
   exempt(prefix: Key, handle: object): void {
     if (this.handles.has(handle)) return

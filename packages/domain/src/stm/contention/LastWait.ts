@@ -10,9 +10,9 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 
 /**
- * Each change of its reads wakes a transaction, which runs again and mostly continues waiting. The timeout may expire
- * during such an attempt. So a transaction still counts as waiting for this time after a wait, but at most for half of
- * its timeout.
+ * A waiting transaction wakes at each change of its read set, runs again, and usually resumes waiting. The timeout may
+ * expire during such an attempt. So a transaction still counts as waiting for this time after a wait, but at most for
+ * half of its timeout.
  */
 const maxAwakeMillis = 1_000
 

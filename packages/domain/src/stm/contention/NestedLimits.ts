@@ -58,7 +58,7 @@ export class NestedLimits implements Participant {
   private readonly clock: Clock.Clock
   private readonly lastWait: LastWait
   private readonly calls = new Map<string, NestedCall>()
-  /** The calls of the current attempt, by `kindOf`. */
+  /** The calls of the current attempt, by `callKeyOf`. */
   private readonly begun = new Map<string, Array<NestedCall>>()
 
   constructor(transaction: RunningTransaction) {

@@ -59,7 +59,7 @@ export class SharedPriority {
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
   private readonly cells: KeySpan
   private seen = new Map<Key, SeenCell>()
-  /** Like `seen`, but a failed read does not empty it. Otherwise no cell would become overdue on a lossy link. */
+  /** Like `seenCells`, but a failed read does not empty it. Otherwise no cell would become overdue on a lossy link. */
   private lastSeen = this.seen
   /** The turns that other processes have or want by a cell. */
   private foreignTurns: ReadonlyArray<Footprint> = []
@@ -186,15 +186,18 @@ export class SharedPriority {
     this.localPriority.setForeign(priorities.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
   }
 
-  /** Returns a hot range that has one of the writes, and on which another process has or wants a turn by a cell. */
+  /**
+   * Returns a hot range that contains one of the writes, and for which another process's priority cell holds or
+   * requests a turn.
+   */
   takenRangeOf(writes: ReadonlyArray<Write>): Range | undefined {
     if (this.foreignTurns.length === 0) return undefined
     return this.foreignTurns.find((turn) => turn.rangeWith(writes))?.rangeWith(writes)
   }
 
   /**
-   * Whether another process has or wants a turn, by a cell, that overlaps a footprint. The cell that was seen last may
-   * have been removed meanwhile. So before it returns true, this reads the cells again.
+   * Whether another process's priority cell holds or requests a turn that overlaps `footprint`. The cell that was seen
+   * last may have been removed meanwhile. So before it returns true, this reads the cells again.
    */
   isWanted(footprint: Footprint): Effect.Effect<boolean, StoreError> {
     const overlaps = () => this.foreignTurns.some((turn) => turn.overlapsFootprint(footprint))
@@ -259,8 +262,8 @@ export class SharedPriority {
 
   /**
    * Polls until no earlier cell overlaps `contested`. After the holder has released its cell, no process makes progress
-   * until the next owner notices that it is first. So an owner near the front polls without a pause at first, and an
-   * owner further back only follows `watch`.
+   * until the next owner notices that it is first. So an owner near the front of the queue polls without a pause at
+   * first, and an owner further back relies on the polls of `watch`.
    */
   private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<void, StoreError> {
     const countEarlier = () =>

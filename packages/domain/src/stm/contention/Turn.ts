@@ -36,8 +36,8 @@ const sliceMillis = turnLeaseMillis / 10
 export const maxBodyMillis = turnLeaseMillis * 0.65
 
 /**
- * A turn counts as slow if its bodies take longer than this many commits would. It also does if the process asked for
- * it longer ago than the square of this number of commits would take.
+ * A turn is slow if its bodies take longer than this factor times the commit latency, or if the time since its request
+ * exceeds the factor squared times that latency.
  */
 const slowCommits = 6
 
@@ -110,7 +110,7 @@ export class Turn {
   readonly members = new Set<Ticket>()
   /** What later members will read. The next fetch of any member brings it along (`reads/Fetcher.ts`). */
   expected: Reads = noReads
-  /** The names of the ranges in which a member has read ahead. */
+  /** The start keys of the ranges in which a member has read ahead. */
   private readonly rangesReadAhead = new Set<Key>()
   /** The key of the priority cell that the process has written for this turn, if any. */
   sharedKey: Key | undefined = undefined
@@ -168,8 +168,8 @@ export class Turn {
   }
 
   /**
-   * Marks the ranges as slow for a while if this turn is slow (`slowCommits`). Slow ranges get turns of their own, so
-   * that they don't delay unrelated data.
+   * Marks the ranges as slow for a while if this turn is slow (`slowTurnFactor`). Slow ranges get turns of their own,
+   * so that they don't delay unrelated data.
    */
   noteIfSlow(): void {
     const { askedMillis, engine, now, startMillis } = this
@@ -270,9 +270,9 @@ export class Turn {
   }
 
   /**
-   * Called when a member has read the first `limit` rows of a range. If further members change that range, they mostly
-   * want the rows after these, as with the first free seat. `keysOf` returns the keys to prefetch for a given number of
-   * rows. It may suspend the member, which then calls this again.
+   * Called when a member has read the first `limit` rows of a range. If further members change that range, they usually
+   * want the following rows, for example when each books the first free seat. `keysOf` returns the keys to prefetch for
+   * a given number of rows. It may suspend the member, which then calls this again.
    */
   readAhead(name: Key, limit: number, keysOf: (rows: number) => ReadonlyArray<Key>): void {
     if (this.rangesReadAhead.has(name) || ![...this.hotRanges].some(({ start }) => start === name)) return
@@ -357,10 +357,10 @@ export class Turn {
 const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurnWaitMillis + turnLeaseMillis)
 
 /**
- * Returns how long a transaction whose body has outlasted a turn sleeps between its priority cell and its next attempt.
- * Later turns learn of the cell with their grant, so it need only wait for a turn that is running. It adds half of the
- * time by which its body was too long, for writers that take no turns. So the wasted turn and the sleep together stop
- * the others for about one body at most.
+ * A transaction whose body has outlasted a turn writes a priority cell, and then sleeps so that other processes can
+ * notice the cell. Returns the length of that sleep. Later turns learn of the cell when they are granted, so the sleep
+ * need only cover a running turn. For writers that take no turns, it lasts at least half of the body's overrun. So the
+ * wasted turn and the sleep together block others for at most about one run of the body.
  */
 export const noticeAfterTurn = ({ groupCommit }: TurnEngine, bodyMillis: number): number =>
   Math.max(slowCommits * groupCommit!.batchMillis, (bodyMillis - sliceMillis - maxBodyMillis) / 2)

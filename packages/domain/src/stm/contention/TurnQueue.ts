@@ -15,7 +15,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { averageWindow, groupsOf, HotRanges, HotRange } from "./HotRanges.ts"
 import { maxMembers, type MemberCommit, type Ticket, Turn, type TurnEngine } from "./Turn.ts"
 
-/** The maximum size of `costs`. When it is reached, the map is cleared. */
+/** The maximum size of `costsByLabel`. When it is reached, the map is cleared. */
 const maxLabels = 1024
 
 /**

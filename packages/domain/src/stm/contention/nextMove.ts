@@ -9,7 +9,7 @@ import { maxTurnKeys } from "../../core/commits/Turns.ts"
 
 /** How the current attempt of a transaction competes. */
 export type Strategy =
-  /** It has not competed yet, so it may still wait before its first read. */
+  /** The transaction has not competed yet, so it may still wait before its first read. */
   | "new"
   /** It holds nothing. On hot data, the attempt is a trial run: it finds out what a turn must prefetch. */
   | "optimistic"
@@ -20,7 +20,7 @@ export type Strategy =
   | "localPriority"
   | "sharedPriority"
 
-/** The strategy of the next attempt. `stay` keeps all that the transaction holds. */
+/** The strategy of the next attempt. `stay` keeps the keys, turn or priority that the transaction holds. */
 export type Move = Exclude<Strategy, "new"> | "stay"
 
 /** What a transaction has gone through since its last wait for a change. */

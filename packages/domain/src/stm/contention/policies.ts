@@ -29,7 +29,7 @@ const programPolicyOf = (engine: StoreClient, { context }: RunningTransaction): 
 const nestedWithPolicy = (transaction: RunningTransaction) =>
   transaction.find(NestedLimits.is)?.open.filter(({ options }) => options.retry !== undefined) ?? []
 
-/** Whether `askPolicies` would ask any. */
+/** Whether any policy applies to the transaction or to its nested calls. */
 export const hasPolicy = (engine: StoreClient, transaction: RunningTransaction): boolean =>
   (transaction.options.retry ?? programPolicyOf(engine, transaction)) !== undefined ||
   nestedWithPolicy(transaction).length > 0

@@ -7,7 +7,7 @@ interface Labelled {
 /** A collection of another store was used inside a transaction. Nothing was read or written there. */
 export class StoreMismatch extends Error {
   readonly _tag = "StoreMismatch"
-  /** `advice`: see `ownAdviceOf`. */
+  /** `advice` replaces the default advice in the message (`advice.ts`). */
   constructor(label: string, store: string, advice: string | undefined, used?: Labelled, current?: Labelled) {
     super(
       used?.partition !== undefined && current?.partition !== undefined

@@ -23,11 +23,11 @@ export class OwnAdvice implements Participant {
     this.text = text
   }
 
-  /** A participant must have one of the hooks. */
+  /** Does nothing. The type `Participant` requires at least one hook. */
   afterEnd(): void {}
 }
 
-// The cast is that of `asAttempt`. Browsers load this file, so it must not import that one.
+// This repeats the cast of `asAttempt`, because browsers load this file, and must not load `Attempt.ts`.
 export const ownAdviceOf = (tx: TxView): string | undefined => (tx as Attempt).transaction.find(OwnAdvice.is)?.text
 
 export const adviceIn = (tx: TxView, remedy: Remedy): string => {

@@ -1,6 +1,6 @@
 /**
- * The result of `Tx.explain`. `explain.ts` records what an attempt has done in cells, and this file puts that into the
- * user's terms: collections, keys and advice. Pure.
+ * The result of `Tx.explain`. `explain.ts` records the cells that an attempt has read and written, and this file
+ * translates them into the user's terms: collections, keys and advice. Pure.
  */
 import type * as Option from "effect/Option"
 import type { Range, Write } from "../../core/commits/Commit.ts"
@@ -45,7 +45,7 @@ export interface Explanation<out A> {
   readonly toString: () => string
 }
 
-/** What an attempt has done, in cells. */
+/** What an attempt has read and written, as stored keys. */
 export interface Trace<A> {
   readonly value: Option.Option<A>
   readonly keys: ReadonlyArray<Key>

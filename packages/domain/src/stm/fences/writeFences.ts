@@ -3,8 +3,8 @@
  * them (`schema/revision.ts`).
  *
  * Each collection has one cell for that, its revision. The process has read that cell when it opened the collection.
- * The commit names the version of that time, so the check costs no read. The cell joins the read set only at the
- * commit. Otherwise a transaction that waits for a change would follow all changes of the collection.
+ * The commit carries the version that was read then, so the check costs no read. The cell joins the read set only at
+ * the commit. Otherwise a transaction that waits for a change would follow all changes of the collection.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -40,7 +40,7 @@ export interface WriteFence {
 }
 
 /**
- * Set while a process finishes what it has begun, for example when it acknowledges or requeues an item
+ * Set while a process finishes work in progress, for example when it acknowledges or requeues an item
  * (`eventually.ts`). If `migrate` has fenced the process off meanwhile, a refusal would lose the item, or keep it
  * leased. So such a write passes, as long as it stores no value under the old Schema.
  */

@@ -1,10 +1,10 @@
 /**
- * Tells what Effect has started a fiber for, such as the lookup of a cache. Effect does not say it, so this compares
- * the fiber's signature with those of sample fibers. A signature is the source text of a function that Effect has put
- * on the fiber (`samples.ts`).
+ * Identifies the purpose for which Effect has started a fiber, such as the lookup of a cache. Effect does not expose
+ * that, so this compares the fiber's signature with those of sample fibers. A signature is the source text of a
+ * function that Effect has put on the fiber (`samples.ts`).
  *
  * A minifier gives each copy of Effect different source text, and a fiber of one copy may run the code of another. So
- * each copy of Weft adds its own samples to one table. They are taken when the table is next used.
+ * each copy of Weft adds its own samples to one table. The samples are taken lazily, when the table is next used.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

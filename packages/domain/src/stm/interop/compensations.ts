@@ -105,7 +105,9 @@ export class Recognizer {
 
   readonly isCompensation = ({ payload }: Frame): boolean => this.frameTexts.has(String(payload))
 
-  /** Whether a frame has the form of a compensation, also when minified, but is of an unknown copy. */
+  /**
+   * Whether a frame looks like a compensation, even if minified, but comes from a copy of Effect that was not sampled.
+   */
   readonly isOfOtherCopy = (frame: Frame): boolean =>
     !this.isCompensation(frame) && frameForm.test(String(frame.payload))
 

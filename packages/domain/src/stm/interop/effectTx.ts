@@ -23,8 +23,10 @@ export const refusingState = (refuse: () => never): State =>
 const isRefusing = (state: State): boolean => Object.getOwnPropertyDescriptor(state, "journal")?.get !== undefined
 
 /**
- * Makes the refusal end with a body. `sql.afterCommit` runs its effect later, but with the context of the body. Effect
- * ignores only a transaction that it has ended itself. So the body runs in a real one, which refuses until it ends.
+ * Rejects the use of Effect's `Tx…` types only while `body` runs. `sql.afterCommit` runs its effect later with the
+ * body's context, where the stand-in would still reject them. Effect ignores a transaction in the context only if
+ * Effect itself has ended it. So the body runs in a real `Effect.tx`, whose state is patched to reject until the body
+ * ends.
  */
 export const refusingOnlyWithin = <A, E, R>(body: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ context }) => {

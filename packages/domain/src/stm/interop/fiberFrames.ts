@@ -1,10 +1,10 @@
 /**
- * Recognizes what Effect has started a fiber for, as a best effort. The guards of this folder use that to refuse shared
- * work in a transaction, and a wait in a race.
+ * Identifies the purpose for which Effect has started a fiber, as a best effort. The guards of this folder use that to
+ * refuse shared work in a transaction, and a wait in a race.
  *
- * Effect does not say it: the lookup of a `Cache` has a parent and its services, just as a fiber of `Effect.all` has.
- * So this file compares the source text of the functions on a fiber with that of sample fibers, whose kind is known
- * (`samples.ts`, `FiberSignatures.ts`). That works in a minified bundle, too.
+ * Effect does not expose the purpose: the lookup of a `Cache` has a parent and its services, just as a fiber of
+ * `Effect.all` has. So this file compares the source text of the functions on a fiber with that of sample fibers, whose
+ * kind is known (`samples.ts`, `FiberSignatures.ts`). That works in a minified bundle, too.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { SharedKind } from "./defects.ts"

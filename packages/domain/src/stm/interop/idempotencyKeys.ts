@@ -28,7 +28,10 @@ const withMember = <A extends object, K extends keyof A>(self: A, name: K, membe
 export const withDigest = (crypto: Crypto, digest: Crypto["subtle"]["digest"]): Crypto =>
   withMember(crypto, "subtle", withMember(crypto.subtle, "digest", digest))
 
-/** `saltOf` gets the name of a key, perhaps after its attempt and a dash. An empty salt gives the key of Effect. */
+/**
+ * Returns a `crypto` that salts the idempotency keys of one execution. `saltOf` gets the key's name, which may be
+ * prefixed by the attempt number and a dash. An empty salt leaves Effect's key unchanged.
+ */
 export const withSalt = (crypto: Crypto, executionId: string, saltOf: (name: string) => string): Crypto =>
   withDigest(crypto, (algorithm, data) => {
     const text = data instanceof Uint8Array ? new TextDecoder().decode(data) : ""

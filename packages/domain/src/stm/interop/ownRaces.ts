@@ -1,7 +1,7 @@
 /**
  * Marks the races that Weft itself puts around a user's effect, such as a time limit or the guard of a lock. `races.ts`
- * refuses a transaction that waits for a change on one side of a race, and lets these pass. Clients of a server load
- * this file, so it imports none of the guards.
+ * refuses a transaction that waits for a change in one side (fiber) of a race, but exempts the marked races. Clients of
+ * a server load this file, so it imports none of the guards.
  */
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../../backend/copies.ts"

@@ -86,6 +86,7 @@ export const perTransaction = <A extends Request.Any>(
     )
   })
 
-  // As `RequestResolver.makeWith`, whose module would make each process load Effect's SQL and persistence.
+  // This does what `RequestResolver.makeWith` does. Importing that module would make each process load Effect's SQL and
+  // persistence.
   return Object.assign(Object.create(Object.getPrototypeOf(self)), self, { preCheck, runAll })
 }

@@ -1,5 +1,6 @@
 /**
- * Runs small programs in this copy of Effect, to find the signatures of the fibers that Weft must recognize. Ordinary
+ * Runs small programs in this copy of Effect, to find the signatures of the fibers that Weft must recognize. A
+ * signature is mostly the source text of a function that Effect has put on the fiber (`FiberSignatures.ts`). Ordinary
  * fibers are sampled too, and must not have these signatures. `fiberFrames.ts` compares the fibers of a program with
  * the samples.
  */

@@ -3,7 +3,7 @@
  * requests. Effect runs these with the services of their first caller, and so in that caller's transaction. Other
  * callers would get values that were never committed, and their reads and writes would count for the wrong transaction.
  *
- * Running such work outside the transaction by default would also be wrong without an error: a body that writes what it
+ * Running such work outside the transaction by default would be silently wrong, too: a body that writes what it
  * has read through a cache would lose updates. So the transaction is refused, and the user chooses.
  *
  * `supervisor.ts` follows the fibers that start in a body, because shared work may fork. For an operation in the body's
@@ -63,7 +63,7 @@ export const sharedWorkOf = (fiber: AnyFiber, { transaction }: GuardedAttempt): 
 export const assignWork = (fiber: AnyFiber, work: () => SharedWork | undefined): void =>
   void state.workOf.set(fiber, work)
 
-/** Returns a failure if a fiber must not use an attempt. `given` replaces the usual defect. */
+/** Returns a failure if a fiber must not use an attempt. `ownDefect` replaces the usual defect. */
 export const refuseSharedWork = (
   fiber: AnyFiber,
   attempt: GuardedAttempt,

@@ -6,7 +6,7 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import type { StackFrame } from "effect/References"
 
-/** `Cause.pretty` prints no more. */
+/** `Cause.pretty` prints at most this many frames. */
 const maxFrames = 10
 
 /** Returns the innermost frame of an error or a defect. */

@@ -15,7 +15,7 @@ import { withoutEffectTx } from "./effectTx.ts"
 
 /**
  * Hides the SQL transaction and the `Effect.tx` around an effect, so that the effect's writes are allowed to outlast
- * their rollback. One that the effect begins itself is seen as usual.
+ * their rollback. A transaction that the effect itself begins is not hidden.
  */
 export const hideForeignTransactions = <R>(context: Context.Context<R>): Context.Context<R> =>
   withoutEffectTx(

@@ -22,7 +22,7 @@ export interface OutdatedRead extends Pick<Conflict, "keys" | "ranges" | "local"
 /** Something that Weft itself has relied on has changed. No other transaction competes with this one. */
 export interface Restart {
   readonly _tag: "Restart"
-  /** Continues "It started over because", in the error at `maxRestarts`. */
+  /** Completes the sentence "It started over because", in the error after `maxRestarts` restarts. */
   readonly reason: string
   /** Runs before the next attempt, with the services of the transaction's caller. */
   readonly first?: Effect.Effect<void, StoreError, any> | undefined
@@ -31,7 +31,7 @@ export interface Restart {
 /** The attempt has used hot data outside its turn, so its commit would probably conflict, or make others conflict. */
 export interface NeedsTurn {
   readonly _tag: "NeedsTurn"
-  /** That data. A key is a range of one. */
+  /** The hot data. A single key is given as a range. */
   readonly hotRanges: ReadonlyArray<Range>
 }
 

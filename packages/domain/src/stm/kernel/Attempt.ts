@@ -110,7 +110,7 @@ export class Attempt implements TxView, TransactionHandle {
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
-  /** Chooses the changes that end that wait (`retryUntil`). Without it, each does. */
+  /** Chooses the changes that end that wait (`retryUntil`). Without a filter, any change to the read set ends it. */
   wakes: WakeFilter | undefined = undefined
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
@@ -127,7 +127,7 @@ export class Attempt implements TxView, TransactionHandle {
   declare hasOldTime: true | undefined
   /** Only in a branch: set if it is a nested transaction with `readOnly`. */
   declare isReadOnly: true | undefined
-  /** Whether the attempt has asked the store for its time. */
+  /** Whether the attempt has asked the store for the current time. */
   declare private hasAskedTime: true | undefined
   /**
    * Set if the attempt was committed together with an *external transaction*, which is a SQL transaction of the user
@@ -302,7 +302,7 @@ export class Attempt implements TxView, TransactionHandle {
     opening: Opening<unknown> | undefined
   ): Effect.Effect<A, StoreError> {
     const suspension = this.root.suspension!
-    // The fetch must not run with the attempt in its context, so `asStoreWork` takes the attempt out. An operation
+    // The fetch must not run with the attempt in its context, so `outsideBody` takes the attempt out. An operation
     // that is called directly, without a body, never had the attempt in its context.
     const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
     const { draws } = this
@@ -724,7 +724,8 @@ export class Attempt implements TxView, TransactionHandle {
     const { heldSinceMillis, position, version } = this.snapshot
     this.clockPoint = { version, position }
     if (heldSinceMillis === undefined || this.transaction.isWriter) return (this.clockMillis = now)
-    // An old version needs its old time. Otherwise what was renewed since would seem to have expired.
+    // A held version must be read with the time at which it was current. Otherwise a value whose expiry was extended
+    // since would seem to have expired.
     this.hasOldTime = true
     return (this.clockMillis = now - Math.floor(monotonicMillis(this.engine.clock) - heldSinceMillis))
   }

@@ -39,7 +39,7 @@
  * no Schedule, and never gets priority.
  *
  * An error of the store ends the transaction, unless it has waited before, or its caller wants it to retry in outages.
- * Such a transaction begins again after a transient error and a backoff (`outliveOutages`).
+ * Such a transaction begins again after a transient error and a backoff (`retryInOutages`).
  *
  * The kernel knows no kind of store, and nothing that is built on transactions:
  * - The engine's parts read, commit, manage contention and wait (`EngineParts.ts`).
@@ -101,8 +101,9 @@ export class RunLoop<A, E, R> {
   }
 
   /**
-   * Continues as `afterBody`, and makes a failure name the user's function. The rest of the first attempt includes all
-   * later ones. Wrapping the whole transaction instead would slow one in memory by a tenth.
+   * Like `afterBody`, and adds the stack frame of the user's function to a failure. Only the first attempt's
+   * continuation is wrapped, because it includes all later attempts. Wrapping the whole transaction instead would slow
+   * an in-memory transaction by a tenth.
    */
   private locatedContinuation(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { number, options } = this.transaction

@@ -47,7 +47,7 @@ export class RunningTransaction {
   lastAbortReason: AbortReason | undefined = undefined
   /**
    * Set if the transaction retries in outages: a transient error of the store starts another attempt instead of ending
-   * it. `wanted`: this begins after the current body. `active`: the run loop has begun it (`outliveOutages`).
+   * it. `wanted`: this begins after the current body. `active`: the run loop has begun it (`retryInOutages`).
    */
   outageRetries: "wanted" | "active" | undefined = undefined
   /** The reads and commits that all its attempts have sent to the store. */

@@ -22,11 +22,13 @@ export interface TransactOptions {
   readonly definition?: Readonly<Record<"around" | "aroundUnmasked", Wrapper>> | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
-  /** The body only repeats one operation, until that has its result. */
+  /** The body only repeats one operation, until that operation has a result. */
   readonly isOneOperation?: true | undefined
   /** The transaction has priority over all keys, from its first attempt on. */
   readonly isExclusive?: true | undefined
-  /** With `readOnly`: the transaction sees this earlier state. The caller keeps that readable, and closes it. */
+  /**
+   * With `readOnly`: the transaction sees this earlier state. The caller keeps that state readable, and releases it.
+   */
   readonly asOf?: PastState | undefined
   /** Joins before the first attempt. */
   readonly participant?: Participant | undefined

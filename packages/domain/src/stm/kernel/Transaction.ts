@@ -16,12 +16,15 @@ export interface TransactionHandle {
 /** The running transaction. */
 export class Transaction extends Context.Service<Transaction, TransactionHandle>()(transactionKey) {}
 
-/** To replace the service is cheaper than to omit it, which copies the context. */
+/**
+ * Shadows the `Transaction` service with `undefined`. That is cheaper than `Context.omit`, which copies the context.
+ */
 const NoTransaction = Context.Service<never, undefined>(transactionKey)
 
 /**
  * Runs a call to the store in a fiber of the body, but not as a part of the body. The store may read the clock, or wait
- * for a timer. That must not count as if the body had done it.
+ * for a timer. That must neither give the body's result a lifetime (`context/lifetime.ts`), nor count as a blocked body
+ * (`interop/races.ts`).
  */
 export const asStoreWork = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E> =>
   Effect.provideService(call, NoTransaction, undefined)

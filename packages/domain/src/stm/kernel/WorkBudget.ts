@@ -4,8 +4,8 @@
  * read 100 pages in one iteration of the event loop. Each engine has one `WorkBudget` to prevent that.
  *
  * Operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes
- * before an operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no
- * running fiber.
+ * before an operation, so never between taking an item and returning it to the caller. `TimeSlices.ts` can't do this,
+ * because it stops no running fiber.
  */
 import type * as Fiber from "effect/Fiber"
 
@@ -15,7 +15,7 @@ import type * as Fiber from "effect/Fiber"
  */
 const maxEntries = 512
 
-/** What a wake-up counts as, in entries. So an iteration has at most 64 of them. */
+/** What a wake-up counts as, in entries. So an iteration has at most 64 wake-ups. */
 const entriesPerWakeUp = 16
 
 export class WorkBudget {

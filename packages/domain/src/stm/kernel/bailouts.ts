@@ -63,7 +63,7 @@ const originOf = (reason: Cause.Reason<unknown>): unknown => {
 export const isWithoutResult = (exit: Exit.Exit<unknown, unknown>): boolean =>
   Exit.isFailure(exit) && (isBailout(exit.cause) || Cause.hasInterrupts(exit.cause))
 
-/** The same for a fiber, which may still run. */
+/** Whether a fiber has ended with a bailout or by interruption. `false` while it still runs. */
 export const hasEndedByBailout = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {
   const exit = fiber.pollUnsafe()
   return exit !== undefined && isWithoutResult(exit)

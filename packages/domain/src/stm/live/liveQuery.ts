@@ -175,7 +175,10 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
   return Effect.fail(unavailable(message))
 }
 
-/** `Equal` may ignore fields. But only it can see the private fields of a Schema's class. */
+/**
+ * Needs both comparisons: a custom `Equal` may ignore fields, and `looksSame` can't see the private fields of a
+ * Schema's class.
+ */
 const isSameResult = (a: unknown, b: unknown): boolean => looksSame(a, b, "exact") && Equal.equals(a, b)
 
 /** Streams the results of a query that differ from the one before. */

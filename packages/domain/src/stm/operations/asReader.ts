@@ -4,7 +4,7 @@
  * the commit validate all that the function's body has read.
  *
  * If the body writes nothing, its result is right for its snapshot, whatever commits later. So its reads leave the read
- * set, and the commit validates only those that were made around it.
+ * set, and the commit validates only the reads that were made before and after the body.
  */
 import * as Effect from "effect/Effect"
 import { typeId } from "../../core/typeId.ts"
@@ -13,7 +13,7 @@ import { mayCommit, type Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { attemptOf, inAttempt } from "../context/currentAttempt.ts"
 
-/** A call that must see the writes of some others, although these may commit while it runs. */
+/** A call that must see the writes of its client's earlier calls, although those calls may commit while it runs. */
 export interface OrderedCall {
   /** Whether a result may miss all commits after its snapshot. Once this is `false`, it stays so. */
   readonly mayMissCommits: boolean
@@ -45,7 +45,8 @@ class ReadOnlyBody implements Participant {
   /** `entries` and `ranges` count what the journal had before the body. */
   afterReads(root: Attempt, entries: number, ranges: number): void {
     const { engine, journal, snapshot } = root
-    // The snapshot of a store that lags may never have been the newest during the call.
+    // If the store's reads may lag, the snapshot may have been stale during the whole call, so the reads stay in the
+    // read set.
     if (this.call?.mayMissCommits === false || engine.backend.capabilities.reads === "local") return
     engine.reader.closeSnapshot(snapshot)
     this.reads = mayCommit(root, false) && !snapshot.needsCheck ? "forgotten" : "kept"
@@ -66,7 +67,10 @@ class ReadOnlyBody implements Participant {
 export const hasEndedAsReader = (transaction: RunningTransaction): boolean =>
   transaction.find(ReadOnlyBody.is)?.reads !== undefined
 
-/** Must run inside a transaction that has not written yet. */
+/**
+ * Runs `body`, and removes its reads from the read set if it has written nothing. Must run inside a transaction that
+ * has not written yet.
+ */
 export const asReader = <A, E, R>(body: Effect.Effect<A, E, R>, call: OrderedCall | undefined) =>
   Effect.withFiber((fiber) => {
     const { root, transaction } = attemptOf(fiber)!

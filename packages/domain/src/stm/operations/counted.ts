@@ -28,7 +28,7 @@ interface Handled {
   readonly store: StoreKey<any>
 }
 
-/** Begins to count the handling of an item, and returns the function that ends it. Call that once. */
+/** Starts timing the handler of an item. Returns a function to call once, with the handler's exit. */
 export const beginHandler = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
   const engine = Context.getOrUndefined(context, store)?.engine
   if (engine?.reporter === undefined) return undefined

@@ -19,7 +19,7 @@ export const isExplained = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {
 
 /**
  * Runs `self` in transactions of its own. In the body of `Tx.explain`, `instead` runs in its place, and must commit nothing.
- * Without it, that is a defect, whose message begins with `what`.
+ * Without `instead`, the call dies there, with a message that begins with `what`.
  */
 export const withOwnCommits = <A, E, R>(
   what: string,
@@ -32,7 +32,10 @@ export const withOwnCommits = <A, E, R>(
     return Effect.die(new Error(`${what} commits on its own, so Tx.explain can't run it. Nothing was changed.`))
   })
 
-/** Runs `self` as one transaction, and then fails that. So the engine's usual path drops the writes and the hooks. */
+/**
+ * A dry run: returns the result of `self`, but makes its transaction fail, so that the engine drops the writes and the
+ * hooks.
+ */
 export const withoutCommit = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>

@@ -16,7 +16,10 @@ import { readMerged } from "../kernel/readMerged.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
 import { adviceIn } from "../context/advice.ts"
 
-/** Refuses a call that needs the commit of an own write. `lack` says what is missing, such as "The job cannot end". */
+/**
+ * The error for a call that needs the version or stamp of an uncommitted write of its own transaction. `lack` says what
+ * is missing, such as "The job cannot end".
+ */
 export const needsCommit = (lack: string, remedy: string, key?: Key): StoreError =>
   invalidInput(
     `${lack} before this transaction has committed. This call did nothing. ${remedy}`,
@@ -30,7 +33,10 @@ export const needsCommit = (lack: string, remedy: string, key?: Key): StoreError
 export const hasVersion = (tx: TxView, key: Key, version: Version): boolean =>
   !tx.hasWritten(key) && tx.versionOf(key) === version
 
-/** Returns the version of a cell that exists. Throws `StoreError` (`InvalidInput`) after an own write. */
+/**
+ * Returns the version of a cell that exists. Throws `StoreError` (`InvalidInput`) if this transaction has written the
+ * cell.
+ */
 export const committedVersion = (tx: TxView, collection: string, key: Key): Version => {
   if (!tx.hasWritten(key)) return tx.versionOf(key)
   throw needsCommit(
@@ -45,7 +51,10 @@ export const committedVersion = (tx: TxView, collection: string, key: Key): Vers
 
 const firstPlaceholder = /* @__PURE__ */ placeholderStamp(0)
 
-/** Returns `suffix`, the end of a key from its stamp on. Throws `StoreError` (`InvalidInput`) for an own append. */
+/**
+ * Returns `suffix`, the end of a key from its stamp on. Throws `StoreError` (`InvalidInput`) if this transaction has
+ * appended the key.
+ */
 export const committedStamp = (collection: string, suffix: Key): Key => {
   if (suffix < firstPlaceholder) return suffix
   throw needsCommit(
@@ -54,7 +63,7 @@ export const committedStamp = (collection: string, suffix: Key): Key => {
   )
 }
 
-/** Like `tx.peek`, with own writes. It is for a returned value that must cause no conflict. */
+/** Like `tx.peek`, but with read-your-writes. Use it for a result whose read must cause no conflict. */
 export const peekWithOwnWrites = (tx: TxView, range: Range): ReadonlyArray<Item> => {
   const { journal, parent } = asAttempt(tx)
   const peek = (chunk: Range) => (parent === undefined ? tx.peek(chunk) : peekWithOwnWrites(parent, chunk))

@@ -42,13 +42,13 @@ export class FollowedChanges {
   private recentFrom: Version
   private recentBytes = 0
 
-  /** Serves all these ranges. */
+  /** For a stream that covers all `trackedRanges`, and starts at the lowest `knownUpTo` among them. */
   constructor(trackedRanges: ReadonlyArray<TrackedRange>) {
     this.version = this.recentFrom = trackedRanges.reduce((least, each) => Math.min(least, each.knownUpTo), Infinity)
     this.ranges = rangesFor(trackedRanges)
   }
 
-  /** After a gap, a new range can join only if it needs none of the commits before. */
+  /** Records a change of the stream. A gap clears the recent commits, so a range that needs them can no longer join. */
   add(change: Change): void {
     this.version = Math.max(this.version, change._tag === "Gap" ? change.to : change.version)
     if (change._tag === "Gap") [this.recent, this.recentFrom, this.recentBytes] = [[], change.to, 0]
@@ -70,7 +70,7 @@ export class FollowedChanges {
     return recent.slice(recent.findLastIndex((record) => record.version <= tracked.knownUpTo) + 1)
   }
 
-  /** Whether a stream for these ranges would lack one of this stream's own. */
+  /** Whether this stream covers keys that a new stream for `trackedRanges` would leave out. */
   isWiderThan(trackedRanges: ReadonlyArray<TrackedRange>): boolean {
     const needed = rangesFor(trackedRanges)
     return needed !== undefined && this.ranges?.every((own) => needed.some((range) => contains(range, own))) !== true

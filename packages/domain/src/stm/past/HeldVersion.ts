@@ -1,10 +1,11 @@
 /**
- * One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it.
+ * A snapshot: one version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens
+ * it.
  *
  * A read gets the present cells from the store. It waits until the undo log has all commits between the held version
- * and that reply, and then undoes them. For this, the snapshot tracks for each of its key ranges up to which version
- * the log is complete (`TrackedRanges.ts`). The snapshot, or one range, is *lost* if the log can't get or keep these
- * commits. `loss` then has the error.
+ * and that reply, and then undoes these commits in the reply. For this, the snapshot tracks for each of its key ranges
+ * up to which version the log is complete (`TrackedRanges.ts`). The snapshot, or one range, is *lost* if the log can't
+ * get or keep these commits. `loss` then has the error.
  */
 import * as Effect from "effect/Effect"
 import { constVoid } from "effect/Function"
@@ -70,7 +71,7 @@ export class HeldVersion implements OpenSnapshot {
   readonly interest: Interest
   /** Set when the log no longer keeps anything for this snapshot, although its reader has not closed it. */
   loss: SnapshotLoss | undefined = undefined
-  /** Called once, when it is closed or lost. */
+  /** Called once, when the snapshot is closed or lost. */
   onEnd: ((error: StoreError | undefined) => void) | undefined = undefined
   private readonly owner: Owner
   private holders = 1

@@ -8,9 +8,9 @@
  *
  * The stream has only old values, and only of the collections that the snapshots read. So a snapshot tracks key ranges
  * (`TrackedRanges.ts`): one for each collection that it has read, and the *reserve*, the range of all keys for what it
- * may read later. The stream *serves* or *follows* a range if it brings all its changes. For a further collection, the
- * stream starts anew at the snapshot's version. That works only while the store's log still has that version. So before
- * the store truncates it, the stream begins to follow the reserve, too.
+ * may read later. The stream *serves* or *follows* a range if it delivers all changes in that range. When a snapshot
+ * reads a further collection, the stream restarts at the snapshot's version. That works only while the store's log
+ * still has that version. So before the store truncates its log, the stream begins to follow the reserve, too.
  *
  * Measured in simulated time, with 200 concurrent transfers a second: a report over 1,500 accounts delays a write by 3
  * ms. With priority instead of a snapshot, it was 2,675 ms.
@@ -81,7 +81,7 @@ export class Past implements Owner {
   private followed: FollowedChanges | undefined = undefined
   /** The fiber of the latest stream, which may still be ending. */
   private fiber: Fiber.Fiber<unknown> | undefined = undefined
-  /** The ranges that wait for the stream to serve them, and whether `check` has seen them. */
+  /** The ranges that wait for the stream to serve them, and whether `checkWaiting` has seen them. */
   private readonly unfollowed = new Map<TrackedRange, boolean>()
   private isChecking = false
   private isLingering = false
@@ -187,7 +187,8 @@ export class Past implements Owner {
 
   /**
    * For a store in memory: adds all commits up to the present to the undo log. A reader calls this although the log
-   * watches the store, because an earlier watcher of a commit may have resumed the reader before ours was called.
+   * watches the store, because an earlier watcher of a commit may have resumed the reader before the log's watcher was
+   * called.
    */
   catchUp(snapshot: HeldVersion): void {
     this.addNewCommits(this.sync!)

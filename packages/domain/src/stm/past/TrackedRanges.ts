@@ -17,7 +17,7 @@ import { allKeys, keysOfCollection } from "../../core/machine/UndoLog.ts"
 import type { SnapshotLoss } from "./snapshotErrors.ts"
 
 export interface TrackedRange extends Range {
-  /** The log has all that the snapshot needs of these keys, from the commits up to this version. */
+  /** The undo log has the old cells of this range from all commits up to this version. */
   knownUpTo: Version
   /** Whether the running stream of changes serves this range. */
   isFollowed: boolean

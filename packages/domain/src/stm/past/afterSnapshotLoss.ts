@@ -16,7 +16,10 @@ export interface EngineWithPast extends StoreClient {
 
 const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapshot" }
 
-/** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
+/**
+ * Whether the previous attempt has lost its version. If so, this attempt starts the stream of changes as soon as it
+ * holds a version.
+ */
 export const followsSnapshotLoss = ({ transaction }: Attempt): boolean => transaction.lastAbortReason === lostSnapshot
 
 /**
@@ -31,9 +34,9 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
  * the next attempt has a better chance:
  * - The transaction writes, so it needs no snapshot.
  * - The attempt began to hold its version only after a while, when the store may have discarded that version already.
- * - The store has moved or begun a new epoch. Or the stream of changes had a gap, and that of the attempt before had
- *   none: a very busy store may discard a version before the stream has begun. Neither applies if the caller has asked
- *   for one snapshot by `readOnly`.
+ * - The store has moved or begun a new epoch. Or the stream of changes had a gap, and the previous attempt had not lost
+ *   its snapshot: a very busy store may discard a version before the stream has begun. Neither case applies under
+ *   `readOnly`, which asks for one snapshot.
  *
  * In any other case the operation fails with the error of the loss.
  */

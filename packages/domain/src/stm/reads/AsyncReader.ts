@@ -81,8 +81,8 @@ export class AsyncReader implements Reader {
   }
 
   /**
-   * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's abort
-   * reason.
+   * Whether the next attempt must ask the store first, because with cached data it would probably abort as the last
+   * attempt did.
    */
   private distrustsCacheAfter({ journal, transaction }: Attempt, abortReason: Abort): boolean {
     // A member of a turn can trust the cache, because the reply that granted the turn has brought it up to date.
@@ -316,7 +316,7 @@ export class AsyncReader implements Reader {
    *
    * Returns `"written"` if a pending commit writes in the part that is read, so that the caller tries a speculative
    * read. If no speculative read is possible, the caller passes `cantSpeculate`. This method then returns the entries
-   * of an earlier fetch, provided that `useFetched` allows them.
+   * of an earlier fetch, provided that `tryUseFetched` allows them.
    */
   private storedRange(
     attempt: AsyncAttempt,
@@ -362,7 +362,8 @@ export class AsyncReader implements Reader {
       if (speculativeReads.findUnreadable(missing.start, missing.end) !== undefined) return undefined
       const cached = this.cachedRange(attempt, missing, cacheVersion)
       if (cached === undefined) return undefined
-      // If the cache also knows the first entry after the missing part, the empty stretch up to it is known, too.
+      // If the cache also knows the first entry after the missing part, the keys up to that entry are known to be
+      // absent.
       const after = firstAfter(missing, this.engine.user)
       const next = this.cachedRange(attempt, after, cacheVersion)
       const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, after, next)

@@ -24,7 +24,7 @@ export class AsyncSnapshot extends Snapshot {
   fetch: Fetch | undefined = undefined
   /**
    * The first ranges that the attempt has read, as it asked for them, so that a retry can fetch them ahead. The journal
-   * can't serve for that: it has only the parts that were returned, without their limits.
+   * has only the parts that were returned, without their limits.
    */
   rangesAsked: Array<Range> | undefined = undefined
   /** Positions of the pending commits that the attempt has waited for, because it could not read their writes. */
@@ -38,8 +38,8 @@ export class AsyncSnapshot extends Snapshot {
   /** The monotonic time before the latest request of the `Fetcher`, in milliseconds. */
   requestMillis: number | undefined = undefined
   /**
-   * The same for the read or commit that the snapshot has last moved to. The snapshot includes all that was committed
-   * before then.
+   * The monotonic time before the read or commit to whose version the snapshot has last moved. The snapshot includes
+   * all that was committed before then.
    */
   private movedMillis = Number.NEGATIVE_INFINITY
   /** The position of the newest commit that this process had queued when the attempt began. */
@@ -49,8 +49,8 @@ export class AsyncSnapshot extends Snapshot {
   private ownFetched: Fetched | undefined = undefined
 
   /**
-   * The data that was fetched for this snapshot. A move over foreign commits drops what they may have changed, so only
-   * commits of this process can have outdated the rest.
+   * The data that was fetched for this snapshot. When the snapshot advances past foreign commits, the data that they
+   * may have changed is dropped. So only commits of this process can have made the remaining data stale.
    */
   get fetched(): Fetched {
     return (this.ownFetched ??= new Fetched())

@@ -7,9 +7,9 @@
  * response, together with the reads of the callers which that response wakes. From then on these callers are in step.
  * Measured for transfers among many accounts, with 4 callers in each process: 0.5 calls per transfer instead of 1.
  *
- * These never wait for a commit: a lone read, a reader, a transaction that has met contention or commits with the
- * user's SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a transaction with the same label as one
- * that wrote when it last ran.
+ * There is no delay for a read without concurrent requests, a transaction that only reads, a transaction that has met
+ * contention or commits with the user's SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a
+ * transaction with the same label as one that wrote when it last ran.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -24,20 +24,20 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 /** The longest time that a read waits for a commit, in milliseconds. If batches usually take longer, no read waits. */
 export const maxStepMillis = 20
 
-/** The maximum number of waiting reads. More are worth a call of their own. */
+/** The maximum number of waiting reads. A larger group is worth a call of its own, and is sent without waiting. */
 const maxWaitingReads = 3
 
 /** A caller that a response has woken comes to its next read within this many iterations of the scheduler. */
 const wakeIterations = 3
 
-/** For this many responses after a read has waited, the callers that a response wakes may still wait for each other. */
+/** After a read has waited, the reads of woken callers are still gathered into one call for this many responses. */
 const responsesInStep = 16
 
 export class ReadsInStep {
   private readonly engine: ContendedEngine
   private readonly groupCommit: GroupCommit
   private readonly fork: (work: Effect.Effect<void>) => Fiber.Fiber<void>
-  /** The first reads of writers that are in flight. Each will lead to a commit. */
+  /** The number of writers' first reads that are in flight. Each will lead to a commit. */
   private reading = 0
   /**
    * Whether one of these reads has begun in this iteration of the scheduler, so that further reads can share its call.
@@ -53,10 +53,11 @@ export class ReadsInStep {
   constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
     this.engine = engine
     this.groupCommit = groupCommit
-    // These fibers are short, and end waits. So the closing engine must not interrupt them.
+    // The forked fibers are short-lived, and release waiting reads. So the closing engine must not interrupt them.
     this.fork = Effect.runForkWith(engine.context)
     groupCommit.onResponse = () => {
-      // If no read waits, and enough requests are still open, the woken writers wait for these instead.
+      // Release the waiting reads, together with those of the callers that this response wakes. But if no read waits
+      // and enough requests are still open, the woken writers wait for the next response instead.
       if (this.waiting > 0 || (this.responsesLeft-- > 0 && !this.isWorthWaiting(1))) this.releaseSoon()
     }
   }
@@ -92,7 +93,7 @@ export class ReadsInStep {
     return keys.some((key) => hotRanges.mayBeHot(key)) || ranges.some(({ start }) => hotRanges.mayBeHot(start))
   }
 
-  /** Whether at least as many requests are open as reads would wait, and at least two. */
+  /** Whether `reads` reads should wait: there must be at least as many open requests, and at least two. */
   private isWorthWaiting(reads: number): boolean {
     const { batchMillis, gatheringTurns, openCount } = this.groupCommit
     if (reads > maxWaitingReads || batchMillis > maxStepMillis || gatheringTurns > 0) return false
@@ -118,7 +119,10 @@ export class ReadsInStep {
 
   private readonly closeCall = Effect.map(Effect.yieldNow, () => void (this.isCallOpen = false))
 
-  /** The writer that the reads wait for may continue reading, or fail, instead of committing. */
+  /**
+   * Releases the reads if too few requests are still open. The writer that they wait for may continue reading, or fail,
+   * instead of committing.
+   */
   private readonly releaseIfAlone = Effect.map(Effect.yieldNow, () => {
     if (!this.isReleasing && !this.isWorthWaiting(this.waiting)) this.release()
   })

@@ -2,7 +2,7 @@
  * Lets an insert guess that its keys are free, so that it needs one call instead of two (`guesses.ts`).
  *
  * An update of an entry that is not cached looks like an insert, and a wrong guess costs it a rejected commit. So each
- * collection has a credit, which follows how often such keys have been free lately.
+ * collection has a credit: a saturating counter of how often such keys have been free lately.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
@@ -13,8 +13,8 @@ import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { assume, mayGuess, readerOf } from "./guesses.ts"
 
 /**
- * A call adds 1 to the credit if all its keys were free, and else subtracts `takenCost`. Calls guess while the credit
- * is at least `creditToGuess`. So they continue guessing as long as 4 of 5 guesses would be right.
+ * A call adds 1 to the credit if all its keys were free, and else subtracts `wrongGuessCost`. Calls guess while the
+ * credit is at least `creditToGuess`. So they continue guessing as long as 4 of 5 guesses would be right.
  */
 const takenCost = 4
 const creditToGuess = 4
@@ -24,12 +24,12 @@ const maxCredit = 12
 const maxCollections = 4096
 
 /**
- * A call that writes keys of which the process knows nothing. It updates the credit at its end, whether it has guessed
+ * A call that writes keys that are not in the read cache. It updates the credit at its end, whether it has guessed
  * or not.
  */
 class Insert implements Participant {
   static readonly is = typeId(this, "Insert")
-  /** The operation may run again after a fetch, and must then do the same. */
+  /** Whether this call guesses. It is decided once, because the operation may run again after a fetch. */
   readonly guesses: boolean
   readonly keys: Array<Key> = []
   private readonly first: AsyncAttempt
@@ -56,8 +56,8 @@ class Insert implements Participant {
  * Call this before an operation reads keys in order to write them. It may `assume` that they are absent. `collection` is the
  * prefix of the collection's items.
  *
- * It guesses only in an operation that is a transaction of its own. The body of any other would see the guess. On a store on
- * this host, or without a cache for the operation's other reads, a guess would save nothing.
+ * It guesses only in an operation that is a transaction of its own. In a larger transaction, the user's code would see
+ * the guess. On a store on this host, or without a cache for the operation's other reads, a guess would save nothing.
  */
 export const assumeNew = (tx: TxView, collection: Key, keys: ReadonlyArray<Key>): void => {
   const attempt = asAttempt(tx)

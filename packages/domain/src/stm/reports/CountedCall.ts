@@ -1,7 +1,7 @@
 /**
  * Counts the calls, conflicts, failures and times of transactions, for the reports that a process writes to its store
- * (`Reporter.ts`). `CountedCall` is a participant. A transaction with a name has it from the start
- * (`runTransaction.ts`), and any other one from its first conflict on (`countConflict`).
+ * (`Reporter.ts`). `CountedCall` is a participant. It joins a named transaction at the start (`runTransaction.ts`), and
+ * an unnamed transaction at its first conflict (`countConflict`).
  */
 import * as Cause from "effect/Cause"
 import type * as Clock from "effect/Clock"
@@ -88,8 +88,8 @@ export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions)
   label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
 
 /**
- * Counts an attempt that has ended in a conflict. Conflicts on Weft's own keys are its normal work, and no user could
- * prevent them, so these keys are left out.
+ * Counts an attempt that has ended in a conflict. Conflicts on Weft's system keys are normal, and no user could prevent
+ * them, so these keys are left out.
  */
 export const countConflict = (
   engine: Engine,

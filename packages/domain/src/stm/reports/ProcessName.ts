@@ -12,7 +12,7 @@ const hostAndPid = (): string | undefined => {
 }
 
 /**
- * What problems, the dashboard, `weft clients` and `weft lock list` call this process. Default: its host and pid, such
- * as `web-3 pid 4711`. In a browser, a part of its session's id.
+ * The name of this process in `weft problems`, the dashboard, `weft clients` and `weft lock list`. Default: its host
+ * and pid, such as `web-3 pid 4711`. In a browser, a part of its session's id.
  */
 export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", { defaultValue: hostAndPid })

@@ -6,7 +6,7 @@
  * Now and then it also *rolls up*: it adds the reports of all processes to the history in the store (`rollUp.ts`).
  *
  * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
- * else. It is a best effort: one that fails is dropped.
+ * else. Reporting is best effort: a report that fails is dropped.
  */
 import type * as Cause from "effect/Cause"
 import * as Config from "effect/Config"
@@ -66,9 +66,12 @@ export class Reporter {
   private readonly reportMillis: number
   private readonly transactions = new Map<string, Tally>()
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
-  /** The tallies of the parts of collections. */
+  /** The tallies for each job name, tuple name or subscription within a collection. */
   private readonly breakdowns = new Map<string, Tally>()
-  /** Jobs in a row often have one name. Comparing it is cheaper than building its key in `breakdowns`. */
+  /**
+   * The last result of `breakdown`. Consecutive jobs often have the same name, and comparing names is cheaper than
+   * building a key for `breakdowns`.
+   */
   private lastBreakdown: Tally | undefined = undefined
   /** The tallies that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
@@ -81,7 +84,7 @@ export class Reporter {
   private deniedUntilMillis = -Infinity
   /** When this process last decided to roll up, or else when it started. */
   private lastRollupMillis: number
-  /** Called after a transaction has queued its commit. Set while a report waits for one. */
+  /** Called after a transaction has queued its commit. Set while a report waits for a commit. */
   onCommit: (() => void) | undefined = undefined
 
   constructor(engine: Engine, reportMillis: number) {
@@ -220,7 +223,8 @@ export class Reporter {
     const { engine } = this
     if (engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
     const journal = new Journal()
-    // A report opens no collection, so only this keeps it out of the store of a removed tenant.
+    // The store of a removed tenant has a restore marker. A report opens no collection, so it must check the marker
+    // itself.
     journal.addRead(restoreMarker, undefined)
     const prefix = newReportsOf(engine.user)
     const value = Stats.toValue(report, bytesWithin(engine.limits))

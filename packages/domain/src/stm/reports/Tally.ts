@@ -57,7 +57,7 @@ export class Tally {
   /** The error of the latest fault. */
   private fault: unknown = undefined
   private waitMillis = 0
-  /** Whether its calls are takes that have not reported how long their items had waited. */
+  /** Whether this tally counts takes, and no take has reported how long its item had waited. */
   private hasUnknownWaits: boolean
   /** The timed calls that are still running, the oldest first. */
   private readonly open = new Set<OpenCall>()

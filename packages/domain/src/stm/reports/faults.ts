@@ -23,9 +23,7 @@ const faultTags: ReadonlySet<unknown> = new Set([
 
 const builtInErrors: ReadonlySet<unknown> = new Set([Error, RangeError, SyntaxError, TypeError])
 
-/**
- * Whether a wait for data or for a lock has ended at the limit that its caller has set, while the store was healthy.
- */
+/** Whether a wait for data or for a lock has reached its caller's timeout, while the store was healthy. */
 export const isEndOfWait = (error: unknown): boolean => {
   const timeout = isTagged(error, "LockError") && hasProperty(error, "reason") ? error.reason : error
   const isTimeout = isTagged(timeout, "TransactionTimeout") || isTagged(timeout, "LockTimeout")

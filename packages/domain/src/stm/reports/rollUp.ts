@@ -1,12 +1,13 @@
 /**
- * Adds the new reports of all processes to the *history* in the store, and deletes them. The history has several
- * *spans*, such as an hour or a day, each with *steps* of equal length. A rollup adds each report to one step of each
- * span, and removes the steps that are too old.
+ * Aggregates the new reports of all processes into the *history* in the store, and deletes these reports. The history
+ * has several *spans* (time series), such as an hour or a day, each with *steps* (time buckets) of equal length. A
+ * rollup adds each report to one step of each span, and removes the steps that are too old.
  *
- * `Reporter.ts` does that now and then in any process of an administrator, and a server does it for its users. If two
- * roll up concurrently, the store rejects one of them, so no report counts twice.
+ * `Reporter.ts` rolls up now and then in any process of an administrator, and a server rolls up for its users. If two
+ * processes roll up concurrently, the store rejects one of the commits, so no report counts twice.
  *
- * A rollup is not a transaction of the engine. So it has no priority, waits for none, and is in no report itself.
+ * A rollup is not a transaction of the engine. So it neither gets priority nor waits for a transaction that has
+ * priority, and no report counts it.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"

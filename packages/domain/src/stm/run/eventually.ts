@@ -20,9 +20,9 @@ import { Fences } from "../fences/LockFences.ts"
 
 /**
  * The kind of cleanup, which decides who waits for it:
- * - `release`: a lock or a leased item. The end of the session would release it, too. So no caller waits for it in a
- *   known outage.
- * - `requeue`: items that only this process has. So even a store that closes waits for it.
+ * - `release`: a lock or a leased item. The end of the session would release it, too. So no caller waits for the
+ *   release during a known outage.
+ * - `requeue`: items that only this process has. So even a store that closes waits for the requeue.
  */
 type CleanupKind = "release" | "requeue"
 
@@ -55,9 +55,9 @@ interface Work<R> {
 }
 
 /**
- * Starts the work of `eventually` immediately, on a store that responds asynchronously. The first try has the context
- * `ofCaller`. Returns an effect by which the caller waits for that try. A caller that wants to stop waiting earlier
- * passes `waited`, and completes it.
+ * Starts the work of `eventually` immediately, on a store that responds asynchronously. The first try runs with
+ * `callerContext`. Returns an effect by which the caller waits for that try. A caller that wants to stop waiting
+ * earlier passes `waited`, and completes it.
  */
 export const beginEventually = <R>(
   engine: Engine,
@@ -112,9 +112,9 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
 /**
  * Returns whether a commit without a response took effect. If so, the caller's next transaction sees its writes.
  *
- * The question to the store may get no response either. That error is replaced by `Unavailable`. This function often
- * runs as a part of the work that undoes the commit. If it failed with `CommitUnknown`, `retryUntilKnown` would ask for
- * the outcome of the wrong commit, and could conclude that the undoing is done.
+ * The request for the outcome may get no response either. Its `CommitUnknown` is then replaced by `Unavailable`. This
+ * function often runs as a part of the work that undoes the commit. If it failed with `CommitUnknown`,
+ * `retryUntilKnown` would ask for the outcome of the wrong commit, and could conclude that the undoing is done.
  */
 export const wasCommitted = (engine: Engine, id: CommitId): Effect.Effect<boolean, StoreError> =>
   Effect.matchEffect(engine.outcome(id), {

@@ -16,7 +16,7 @@ export const functionBody = (
   name: string,
   body: (...args: Array<any>) => any
 ): ((...args: Array<any>) => Effect.Effect<any, any, any>) =>
-  // A check of each result would slow a transaction in memory by 3 %.
+  // A generator function skips `iteratorOf`, whose checks would slow a transaction in memory by 3 %.
   Reflect.get(body, Symbol.toStringTag) === "GeneratorFunction"
     ? Effect.fnUntraced(body)
     : Effect.fnUntraced(function (this: unknown, ...args: Array<unknown>) {

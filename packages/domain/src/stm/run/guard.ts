@@ -20,8 +20,8 @@ export const guard: Guard = {
   enter: (attempt) => {
     const { context, fiber } = attempt.transaction
     const engine = engineIn(attempt)
-    // A new supervisor makes Effect compute the fiber's `cache` again, so successive transactions of a caller share this
-    // context. A `WeakMap` of all callers would cost more than it saves.
+    // A context with a new supervisor makes Effect recompute the fiber's `cache`. So the engine caches the body's
+    // context for the last caller. A `WeakMap` of all callers would cost more than it saves.
     if (engine.lastContexts?.ofCaller !== context)
       engine.lastContexts = { ofCaller: context, ofBody: withGuards(withObservedClock(context), fiber) }
     supervise(fiber)

@@ -18,8 +18,8 @@ import type { LastWait } from "../contention/LastWait.ts"
 type AnyEffect = Effect.Effect<any, any, any>
 
 /**
- * Shared with the child fiber, which sets `transaction` when the transaction begins. The time limit reads the result
- * from it.
+ * Shared with the child fiber, which sets `transaction` when the transaction begins. `withTimeout` reads the result
+ * from that transaction.
  */
 export interface Progress {
   transaction: RunningTransaction | undefined

@@ -4,8 +4,8 @@
  * takes effect with that transaction, or not at all.
  *
  * The request has an id like any other. So after a lost response, asking the store for that id gives the outcome of
- * both transactions. That question also makes the store reject the request if it is still on its way.
- * `transactExternally.ts` makes one `ExternalCommit` for each attempt.
+ * both transactions. Asking also makes the store reject the request if it is still in flight. `transactExternally.ts`
+ * makes one `ExternalCommit` for each attempt.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -42,7 +42,7 @@ class ExternalIds {
   private readonly client: string
   private readonly window: number
   private sequence = 0
-  /** Sequences whose outcome the store must remember, rising. */
+  /** The sequence numbers whose outcome the store must remember, in ascending order. */
   private readonly open = new Set<number>()
 
   constructor(engine: Engine) {
@@ -90,8 +90,9 @@ export class ExternalCommit {
     this.restore = restore
     this.ids = idsByEngine.get(engine) ?? new ExternalIds(engine)
     idsByEngine.set(engine, this.ids)
-    // If some keys are hot, this attempt may turn out to be the trial run before a turn. The turn queue uses the times
-    // of that run to plan when the next member of the turn can begin, so they are recorded from here on.
+    // If some keys are hot, this attempt may become the trial run, from which `contention/` predicts what the
+    // transaction needs in its turn. The turn queue uses the times of that run to plan when the next member of the turn
+    // can begin, so they are recorded from here on.
     if (!engine.turnQueue.hotRanges.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
   }
 
@@ -177,7 +178,10 @@ export class ExternalCommit {
     )
   }
 
-  /** Called when the caller stops waiting. A commit that was not sent never will be. Any other may take effect. */
+  /**
+   * Called when the caller stops waiting. A commit that was not sent yet will never be sent. A commit that was sent may
+   * still take effect.
+   */
   abandon(): void {
     this.isAbandoned = true
     if (this.sentId === undefined || this.attempt.isDecided === true) return
@@ -190,7 +194,7 @@ export class ExternalCommit {
     return attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
   }
 
-  /** Runs `sent`, and acts on its reply. If none arrives, asks the store for the outcome. */
+  /** Runs `sent`, and acts on its reply. If no reply arrives, asks the store for the outcome. */
   private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
       if (this.isAbandoned) return yield* Effect.interrupt

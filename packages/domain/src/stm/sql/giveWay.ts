@@ -1,9 +1,10 @@
 /**
  * Makes a transaction that commits with the user's SQL give way to a transaction with priority.
  *
- * An ordinary commit just waits while a transaction with priority has read what it writes. Here the SQL transaction
- * would stay open during that wait, with its locks. So the attempt ends instead, and the wait comes before the next
- * attempt. By the end of that attempt, yet another transaction may have priority.
+ * An ordinary commit is held back, and just waits, while a transaction with priority has read a key that the commit
+ * writes. Here the SQL transaction would stay open during that wait, with its locks. So the attempt ends instead, and
+ * the wait comes before the next attempt. That next attempt may be held back again, if another transaction has priority
+ * by then.
  */
 import * as Effect from "effect/Effect"
 import { typeId } from "../../core/typeId.ts"
@@ -38,7 +39,7 @@ class HeldBack implements Participant {
 
 /**
  * Returns the abort reason of an attempt that is held back. The first such abort does not count as a conflict, because
- * the priority may have ended without this process knowing yet. Later ones count, so that the options `retry` and
+ * the priority may have ended without this process knowing yet. Later aborts count, so that the options `retry` and
  * `escalate` apply.
  */
 export const giveWay = (attempt: Attempt): Abort => {

@@ -17,9 +17,9 @@ import { attemptOf, transact } from "../run/runTransaction.ts"
 import { ExternalCommit } from "./ExternalCommit.ts"
 
 /**
- * Runs `attempt` as often as `Tx.transact` would run a body. Each time it begins an external transaction, runs the
- * user's body, and ends that transaction by the given commit or by a rollback. The store must respond asynchronously,
- * and the caller must not be in a transaction.
+ * Runs `attempt` as often as `Tx.transact` would run a body. Each call of `attempt` must begin an external transaction,
+ * run the user's body, and end that transaction by the given commit or by a rollback. The store must respond
+ * asynchronously, and the caller must not be in a transaction.
  */
 export const transactExternally = (
   attempt: (commit: ExternalCommit) => Effect.Effect<any, any, any>,

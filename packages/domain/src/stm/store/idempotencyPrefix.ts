@@ -1,9 +1,11 @@
 /**
- * The *idempotency prefix* of a store sets the idempotency keys of its jobs and workflows apart from those of other
- * tenants and partitions, which use the same ids. Any other store has none.
+ * The *idempotency prefix* of a tenant or a partition is a namespace for the idempotency keys of its jobs and
+ * workflows. Without it, two tenants or partitions that use the same ids would have the same keys. A store that is
+ * neither has no prefix.
  *
- * The prefix is a cell, so every process finds it, and moves and backups take it along. It changes when a store gets
- * another owner, as a clone does. So a job or an execution stores the prefix when it is added, and keeps its keys.
+ * The prefix is a cell, so every process finds it, and moves and backups include it. It changes when a store gets
+ * another owner, for example when a clone becomes another tenant. So a job or an execution stores the prefix when it is
+ * added, and its idempotency keys never change.
  */
 import * as Effect from "effect/Effect"
 import * as Formatter from "effect/Formatter"
@@ -24,7 +26,7 @@ import { Store } from "./Store.ts"
 interface Owner {
   /** The name of a tenant, or the index of a partition. */
   readonly name: string | number
-  /** The id of the tenant's directory, or the partition's set. A tenant without a directory has none. */
+  /** The id of the tenant's directory, or of the partition's set. A tenant without a directory has no group. */
   readonly group?: string
 }
 
@@ -47,7 +49,10 @@ const hashOf = (...values: ReadonlyArray<unknown>): string => {
 /** The prefix is a hash, because a name may be long or private. */
 const claimOf = (owner: Owner, seed: string): Claim => ({ ...owner, prefix: hashOf(seed, owner.name) })
 
-/** Formatting alone would make all `Redacted` names equal, and depend on the order of a record's fields. */
+/**
+ * Turns a tenant's name of any type into a canonical string. `Formatter.format` alone would make all `Redacted` names
+ * equal, and depend on the order of a record's fields.
+ */
 const textOf = (name: unknown): string => {
   if (typeof name === "string") return name
   const format = (value: unknown) =>
@@ -58,8 +63,8 @@ const textOf = (name: unknown): string => {
 }
 
 /**
- * Decides which prefix applies. A tenant keeps its prefix when it joins a directory, or is adopted into the same
- * directory again.
+ * Chooses between the stored prefix and the prefix that the present owner would get. A tenant keeps its prefix when it
+ * joins a directory, or is adopted into the same directory again.
  */
 const resolve = (stored: Claim | undefined, claim: Claim): Claim => {
   if (stored === undefined) return claim
@@ -81,8 +86,9 @@ const write = (tx: TxView, claim: Claim): void => {
 export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, claimOf(owner, seed))
 
 /**
- * Like `assignPrefix`, at each opening of a tenant without a directory. `id` is that of its class. The tenant must also
- * open during a restore, and for a user who may not write the cell. This process uses the prefix even then.
+ * Like `assignPrefix`, at each opening of a tenant without a directory. `id` is the id of the `Tenants.Service` class.
+ * Errors are ignored, because the tenant must also open during a restore, and for a user who may not write the cell.
+ * This process uses the prefix even if it was not stored.
  */
 export const assignPrefixByName = (store: StoreShape, id: string, name: unknown): Effect.Effect<void> =>
   Effect.suspend(() => {

@@ -46,20 +46,20 @@ class LiveReads implements Participant {
     if (this.moved === undefined || this.moved.millis < this.untilMillis) return
     if (this.restarts === maxExpiryRestarts || hasEndedAsReader(transaction)) return
     this.restarts++
-    // The next attempt of a reader holds its version, so its snapshot moves only if it is lost.
+    // The next attempt of a reader holds its version, so its snapshot moves only if that version becomes unreadable.
     if (!transaction.isWriter) transaction.keepsSnapshot = true
     attempt.abort({ _tag: "Restart", reason: "an entry that it had read had expired" })
   }
 
-  /** The body sees nothing of later moves. */
+  /** After the body has ended, a move of the snapshot can't affect its result, so the check stops. */
   afterBody(): undefined {
     this.untilMillis = Number.POSITIVE_INFINITY
   }
 }
 
 /**
- * Records that the attempt has read a live entry that expires at `expiryMillis`, by the store's clock. A wait ends
- * then, too.
+ * Records that the attempt has read a live entry that expires at `expiryMillis`, by the store's clock. If the
+ * transaction waits for a change, it wakes at that time.
  */
 export const noteLiveRead = (tx: TxView, expiryMillis: number): void => {
   tx.wakeAt(expiryMillis)

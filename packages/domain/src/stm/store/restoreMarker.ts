@@ -33,10 +33,13 @@ export const refusalBy = (marker: Value): StoreError =>
 
 export const isRestoreNotComplete = (error: StoreError): boolean => hasCode(error, "Restoring")
 
-/** For the engine of each partition or tenant, a function that throws if the store is no longer its own. */
+/**
+ * For the engine of each partition or tenant, a function that throws if the store no longer belongs to that partition
+ * or tenant.
+ */
 export const partitionChecks = /* @__PURE__ */ descriptionsOf<(tx: TxView) => void>("partition's check")
 
-/** Throws `StoreError` if the store has the marker, or is no longer that of its partition or tenant. */
+/** Throws `StoreError` if the store has the marker, or no longer belongs to its partition or tenant. */
 export const refuseDuringRestore = (tx: TxView): void => {
   const marker = tx.get(restoreMarker)
   if (marker !== undefined) throw refusalBy(marker)

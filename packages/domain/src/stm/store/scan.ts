@@ -207,7 +207,7 @@ export const scan = (
   return Stream.unwrap(pages)
 }
 
-/** Passes on the changes of a store while a scan runs, and knows how far they have come. */
+/** Reports the changes of a store to `onChange` while a scan runs, and tracks the version that they have reached. */
 class KnownChanges {
   /** All changes up to here are known. */
   version: Version
@@ -255,5 +255,5 @@ class KnownChanges {
   }
 }
 
-/** Stands for a gap in the stream of changes. `scanToEnd` catches it, so no caller sees it. */
+/** A sentinel error for a gap in the stream of changes. `scanToEnd` catches it, so no caller sees it. */
 const tooSlow = unavailable("The change stream had a gap")

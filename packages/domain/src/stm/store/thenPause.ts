@@ -5,7 +5,8 @@ import * as Effect from "effect/Effect"
 
 /**
  * Runs a step, then leaves the store to others for `factor` times as long as the step took. A step takes longer on a busy
- * store, because it waits for the other writers. So it delays only few of their commits.
+ * store, because it waits for the other writers. The pauses then grow too, so the work delays only a few commits of
+ * those writers.
  */
 export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>, factor = 1n): Effect.Effect<A, E, R> =>
   Effect.gen(function* () {

@@ -1,10 +1,13 @@
-/** Lets the caller of a transaction notice that it waits by `Tx.retry`. A server then no longer counts it as load. */
+/**
+ * A hook that notifies the caller of a transaction when the transaction waits by `Tx.retry`. A server then no longer
+ * counts the call as load.
+ */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 
 /**
- * Asks the store when a wait ends. Returns 0 if the transaction's read set has changed, and otherwise its wake-up time,
+ * Finds out when a wait will end. Returns 0 if the transaction's read set has changed, and otherwise its wake-up time,
  * or `Infinity` if it has none.
  */
 export type EndOfWait = Effect.Effect<number, StoreError>

@@ -5,8 +5,9 @@
  * those reads, and so lie before the start. A program that works in memory would then miss its own commit.
  *
  * No commit waits for a stream. Instead, the stream notes the commits that are queued while it starts, and begins
- * before the first of them. That fails for a commit without a known version of its own: after a lost response, with the
- * user's SQL, or for a blind deletion. `Changes.listen` covers those, and the commits of other processes.
+ * before the first of them. This does not work if the commit's own version is unknown: after a lost response, for a
+ * commit with the user's SQL, or for a blind deletion. `Changes.listen` covers these cases, and the commits of other
+ * processes.
  */
 import * as Effect from "effect/Effect"
 import type { Version } from "../../core/commits/Version.ts"

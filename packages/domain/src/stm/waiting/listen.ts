@@ -1,7 +1,7 @@
 /**
- * Lets a subscriber wait until its stream listens, so that it misses no later commit. A stream that begins "now" asks
- * its store for the current position, which takes round trips. What others commit meanwhile may lie before its start.
- * Browsers load this, so it imports nothing of the engine.
+ * Lets a consumer wait until its stream listens: until the stream is subscribed, and will miss no later commit. A
+ * stream that begins "now" asks its store for the current position, which takes round trips. What others commit
+ * meanwhile may lie before its start. Browsers load this, so it imports nothing of the engine.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -17,12 +17,15 @@ const OnListening = /* @__PURE__ */ Context.Reference<Effect.Effect<unknown>>("@
   defaultValue: () => Effect.void
 })
 
-/** A stream runs this as soon as it knows where it begins. To run it again does no harm. */
+/** A stream runs this as soon as it knows where it begins. It is idempotent. */
 export const reportListening: Effect.Effect<unknown> = /* @__PURE__ */ Effect.flatten(OnListening)
 
 type Announce = <A, E, R>(source: Stream.Stream<A, E, R>) => Stream.Stream<A, E, R>
 
-/** Makes `listen` wait for a stream, too. Without that, the first of several merged streams would report for all. */
+/**
+ * Registers a stream with the surrounding `listen`, which then waits for that stream, too. Otherwise `listen` would
+ * return as soon as the first of several merged streams listens.
+ */
 const Announce = /* @__PURE__ */ Context.Reference<Announce>("@weft/AnnounceToListen", { defaultValue: () => identity })
 
 /** Once this stream has been started, `listen` waits until it calls `reportListening`, or has its first element. */
@@ -35,7 +38,9 @@ export const mergeListenable = <A, E, R>(sources: ReadonlyArray<Stream.Stream<A,
     Effect.map(Announce, (announce) => Stream.mergeAll(sources.map(announce), { concurrency: "unbounded" }))
   )
 
-/** Keeps a latch in `starting` until the stream reports, has an element, or ends. */
+/**
+ * Registers each stream as a latch in `starting`, until the stream calls `reportListening`, emits an element, or ends.
+ */
 const announceIn =
   (starting: Set<Latch.Latch>): Announce =>
   (source) => {
@@ -56,7 +61,10 @@ const announceIn =
     return Stream.unwrap(reporting)
   }
 
-/** A merge forks a fiber for each stream. The yield lets those run that have not announced their streams yet. */
+/**
+ * Waits until all registered streams listen. A merge forks a fiber for each stream, and the yield lets those fibers run
+ * that have not registered their streams yet.
+ */
 const untilAllListen = /* @__PURE__ */ Effect.fnUntraced(function* (starting: ReadonlySet<Latch.Latch>) {
   do {
     for (const started of starting) yield* started.await
@@ -75,8 +83,9 @@ const bufferElements = 16
  * Use it for `changes`, `messages`, `events` and `notify`, also of remote handles, and also after `Stream.map` or
  * `Stream.filter`. For any other stream, it waits for the first element.
  *
- * After `Stream.merge`, `Stream.mergeAll` or `merge` of partitions, it waits for all streams. It can't know of one that
- * starts later, as after an effect that waits, or in a merge inside a merge. Call it for each such stream first.
+ * After `Stream.merge`, `Stream.mergeAll` or `merge` of partitions, it waits for all streams. It can't know of a stream
+ * that starts later, such as after an effect that waits, or in a nested merge. Call `listen` for each such stream
+ * first.
  *
  * - Errors: those with which the stream fails before it listens.
  * - Conflicts: none.

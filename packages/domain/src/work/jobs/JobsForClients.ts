@@ -50,9 +50,12 @@ export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, Act
   readonly schedule: Effect.Effect<never, StoreError, any>
   /** Waits until the queue has work, for a client's parked worker (`Parker.ts`). */
   readonly park: (isNew: boolean) => Effect.Effect<void, StoreError, any>
-  /** Waits until a declared set of schedules is replaced or challenged. */
+  /**
+   * Waits until another process replaces a declared set of schedules, or announces that it wants to
+   * (`declaredSchedules.ts`).
+   */
   readonly untilContested: (set: string, digest: string) => Effect.Effect<void, StoreError, any>
-  /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
+  /** Checks once whether a declared set of schedules is the active one (`keepDeclared.ts`). */
   readonly declare: (
     set: string,
     schedules: ReadonlyArray<DeclaredSchedule<A>>,

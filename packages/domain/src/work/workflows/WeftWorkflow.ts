@@ -103,7 +103,7 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
 
 type Engine = WorkflowEngine.WorkflowEngine["Service"]
 
-/** Returns the run of this engine in which the caller is, if any. */
+/** Returns the caller's workflow run, if the caller is inside a run of this engine. */
 const runOf = (shared: Shared): Effect.Effect<WorkflowRun | undefined> =>
   CurrentRun.useSync((run) => (run?.shared === shared ? run : undefined))
 
@@ -230,7 +230,7 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
 /**
  * Wraps Effect's `execute`, so that a call from inside a workflow starts a *child* workflow (`children.ts`). Effect's
  * own `execute` would interrupt a child only together with the whole parent. Here the child is also stopped if only the
- * fiber that has started it loses a race. All other callers get Effect's `execute` (`ofCallers`).
+ * fiber that has started it loses a race. All other callers get Effect's `execute` (`defaultExecute`).
  */
 const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
   Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
@@ -379,13 +379,13 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
 
 /**
  * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
- * the execution had started anything that `before` names. A signal that has only arrived has not started. The result is
- * stored under `name`, so each replay gets the same. After a `true`, code that lacks the patch does not start what
- * `before` names. It leaves the execution to another worker.
+ * the execution had started anything that `before` names. A signal counts only if the execution has waited for it, not
+ * if it has merely arrived. The result is stored under `name`, so each replay gets the same. After a `true`, code that
+ * lacks the patch does not start what `before` names. It leaves the execution to another worker.
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
- * item by its idempotency key. If another new step follows, name that and what follows it, because an execution may
- * have missed the first deploy. With a wrong name, the result is `true`.
+ * item by its idempotency key. If another new step follows, name both that step and what follows it, because an
+ * execution may have missed the first deploy. With a wrong name, the result is `true`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)

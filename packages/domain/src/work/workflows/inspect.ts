@@ -33,7 +33,7 @@ type Job = DJobs.Job<Suspension>
 
 /** A workflow of which an execution was started in this store. */
 export interface Found {
-  /** Its tag. If its engine has a `name` of its own, that and a slash come first. */
+  /** The workflow's tag, or `ENGINE/TAG` if its engine has a `name` other than the default. */
   readonly name: string
   readonly tag: string
   /** The name of the job queue of its runs. */
@@ -41,6 +41,7 @@ export interface Found {
   readonly executions: Executions
 }
 
+/** Describes the workflow with this tag. */
 export const of = (executions: Executions, tag: string): Found => ({
   name: Resume.nameOf(executions.name, tag),
   tag,
@@ -100,8 +101,8 @@ const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>
 export const maxStalled = 1_000
 
 /**
- * Counts the executions in each state. Also returns the job of one failed execution, and that of the stalled execution
- * that has failed most often.
+ * Counts the executions in each state. Also returns two jobs as examples: of a failed execution, and of the stalled
+ * execution that has failed most often.
  *
  * Stalled and suspended executions both have delayed jobs, and there may be millions of suspended ones. A stalled job
  * is always due within its backoff, so this looks only among the jobs that are due about now.
@@ -140,7 +141,7 @@ const [maxLatest, defectMillis] = [200, 3_600_000]
 const latestEnded = ({ executions, tag }: Found) =>
   executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
 
-/** Counts those of the latest `maxLatest` executions that have ended with an error, expected or not. */
+/** Counts the failures and defects among the last `maxLatest` executions that have ended. */
 export const recentErrors = (found: Found) =>
   Effect.map(latestEnded(found), (all) => ({
     count: all.filter(([, kind]) => kind === "failure" || kind === "defect").length,
@@ -274,7 +275,7 @@ export const failureIds = Effect.fnUntraced(function* (found: Found, state: keyo
 /** Returns the step that an interrupt, a failure or a race waits for, if there is one. */
 const finishingStep = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
   const label = (yield* executions.entry(ref, "unsettled"))?.value
-  // That entry may be a moment older than the end of its step.
+  // The entry `unsettled` may briefly outlive its step, so check that the step has not ended.
   const begun = label && (yield* executions.entry(ref, "begun", splitLabel(label)[1]))?.value
   return begun === "running" || begun === "waiting" ? [{ kind: "step" as const, name: choiceOf(label!) }] : []
 })
@@ -341,7 +342,8 @@ export const stop = Effect.fnUntraced(function* (
   const [{ job, result }, exists] = yield* Effect.all(reads, together)
   if (!exists || result !== undefined) return false
   const journal = new Journal(yield* entriesOf(executions, ref))
-  // A run may be in a step of which the journal knows nothing. A parent that starts this child again must expect that.
+  // A run may be in a step that has no journal entry. Record an unknown begun step, in case a parent restarts this
+  // child.
   const isSuspended = journal.has("halt") || (job?.state === "delayed" && job.failure === undefined)
   if (!isSuspended && journal.has("parents"))
     yield* executions.journal.set([...ref, "begun", unknownStep], { at: yield* now, value: "cutOff" })
@@ -356,12 +358,14 @@ export const stop = Effect.fnUntraced(function* (
 export const resume = ({ executions, tag }: Found, id: string, request?: Resume.Request) =>
   Resume.resume(executions, [tag, id], request)
 
-/** Returns what a later `resume` takes as `failureId`. */
+/**
+ * Returns the id of the execution's current failure. A later `resume` with that `failureId` repeats no newer failure.
+ */
 export const readFailureId = ({ executions, tag }: Found, id: string) => Resume.readFailureId(executions, [tag, id])
 
 /**
- * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many, and
- * the ids of those that are `left`, because each needs the name of a step.
+ * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many
+ * were resumed. `left` has the ids of the executions for which an operator must name a step.
  */
 export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: string, keepPayload = false) {
   const { executions, tag } = found

@@ -1,6 +1,8 @@
 /**
  * `Move`, one rule per test, on the simulated locations a, b and c of `World.ts`. `stopAt` pauses a move from a to b at
- * a phase, and `wake` resumes it. `moves.simulation.test.ts` tests the rules together, under faults.
+ * a phase, and `wake` resumes it. `world.start` starts a process, and returns a function that runs effects in it. A
+ * process follows a move by reconnecting to the new location. `moves.simulation.test.ts` tests the rules together,
+ * under faults.
  */
 import { Effect, Fiber, Layer, Logger, Option, References, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -95,7 +97,7 @@ test("a process that can't resolve the new location fails with Moved", function*
   expect(yield* wrong(visits.get)).toBe(3)
 })
 
-test("the fence costs a new process no call", function* (world) {
+test("checking the fence adds no store call to a new process's first read and write", function* (world) {
   const callsOf = Effect.fnUntraced(function* (followsMoves: boolean) {
     const [link, { a }] = [new Link(), world.locations]
     const location = { ...a!, readCache: undefined, capabilities: { ...a!.capabilities, followsMoves } }
@@ -116,7 +118,7 @@ test("the mover names the processes that could not follow, and refuses unless fo
   expect(yield* refusalOf(holder(visits.add(1)))).toContain('moved to "b"')
 })
 
-test("a late process that can't follow stops the move, unless it has ended", function* (world) {
+test("a process that starts during a move and can't follow stops the move, unless it has exited", function* (world) {
   const { wake } = yield* world.stopAt("compare")
   const stray = (name: string) => Effect.flatMap(world.start(name, { resolve: () => "c" }), (run) => run(visits.get))
   yield* Effect.andThen(Effect.scoped(stray("short")), stray("long"))
@@ -209,7 +211,7 @@ for (const phase of ["fence", "handOver"] as const) {
   })
 }
 
-test("an interrupted mover lifts its fence, and a holder keeps its lock", function* (world, run) {
+test("an interrupted mover lifts its fence, and a lock held meanwhile stays valid", function* (world, run) {
   const interrupted = Effect.flatMap(world.stopAt("fence"), ({ fiber }) => Fiber.interrupt(fiber))
   expect(yield* run(Lock.write("/a").withLock(Effect.andThen(interrupted, visits.addAndGet(1))))).toBe(2)
 })
@@ -328,7 +330,7 @@ test("the outcome of a commit from before a move is never Rejected", function* (
   yield* late(visits.add(1))
   const inB = yield* lastIdOf(late)
   expect((yield* late(Store.outcome({ ...inB, sequence: 99 })))._tag).toBe("Rejected")
-  // This process sleeps while the store is away.
+  // The process of `run` makes no call while the store is at b.
   yield* world.move("b", "a")
   expect((yield* run(Store.outcome(inB)))._tag).toBe("Forgotten")
   expect((yield* run(Store.outcome(inA)))._tag).toBe("Committed")
@@ -361,7 +363,7 @@ for (const requestWrites of [1_000, 20]) {
   })
 }
 
-test("the target stays closed if the source loses its fence before the handover", function* (world, run) {
+test("a move fails, and can be rerun, if the source loses its fence before the handover", function* (world, run) {
   const { wake } = yield* world.stopAt("handOver")
   const { cells } = yield* world.locations["a"]!.read({ keys: [fence], ranges: [] })
   const value = jsonValue({ ...fenceOf(cells[0]), state: "copying" })
@@ -486,7 +488,7 @@ for (const [events, expected] of [
   [["move to b", "restore"], "Snapshot"],
   [["move to b", "restore", "move to c"], "Snapshot"]
 ] as const)
-  test(`a follower that is behind during ${events.join(", ")} continues with ${expected}`, function* (world, run) {
+  test(`a follow() stream that lags during ${events.join(", ")} next emits ${expected}`, function* (world, run) {
     const follow = Effect.gen(function* () {
       const pull = yield* Stream.toPull(notes.follow())
       yield* Effect.all([pull, notes.set(0, "new"), Effect.sleep(10)])

@@ -14,13 +14,16 @@ export interface Process {
   readonly release: Release
   readonly users: ReturnType<typeof usersOf>
   readonly run: <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
-  /** While this is closed, commits of many cells wait, such as those of a build. */
+  /** While this is closed, commits of many cells wait, such as those of an index build. */
   readonly largeCommits: Latch.Latch
   /** No further commit reaches the store. */
   readonly kill: Effect.Effect<void>
 }
 
-/** A round trip takes 20 ms, and each entry of a range 1 ms more. So the build of a large map takes longer than this. */
+/**
+ * A round trip takes 20 ms, and each entry of a range 1 ms more. So the index build of a large map takes longer than
+ * this limit.
+ */
 const limitMillis = 1_200
 
 const requestGapMillis = 200
@@ -36,7 +39,7 @@ export class Fleet {
   /** Says which requests may fail at present. */
   excuses: ((process: Process, error: string) => boolean) | undefined
   excused = 0
-  /** The time of the first build, which had one index and one total. */
+  /** The duration of the first index build, which had one index and one total. */
   buildMillis = 0
   private readonly server: ReturnType<typeof MemoryBackend.make>
   private readonly maxResponseBytes: number

@@ -1,4 +1,8 @@
-/** The changes that a team makes to a running application: by the guide, or with a mistake and then by the advice. */
+/**
+ * The scenarios of `rollouts.simulation.test.ts`: changes that a team deploys to a running application. The team
+ * follows the guide, or makes a mistake and then follows the error's advice. "The check" is `Migrations.check`, and a
+ * build is an index build.
+ */
 import assert from "node:assert/strict"
 import { Effect } from "effect"
 import { Migrations, Tx } from "../../../src/index.ts"

@@ -32,7 +32,7 @@ const run = <A, E>(effect: Effect.Effect<A, E, Store | Scope.Scope>, backend = M
     )
   )
 
-/** The changes that `writes` makes, the first `count` of them, without what differs from run to run. */
+/** Runs `writes`, and returns the first `count` changes of the stream, without their times, versions and origins. */
 const during = <K, V>(
   stream: Stream.Stream<Change<K, V>, StoreError, Store>,
   count: number,
@@ -91,7 +91,7 @@ describe("changes", () => {
             yield* map.set("b", 1, { timeToLive: 10 })
             yield* map.set("c", 1, { timeToLive: 100 })
             yield* TestClock.adjust(10)
-            // Set anew, an expired item is added, not updated.
+            // Setting an expired entry is reported as Added, not as Updated.
             yield* map.set("a", 2)
             expect(yield* map.evictExpired()).toBe(1)
             expect(yield* map.evictExpired()).toBe(0)

@@ -1,4 +1,7 @@
-/** Waits and sessions while the clock is changed, or the machine sleeps. */
+/**
+ * Delays, rate limits and sessions must stay correct when the wall clock jumps or the machine is suspended. `set(ms)`
+ * shifts the wall clock, and `countWaits` counts the waits that watch a clock for such jumps.
+ */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
@@ -35,7 +38,7 @@ const settable = Effect.map(Clock.Clock, (real) => {
         return real.sleep(duration)
       })
   })
-  // Set while somebody sleeps, never before.
+  // Shifts the wall time, but only after some fiber has begun to sleep.
   const set = (by: number) => Effect.map(Deferred.await(asleep), () => void (millis += by))
   return { clock, set }
 })
@@ -58,7 +61,7 @@ it("an item that is due in an hour is taken soon after the machine has slept tha
     })
   ))
 
-it("a simulated clock is not watched in real time, or its runs could not be replayed", () =>
+it("a wait on a simulated clock does not watch for jumps in real time, so runs stay replayable", () =>
   Effect.gen(function* () {
     yield* queue.offer("late", { delay: "1 hour" })
     const taken = yield* Effect.forkChild(queue.take)
@@ -74,7 +77,7 @@ it("a clock that is set back makes no item due too early", () =>
       yield* queue.offer("late", { delay: 100 })
       const taken = yield* Effect.forkChild(queue.take)
       yield* set(-150)
-      // Its timer ends.
+      // The take's timer fires meanwhile.
       yield* Effect.sleep(200)
       expect(taken.pollUnsafe()).toBeUndefined()
       yield* set(250)
@@ -82,7 +85,7 @@ it("a clock that is set back makes no item due too early", () =>
     })
   ))
 
-it("a clock that was an hour ahead stops no jobs when it is set back", () =>
+it("a rate limit does not block jobs after the clock is set back by an hour", () =>
   run(({ set }) =>
     Effect.gen(function* () {
       const jobs = DJobs.make("jobs", { value: Schema.String, rateLimit: { max: 1, per: 1 } })
@@ -135,7 +138,7 @@ it("a session that nobody has removed survives a pause of its process longer tha
       monotonicTimeNanosUnsafe: monotonic,
       monotonicTimeNanos: Effect.sync(monotonic)
     })
-    // As long as over a network.
+    // After the pause, a commit takes as long as over a network.
     const commit: typeof memory.commit = (requests) =>
       blockedMillis === 0 ? memory.commit(requests) : Effect.delay(memory.commit(requests), 20)
     const program = Effect.gen(function* () {

@@ -54,7 +54,7 @@ const ages = DMap.indexed("ages", {
 const takeOf = (name: string) => Effect.flatMap(topic.subscribe(name), ({ take }) => Tx.transact(take))
 
 type Op = Effect.Effect<unknown, unknown, Store>
-/** A write of its own, so that reads alone are validated by a commit too. */
+/** An unrelated write, which makes the transaction commit and validate its reads even if `mine` only reads. */
 const other = DCounter.make("other").increment
 
 const independent: ReadonlyArray<readonly [string, Op, Op]> = [
@@ -64,12 +64,12 @@ const independent: ReadonlyArray<readonly [string, Op, Op]> = [
   ["map removal of a key and removal of another", map.remove("a"), map.remove("b")],
   ["map get and set of another key", map.get("a"), map.set("b", 9)],
   ["map entries up to a key and set beyond it", map.entries({ through: "b" }), map.set("c", 9)],
-  ["map entries with a limit and set behind the last returned", map.entries({ limit: 2 }), map.set("bb", 9)],
+  ["map entries with a limit and set after the last returned", map.entries({ limit: 2 }), map.set("bb", 9)],
   ["map first and set of a later key", map.first(), map.set("z", 9)],
   ["map isEmpty and set of a later key", map.isEmpty, map.set("z", 9)],
   ["map size and update of a key", map.size, map.getAndSet("a", 9)],
   ["set add and add of another", set.add("x"), set.add("y")],
-  ["set add of what is there, by both", set.add("a"), set.add("a")],
+  ["set add of an existing element, by both", set.add("a"), set.add("a")],
   ["ref set and set", ref.set(1), ref.set(2)],
   ["counter add and add", counter.add(1), counter.add(2)],
   ["document set and set", theme.at("size").set(1), theme.at("size").set(2)],
@@ -78,7 +78,7 @@ const independent: ReadonlyArray<readonly [string, Op, Op]> = [
   ["queue take and offer", queue.take, queue.offer(9)],
   ["queue take and delayed offer", queue.take, queue.offer(9, { delay: "1 hour" })],
   ["queue peek and offer", queue.peek, queue.offer(9)],
-  ["bounded queue, offers next to each other", bounded.offer(8), bounded.offer(9)],
+  ["bounded queue offer and offer", bounded.offer(8), bounded.offer(9)],
   ["list get and append", list.get(1), list.append(9)],
   ["list removeFirst and append", list.removeFirst, list.append(9)],
   ["list prepend and append", list.prepend(8), list.append(9)],
@@ -92,16 +92,16 @@ const independent: ReadonlyArray<readonly [string, Op, Op]> = [
   ["indexed map set and set of another, with the same key in a total", ages.set("x", 8), ages.set("y", 9)],
   ["total get and set with another key", ages.totals.adults.get(true), ages.set("y", 9)],
   ["map count up to a key and set beyond it", map.count({ through: "b" }), map.set("c", 9)],
-  ["map stream with a limit and set behind it", Stream.runDrain(map.stream({ limit: 2 })), map.set("c", 9)],
+  ["map stream with a limit and set beyond it", Stream.runDrain(map.stream({ limit: 2 })), map.set("c", 9)],
   ["index first and set with a later index key", ages.by.age.first(), ages.set("y", 9)],
   ["index stream and set beyond its range", Stream.runDrain(ages.by.age.stream({ until: 9 })), ages.set("y", 9)],
   ["index get and set with another index key", ages.by.age.get(1), ages.set("y", 9)],
-  ["document leaves", theme.at("dark").update((dark) => !dark), theme.at("size").set(2)],
+  ["document writes of two leaves", theme.at("dark").update((dark) => !dark), theme.at("size").set(2)],
   ["priority queue take and offer behind it", byPriority.take, byPriority.offer(9, { priority: 1 })],
   ["job add and add", jobs.add(8), jobs.add(9)],
   ["job add and add of other ids", jobs.add(8, { id: "x" }), jobs.add(9, { id: "y" })],
   ["job get and add of another", jobs.get("a"), jobs.add(9)],
-  ["job list with a limit and add behind the last returned", jobs.list("waiting", { limit: 1 }), jobs.add(9)]
+  ["job list with a limit and add after the last returned", jobs.list("waiting", { limit: 1 }), jobs.add(9)]
 ]
 
 const conflicting: ReadonlyArray<readonly [string, Op, Op]> = [
@@ -149,7 +149,8 @@ const attempts = (mine: Op, theirs: Op, wrap: boolean): Promise<number> =>
     ])
     yield* set.addMany(["a", "b"])
     yield* queue.offerAll([1, 2, 3])
-    // Everything was written before: the first write of a collection registers its schema, and so conflicts with another first one.
+    // Writes each collection beforehand: a first write registers the schema, and would conflict with another first
+    // write.
     yield* Effect.all(
       [
         ref.set(0),
@@ -207,7 +208,7 @@ describe("read set of taking a job", () => {
           ranges.some(({ end, start }) => write.key >= start && write.key < end))
     )
 
-  it("ends with the job, so that it conflicts only with jobs that come before", async () => {
+  it("ends at the taken job, so only a job added ahead of it conflicts", async () => {
     const seen: Array<CommitRequest> = []
     const spying = Layer.effect(
       Backend,

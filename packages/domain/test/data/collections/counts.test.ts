@@ -78,7 +78,7 @@ it.each<[string, Call, unknown]>([
     Effect.sync(() => page >= ([first, last][bytes.length] ?? Infinity) && bytes.push(liveBytes()))
   expect(await runWatched(call, measure)).toEqual(expected)
   const perRow = (bytes[1]! - bytes[0]!) / ((last - first) * pageItems)
-  // A read set takes at least 90 bytes for a row. What a reader has fetched comes and goes, and makes up to 25.
+  // A read set takes at least 90 bytes for a row. The pages that a reader holds temporarily add up to 25 bytes per row.
   expect(perRow).toBeLessThan(50)
 })
 

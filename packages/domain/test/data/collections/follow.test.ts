@@ -110,7 +110,7 @@ for (const { name, run } of [followLaws[0]!, archiveLaws.at(-1)!]) {
   it(`without old versions, ${name}`, () => run.pipe(Effect.provide(Store.layer(late())), Effect.runPromise))
 }
 
-it("a stream fails if the log was truncated past its first page, although it has the last changes", () =>
+it("`stream` fails if the log is truncated past its snapshot, even if later changes arrive", () =>
   Effect.gen(function* () {
     yield* map.setMany(Array.from({ length: 2_000 }, (_, i) => [i, 0] as const))
     const seen = new Set<number>()
@@ -159,7 +159,7 @@ it("a snapshot that outlasts the store's log is read once, and a slow consumer m
     expect(copy, `WEFT_SEED=${random.seed}`).toEqual(new Map(yield* write(map.entries())))
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
-it("a copy loses an entry at its expiry time, although its process may not write", () =>
+it("follow emits Evicted at an entry's expiry time, even in a process without write permission", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     let refusals = 0
@@ -184,14 +184,14 @@ it("a copy loses an entry at its expiry time, although its process may not write
     yield* write(map.set(2, 1, { timeToLive: "1 hour" }))
     expect(yield* keysAfter(1_000)).toEqual([2, 3])
     expect(yield* keysAfter(2_000)).toEqual([2])
-    // The copy has lost both entries already. So one is added again, and the removal of the other is no news.
+    // The copy has already evicted both entries. So entry 1 is reported as Added, and the removal of 3 is not reported.
     yield* write(Effect.andThen(map.set(1, 5), map.remove(3)))
     expect(yield* keysAfter(60_000)).toEqual([1, 2])
     expect(tags).toEqual(["Snapshot", "Updated", "Evicted", "Evicted", "Added"])
     expect(refusals).toBeLessThan(10)
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
-it.each([0, 10, 200])("a slow copy keeps an entry that was renewed in time, behind %i other changes", (count) =>
+it.each([0, 10, 200])("a slow follower evicts no entry whose renewal is queued behind %i other changes", (count) =>
   Effect.gen(function* () {
     yield* map.set(0, 0, { timeToLive: "1 second" })
     const tags: Array<string> = []

@@ -32,7 +32,7 @@ const numbers = DMap.indexed("numbers", {
   indexes: { same: { key: Schema.Int, of: ({ n }) => [n], unique: true } }
 })
 
-/** More than fit into one transaction. */
+/** Writes 7,000 entries without the index: more than one transaction can index. */
 const fill = (from: number) =>
   Effect.forEach([0, 1, 2, 3, 4, 5, 6], (part) => {
     const first = from + part * 1_000
@@ -44,7 +44,7 @@ for (const wrap of [false, true]) {
   it(`an index catches up on a backlog in several commits, ${wrap ? "without" : "with"} the synchronous methods`, () =>
     Effect.gen(function* () {
       yield* numbers.set(-1, { n: -1 })
-      // The program with the index can't read these, which come first.
+      // The program with the index can't decode these entries, and their keys sort first.
       const unreadable = Array.from({ length: 600 }, (_, i) => i - 1_000)
       yield* newer.setMany(unreadable.map((key) => [key, { text: "" }] as const))
       yield* fill(0)

@@ -31,8 +31,8 @@ const inSim = <A, E>(test: Effect.Effect<A, E, any>, seed = 1) =>
   new Sim({ seed }).run(test.pipe(Effect.scoped, Effect.orDie, Effect.provide(Logger.layer([]))) as Effect.Effect<A>)
 
 /**
- * Starts a process. While it `isStopped`, its calls don't reach the store. `seen` has the values that its `of` has
- * received.
+ * Starts a process. While it `isStopped`, its calls don't reach the store. `seen` has the values passed to its index
+ * key function. `first` and `second` are the map with one index, and with two and a total.
  */
 const startProcess = Effect.fnUntraced(function* (server: Backend["Service"]) {
   const state = { isStopped: false, seen: new Set<number>() }
@@ -81,7 +81,7 @@ it("requests with a short timeout succeed within the time of two builds", async 
   const withLimit = (limit: number) =>
     inSim(Effect.flatMap(Effect.flatMap(filledStore, startProcess), (process) => timeToServe(process, limit)))
   const build = await withLimit(Infinity)
-  // The second limit is even shorter than the opening of the map.
+  // The second timeout is even shorter than the time to open the map.
   for (const limit of [build / 3, 20]) expect(await withLimit(limit)).toBeLessThan(2 * build)
 })
 
@@ -106,7 +106,7 @@ it("one process builds, and another one resumes the build where the first has di
     })
   ))
 
-it("entries that a build read before a clear don't enter a build begun from the same snapshot", () =>
+it("entries that a builder read before a clear are not indexed, even if another process restarts the build", () =>
   inSim(
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -194,7 +194,10 @@ const withSmallLimits = (random: Prng.Prng) => {
   return { memory, server }
 }
 
-/** Returns an effect that undoes all commits from now on, and begins a new epoch, as a failover to a late replica does. */
+/**
+ * Returns an effect that undoes all commits from now on, and begins a new epoch, as a failover to a lagging replica
+ * does.
+ */
 const failoverToNow = (memory: Backend["Service"]) => {
   const [sync, all] = [memory.sync!, { start: "", end: "\xff\xff" }]
   const kept = sync.range(all).map(({ cell: { value }, key }): Write => ({ _tag: "Set", key, value }))
@@ -206,7 +209,7 @@ const failoverToNow = (memory: Backend["Service"]) => {
   })
 }
 
-/** One process begins to build an index, and is disturbed. A second one has that index, and two more. */
+/** One process begins to build an index, and meets a fault. A second process adds another index and a total. */
 const history = Effect.fnUntraced(function* (seed: number) {
   const random = Prng.make(seed)
   const { memory, server } = withSmallLimits(random)
@@ -246,7 +249,7 @@ const history = Effect.fnUntraced(function* (seed: number) {
   expect([rests, total.count]).toEqual([entries.length, entries.filter(([, n]) => n % 5 === 0).length])
 })
 
-it("two builds in a store with small limits end, and equal the data", async () => {
+it("overlapping builds finish and match the data, despite faults and small store limits", async () => {
   const first = Prng.chooseSeed()
   for (let seed = first; seed < first + (isFullScale ? 300 : 6); seed++) {
     await inSim(history(seed), seed).catch((cause) => {

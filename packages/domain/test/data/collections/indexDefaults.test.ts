@@ -1,7 +1,7 @@
 /**
  * An index must notice when a decoding default of the Schema changes, because that changes the keys of entries that
- * lack the field. A default "counts" if such a change is refused. A "pass" compares the whole map with its index. Each
- * step is a process of its own, and time is simulated.
+ * lack the field. Reads of the index then fail until its `version` is raised. A "pass" compares the whole map with its
+ * index. Each `run` is a new process, and time is simulated.
  */
 import { Effect, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
@@ -54,7 +54,7 @@ const fill = (value: Any, user: unknown = bob) =>
   plain(value).setMany(Array.from({ length: size }, (_, id) => [id, user]))
 const withOldEntry = Effect.suspend(() => Effect.andThen(fill(planned("free")), plain(Named).set(oldKey, ada)))
 
-/** Says when a process compares the whole map with its index. */
+/** Runs a request, and says when the process makes a pass: before the response ("first"), "later", or "never". */
 const passOf = Effect.fnUntraced(function* (request: Effect.Effect<unknown, unknown, Store>) {
   calls = 0
   yield* request
@@ -92,7 +92,7 @@ for (const [name, [nest, wrap, unwrap]] of Object.entries(nestings)) {
 
 const omitted = (plan: string) => Schema.withDecodingDefaultKey<Any>(Effect.succeed(plan), { encodingStrategy: "omit" })
 
-test("a default counts if its own Schema does not store it, also if it is a secret", function* (run) {
+test("an index refuses a changed default that its Schema omits when encoding, even a Redacted one", function* (run) {
   const value = (plan: string) => Schema.Struct({ name: text, plan: omitted(plan)(Schema.RedactedFromValue(text)) })
   const keyOf = (user: any) => (user.name === "Ada" ? Redacted.value<string>(user.plan) : "")
   const plan = Redacted.make("")
@@ -106,14 +106,14 @@ for (const [how, plan, user] of [
   ["omitted its field", omitted("free")(text), { ...ada, plan: "free" }],
   ["had an optional field", orElse("free")(Schema.optionalKey(text)), ada]
 ] as const)
-  test(`a default counts if an earlier release ${how}`, function* (run) {
+  test(`an index refuses a changed default if an earlier release ${how}`, function* (run) {
     yield* run(plain(Schema.Struct({ name: text, plan })).set(oldKey, user))
     yield* run(plain(planned("free")).setMany(Array.from({ length: size }, (_, id) => [2 * id + 1, bob])))
     yield* run(gives(count(indexed(planned("free")), "free"), 1))
     yield* run(refuses(count(indexed(planned("basic")), "basic")))
   })
 
-test("a secret inside a default counts", function* (run) {
+test("an index refuses a changed Redacted value inside a default", function* (run) {
   const Plans = Schema.Array(Schema.RedactedFromValue(text))
   const value = (plan: string) =>
     Schema.Struct({ name: text, plans: Plans.pipe(Schema.withDecodingDefaultKey(Effect.succeed([plan]))) })
@@ -123,14 +123,14 @@ test("a secret inside a default counts", function* (run) {
   yield* run(refuses(count(indexed(value("basic"), { keyOf }), "basic")))
 })
 
-test("the default of an optional field counts", function* (run) {
+test("an index refuses a changed default of an optional field", function* (run) {
   const value = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(Schema.optionalKey(text)) })
   yield* run(Effect.andThen(fill(value("free")), plain(value("free")).set(oldKey, ada)))
   yield* run(gives(count(indexed(value("free")), "free"), 1))
   yield* run(refuses(count(indexed(value("basic")), "basic")))
 })
 
-test("a default in the old Schema of a migration counts", function* (run) {
+test("an index refuses a changed default in the old Schema of a migration", function* (run) {
   const users = (plan: string) =>
     indexed(
       Schema.Struct({ plan: text }),
@@ -142,7 +142,7 @@ test("a default in the old Schema of a migration counts", function* (run) {
   yield* run(refuses(count(users("basic"), "basic")))
 })
 
-test("a default counts if an older release first writes after the build", function* (run) {
+test("an index refuses a changed default if an older release first writes after the build", function* (run) {
   const free = count(indexed(planned("free")), "free")
   yield* run(Effect.all([fill(planned("free")), free, plain(Named).set(oldKey, ada), gives(free, 1)]))
   yield* run(refuses(count(indexed(planned("basic")), "basic")))
@@ -150,7 +150,7 @@ test("a default counts if an older release first writes after the build", functi
 
 let tokens = 0
 for (const [name, make] of Object.entries({ token: () => `${tokens++}`, time: () => `${Date.now()}` })) {
-  test(`a default ${name} costs no pass if each entry stores it, and otherwise delays no request`, function* (run) {
+  test(`a varying default (${name}) causes a background pass only if an entry lacks the field`, function* (run) {
     const value = Schema.Struct({ name: text, plan: text.pipe(Schema.withDecodingDefaultKey(Effect.sync(make))) })
     const start = Effect.suspend(() => run(passOf(count(indexed(value, byName), "Ada"))))
     yield* run(fill(value))
@@ -161,7 +161,7 @@ for (const [name, make] of Object.entries({ token: () => `${tokens++}`, time: ()
   })
 }
 
-test("only requests to the index wait for a changed default, once, and none waits for a new one", function* (run) {
+test("only index reads wait for the one pass after a default changes; none waits if one is added", function* (run) {
   const read = (value: Any) => gives(count(indexed(value, byName), "Ada"), size)
   yield* run(Effect.andThen(fill(Named, ada), read(Named)))
   calls = 0
@@ -172,7 +172,7 @@ test("only requests to the index wait for a changed default, once, and none wait
   for (const plan of ["basic", "free"]) yield* run(gives(passOf(read(planned(plan))), "never"))
 })
 
-test("a release with another default does not join a build", function* (run) {
+test("releases with different defaults do not share an unfinished index build", function* (run) {
   yield* run(withOldEntry)
   yield* run(indexed(planned("free")).get(0))
   for (const plan of ["basic", "free", "basic"]) yield* run(gives(count(indexed(planned(plan)), plan), 1))

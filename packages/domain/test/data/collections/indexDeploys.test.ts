@@ -1,7 +1,7 @@
 /**
- * What indexes cost after a deploy and in a parallel load, in calls of their key function `of` and in ranges. If `of`
- * has changed, a process compares a sample of the entries with the index, and then all of them in a background "pass".
- * Time is simulated.
+ * What indexes cost after a deploy and in a parallel load, measured in calls of their key function `of`, round trips
+ * and range checks. If the source text of `of` has changed, a process compares a sample of the entries with the index,
+ * and then all of them in a background "pass". Time is simulated.
  */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -114,7 +114,7 @@ it.each([
 )
 
 // The engine compares each range of a commit with each write of the others that are in flight.
-it("a parallel load checks unique keys without a range for each", () =>
+it("a parallel bulk load checks unique keys without one range check per key", () =>
   inSim(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())

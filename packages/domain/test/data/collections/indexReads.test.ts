@@ -86,7 +86,7 @@ it.each<readonly [string, Schema.Codec<any, any>, (n: number) => unknown]>([
 const plain = DMap.make("map", options)
 const at = { key: Schema.Int, of: (all: ReadonlyArray<number>) => all }
 
-it("a count trusts no index cell if there are more stale flags than it reads", () =>
+it("`count` ignores stale index cells, even if there are too many stale flags to read them all", () =>
   inMemory(
     Effect.gen(function* () {
       const map = DMap.indexed("map", { ...options, indexes: { at } })
@@ -96,7 +96,7 @@ it("a count trusts no index cell if there are more stale flags than it reads", (
     })
   ))
 
-it("a unique key stays taken by a duplicate that comes after many stale cells", () =>
+it("a write of a unique key fails if an entry has that key, even behind many stale cells", () =>
   inMemory(
     Effect.gen(function* () {
       const map = DMap.indexed("map", { ...options, indexes: { at: { ...at, unique: true } } })

@@ -1,5 +1,5 @@
 /**
- * How the `stream` of an index keeps its version outside a transaction. In the titles, "it" is that stream. The
+ * Outside a transaction, the `stream` of an index must read all its pages at one version (a snapshot), or fail. The
  * exported suite tests its results.
  */
 import { Array, Effect, Schema, type Scope, Stream } from "effect"
@@ -22,7 +22,7 @@ const options = { key: Schema.Int, value: Schema.Int }
 /** The entry 0 fills the first page, so all others are on the second. */
 const keysOf = (_: number, key: number) => (key === 0 ? Array.range(1, pageItems) : [pageItems + key])
 const map = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: keysOf } } })
-/** Its `of` has another text, so the index that it builds has another id. */
+/** The same map for the writer. Its `of` has different source text, so the index that it builds has another id. */
 const builder = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: (n, key) => keysOf(n, key) } } })
 const others = Array.makeBy(20, (i) => [i + 1, 0] as const)
 
@@ -43,20 +43,20 @@ describe.for([
   ["in memory", (server: Service) => server],
   ["far away", (server: Service) => remote(server)]
 ] as const)("%s", ([, connect]) => {
-  test("it outlives the store's log, and then releases its version", function* () {
+  test("the stream keeps its snapshot while the log is truncated, and releases it at its end", function* () {
     const { reader, secondPage, writer } = yield* setUp(connect)
     const writes = Effect.forEach(Array.range(1, 300), (n) => Effect.delay(builder.set(1, n), 10))
     expect(yield* secondPage(writer.run(writes))).toEqual(others)
     expect(reader.engine.past.log.snapshots.size).toBe(0)
   })
 
-  test("it includes an entry that expires after its start", function* () {
+  test("the stream includes an entry that expires after its start", function* () {
     const { secondPage, writer } = yield* setUp(connect)
     yield* writer.run(builder.setMany(others, { timeToLive: "1 minute" }))
     expect(yield* secondPage(Effect.sleep("2 minutes"))).toEqual(others)
   })
 
-  test("it keeps its version if a transaction pulls a later page", function* () {
+  test("the stream keeps its snapshot if a transaction pulls a later page", function* () {
     const { reader, writer } = yield* setUp(connect)
     const pull = yield* reader.run(Stream.toPull(map.by.n.stream()))
     yield* reader.run(pull)
@@ -64,18 +64,18 @@ describe.for([
     expect(yield* reader.run(Tx.transact(pull))).toEqual(others)
   })
 
-  test("it fails at maxSnapshotBytes", function* () {
+  test("the stream fails with LimitExceeded at maxSnapshotBytes", function* () {
     const { secondPage, writer } = yield* setUp(connect, { maxSnapshotBytes: 500 })
     const error = yield* Effect.flip(secondPage(writer.run(builder.removeRange({ from: 1 }))))
     expect(error).toMatchObject({ reason: { _tag: "LimitExceeded", limit: "maxSnapshotBytes" } })
   })
 
-  test("it keeps its version if the store is reset", function* () {
+  test("the stream keeps its snapshot if the store is reset", function* () {
     const { secondPage, writer } = yield* setUp(connect)
     expect(yield* secondPage(writer.run(Effect.andThen(Migrations.reset(), builder.set(1, 7))))).toEqual(others)
   })
 
-  test("it fails if its index is replaced by another", function* () {
+  test("the stream fails with SnapshotLost if its index is replaced", function* () {
     const { reader, secondPage, writer } = yield* setUp(connect)
     const drop = writer.run(DMap.dropUnusedIndexes(DMap.make("map", options)))
     const error = yield* Effect.flip(secondPage(Effect.andThen(drop, reader.run(map.by.n.first()))))
@@ -83,7 +83,7 @@ describe.for([
   })
 })
 
-test("it continues at its version after an outage", function* () {
+test("the stream continues at its snapshot after an outage", function* () {
   let failures = 0
   const failing = (server: Service): Service =>
     remote({
@@ -96,7 +96,7 @@ test("it continues at its version after an outage", function* () {
   expect(failures).toBeLessThan(0)
 })
 
-test("it fails if the store refuses its stream of changes, because its version is then lost", function* () {
+test("the stream fails if the store refuses the change subscription that its snapshot needs", function* () {
   const refusal = overloaded("Too many streams", { limit: "maxSubscriptions", max: 1 })
   const { secondPage, writer } = yield* setUp((server) => remote({ ...server, changes: () => Stream.fail(refusal) }))
   const page = Effect.timeout(secondPage(writer.run(builder.set(1, 7))), "1 minute")

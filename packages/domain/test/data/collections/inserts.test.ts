@@ -1,6 +1,6 @@
 /**
- * What inserts cost on a store across a network, and that their guesses stay hidden. To save a read, an insert guesses
- * that its keys are absent, and the commit validates that. In simulated time.
+ * Tests the round trips of inserts on a remote store. To save a read, an insert guesses that its keys are absent, and
+ * the commit validates that. A wrong guess must not be visible to the caller. In simulated time.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -86,7 +86,7 @@ it.each<[string, Call]>([
   )
 )
 
-it("updates of entries that are not cached end the guesses, and inserts bring them back", () =>
+it("a process stops guessing after updates of uncached entries, and resumes after inserts", () =>
   simulate(
     Effect.gen(function* () {
       const open = farStore()
@@ -96,7 +96,7 @@ it("updates of entries that are not cached end the guesses, and inserts bring th
       expect(yield* callsFor(insert, numbers(3))).toBe(3 * 3)
       expect(yield* callsFor(insert, numbers(10, 3))).toBe(10 * 2)
       expect(yield* callsFor(insert, numbers(4, 200))).toBe(4 * 2)
-      // An update of a cached entry needs no guess, so it costs no credit.
+      // An update of a cached entry needs no guess, so it does not count against guessing.
       expect(yield* callsFor(insert, numbers(10))).toBe(10)
       expect(yield* callsFor(insert, numbers(10, 300))).toBe(10)
     })
@@ -113,7 +113,7 @@ it("an insert computes its unique keys once", () =>
     })
   ))
 
-it("no code of the caller sees a guess", () =>
+it("transaction bodies and callbacks never see an existing entry as absent", () =>
   simulate(
     Effect.gen(function* () {
       const open = farStore()

@@ -28,7 +28,7 @@ const limits = { requestBytes: 5_000 }
 
 const smallValues = () => Store.layer(Layer.sync(Backend, () => MemoryBackend.make({ limits: { valueBytes: 5_000 } })))
 
-it("an item of maximum size is requeued, although its handler's error does not fit into it", () =>
+it("an item of maximum size is requeued, although its handler's error is too large to store with it", () =>
   Effect.gen(function* () {
     yield* queue.offer("x".repeat(4_980))
     yield* Effect.ignore(queue.process(() => Effect.fail("y".repeat(400))))
@@ -185,7 +185,7 @@ it("large items are requeued if their taker is interrupted", () =>
       Effect.gen(function* () {
         const exit = yield* Fiber.await(yield* forkInterrupted(queue.pollUpTo(count)))
         if (exit._tag === "Success") for (const item of exit.value) yield* queue.offer(item)
-        // They may go back in the background.
+        // The items may be requeued in the background.
         while ((yield* queue.size) < count) yield* Effect.sleep(1)
         expect(yield* queue.size).toBe(count)
       })

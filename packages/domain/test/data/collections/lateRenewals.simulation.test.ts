@@ -1,7 +1,8 @@
 /**
  * A slow transaction has read an entry as alive, and renews it after its expiry time. Meanwhile a writer's read skips
  * the expired entries. The renewal commits before any one of the writer's calls to the store, or after the last. Either
- * the writer has seen the entry and it stays, or the writer has not and the renewal finds nothing.
+ * the writer sees the entry and the renewal succeeds, or both find it expired. The writer's "look" is its read of the
+ * map's keys.
  *
  * `support/collections/expiryLaws.ts` has this law for each collection and store, but not for SQL transactions, or for
  * writers that remove expired entries in several commits.
@@ -40,7 +41,7 @@ const external = { contextOfBranch: identity, contextAfterCommit: identity, isAf
 
 const writers = {
   "the store": (look: Step): Step => Tx.transact(Effect.andThen(look, others.set(0, 1))),
-  // The engine never sees the SQL itself. It only hands its commit request to the owner of the SQL transaction.
+  // The engine never sees the SQL itself. The engine only hands its commit request to the owner of the SQL transaction.
   SQL: (look: Step): Step => {
     const attempt = Effect.fnUntraced(function* (commit: ExternalCommit) {
       const { backend } = commit.attempt.engine

@@ -1,6 +1,6 @@
 /**
- * What must not grow with time: the cells of processes that came and went, and the requests of a process that has lost
- * its session many times. The tests run in simulated time.
+ * Leak tests. Expired values and completed jobs must not pile up in the store, and a process must not read more after
+ * it has lost its session many times. The tests run in simulated time.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -37,7 +37,7 @@ const makeStore = () => {
       )
     ),
     countReads: () => reads,
-    // The capacity is counted in a fixed number of cells, of which each process draws one.
+    // Ignores a queue's capacity counter. It has a fixed number of cells, of which each process picks one at random.
     countCells: () =>
       backend.sync!.range({ start: "", end: "\xff" }).filter(({ key }) => !key.includes("capacity")).length
   }
@@ -50,7 +50,7 @@ const pass = (steps: number, stepMillis: number) =>
   })
 
 describe("in the long run", () => {
-  it("values expire, although no process lives as long as they do", () =>
+  it("expired values are removed, although each process ends before their time to live", () =>
     inTestTime(
       Effect.gen(function* () {
         const timeToLive = "7 days"
@@ -83,7 +83,7 @@ describe("in the long run", () => {
       })
     ))
 
-  it("a process that has lost its session often reads as much as others", () =>
+  it("a process's background reads do not grow with each session that it loses", () =>
     inTestTime(
       Effect.gen(function* () {
         const { countReads, process } = makeStore()

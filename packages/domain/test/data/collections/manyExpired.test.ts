@@ -113,7 +113,7 @@ it("the first entry of a map is found after many large expired ones", async () =
   expect(await run(Effect.andThen(TestClock.setTime(5_000), map.first()))).toEqual(Option.some([200, "lives"]))
 })
 
-it("large messages of a topic can be read, and are removed like large items of a queue", async () => {
+it("large topic messages can be read, and large messages and queue items are removed on expiry", async () => {
   const options = { value: Schema.String, timeToLive: 1_000 }
   const topic = DTopic.make("topic", options)
   const queue = DQueue.make("queue", options)

@@ -1,4 +1,7 @@
-/** What the sessions of other processes cost a process that observes them. */
+/**
+ * A process that monitors many sessions must not run a transaction for each of them, and must still clean up after a
+ * dead session.
+ */
 import * as Effect from "effect/Effect"
 import { TestClock } from "effect/testing"
 import { assert, it } from "@effect/vitest"
@@ -8,7 +11,7 @@ import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import { number, raw } from "../../stm/support.ts"
 
-it.effect("a process finds the cleanup actions of a dead session without a transaction per live one", () =>
+it.effect("a process runs a dead session's cleanup actions, without a transaction per live session", () =>
   Effect.gen(function* () {
     const { stats } = (yield* Store).engine
     const add = (id: string, isAlive: boolean) =>

@@ -1,4 +1,7 @@
-/** Errors for common mistakes name the cause, and their advice works. `types/errors.ts.fixture` has those of the compiler. */
+/**
+ * Errors for common mistakes name the cause, and their advice works. `types/errors.ts.fixture` has the compile-time
+ * errors.
+ */
 import { expect, it } from "@effect/vitest"
 import { Effect, Redacted, Schema } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -38,7 +41,7 @@ it.each<[string, Schema.Codec<{ readonly min?: number }>, { readonly min: number
 })
 
 it.effect.each([3_000, 5_000])(
-  "a string of %i bytes in an index names the index, and the limit of this store",
+  "the error for an index key of %i bytes names the index and the store's keyBytes limit",
   (bytes) =>
     Effect.gen(function* () {
       const options = { key: text, value: Schema.Struct({ title: text }) }
@@ -55,7 +58,7 @@ it.effect.each([3_000, 5_000])(
     }).pipe(inStore)
 )
 
-it.effect("an index by fields blames its fields for a stored entry, and not `of`", () =>
+it.effect("the error for an invalid key in an index by `fields` names these fields, and not `of`", () =>
   Effect.gen(function* () {
     const options = { key: text, value: Schema.Struct({ price: Schema.Number }) }
     yield* DMap.make("m", options).set("a", { price: NaN })
@@ -75,7 +78,7 @@ it.effect("a Date in Schema.Unknown is refused, with the advice to use Schema.Da
   }).pipe(inStore)
 )
 
-it.effect("a Schema that can't be stored gets the advice for its own fault", () =>
+it.effect("the error for a Schema that can't be stored gives advice specific to the cause", () =>
   Effect.gen(function* () {
     const [texts, numbers] = [Schema.Array(text), Schema.Array(Schema.Int)]
     expect(() => mapOf(Schema.Union([texts, numbers]))).toThrow("For arrays, use one array of a union")

@@ -1,4 +1,7 @@
-/** An entry that is renewed in time never looks expired, however late a reader looks at its snapshot. In simulated time. */
+/**
+ * An entry whose time to live is renewed in time never appears expired, even to a slow reader whose snapshot is from
+ * before the renewal. In simulated time.
+ */
 import { Array, Effect, Option, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -28,7 +31,7 @@ describe.each<readonly [string, Effect.Effect<boolean, unknown, Store>]>([
   ["an index", hasOne(leases.by.value.entries())],
   ["a body that fails", Effect.flip(Tx.transact(Effect.flip(members.has(1)))).pipe(Effect.map((has) => has === true))]
 ])("%s", (_, isThere) => {
-  it.each(Array.cartesian([false, true], [0, 1, 2]))("sees a renewal (cache: %s, late reply: %i)", (hasCache, late) =>
+  it.each(Array.cartesian([false, true], [0, 1, 2]))("finds an entry renewed during a slow read (cache: %s, delayed response: %i)", (hasCache, late) =>
     simulate(function* () {
       const open = farStore()
       const delays: Array<number> = []
@@ -90,7 +93,7 @@ it.each(["in memory", "on a network"])(
     })
 )
 
-it("a slow transaction that writes only in its retry gives the entry its whole time to live", () =>
+it("if a slow transaction writes an entry only in its retry, the time to live starts at that retry", () =>
   simulate(function* () {
     const open = farStore()
     const [writer, holder] = [yield* open(), yield* open()]

@@ -32,7 +32,7 @@ const makeStore = (where: string, limits?: Partial<Limits>) => {
   const start = encode(["holds", true])
   return {
     open,
-    /** Writes in a process that then ends, and so removes nothing. */
+    /** Writes in a process that then exits, so that no background eviction removes the entries. */
     leave: (write: Effect.Effect<unknown, unknown, Store>) =>
       Effect.scoped(Effect.flatMap(open, ({ run }) => run(write))),
     storedHolds: () => server.sync!.range({ start, end: prefixEnd(start) }).length
@@ -40,7 +40,7 @@ const makeStore = (where: string, limits?: Partial<Limits>) => {
 }
 
 describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
-  it("an expired unique key that a single `set` has taken can't be renewed by a slow transaction", () =>
+  it("a slow transaction can't renew an expired entry whose unique key another `set` has taken", () =>
     simulate(function* () {
       const { leave, open } = makeStore(where)
       yield* leave(seats.set(1, 7, { timeToLive: 500 }))
@@ -96,7 +96,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       const views = yield* reader.run(Effect.all([View.make(Effect.succeed(false)), View.make(others.has(1))]))
       const both = Effect.all([views[0].get, Effect.tap(views[1].get, Effect.sleep(500))])
       const write = (effect: Effect.Effect<unknown, unknown, Store>) => writer.run(Tx.versioned(effect))
-      // The entry comes and goes. For some delay, it goes just before the reads are validated.
+      // The entry is added and then removed. For one of the delays, the removal is just before the reads are validated.
       for (const millis of Array.range(470, 520)) {
         const reading = yield* Effect.forkChild(reader.run(Tx.versioned(both)))
         const [added, removed] = yield* Effect.all(
@@ -120,7 +120,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect([storedHolds(), yield* run(others.get(0))]).toEqual([0, Option.some(0)])
     }))
 
-  it.each([false, true])("no attempt sees half of a commit that expires an entry. It writes: %s", (writes) =>
+  it.each([false, true])("no attempt sees half of a commit that expires an entry (attempt writes: %s)", (writes) =>
     simulate(function* () {
       const { open } = makeStore(where)
       const [reader, writer] = [yield* open, yield* open]
@@ -136,7 +136,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
     })
   )
 
-  it.each([false, true])("a slow transaction ends although its entries keep expiring. It writes: %s", (writes) =>
+  it.each([false, true])("a slow transaction finishes although its entries keep expiring (writes: %s)", (writes) =>
     simulate(function* () {
       const { leave, open } = makeStore(where)
       yield* leave(Effect.forEach(Array.range(1, 9), (key) => holds.set(key, 0, { timeToLive: key * 1000 - 500 })))
@@ -155,7 +155,7 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
 })
 
 it.each(Array.range(0, 9))(
-  "a transaction that reads an expired value and takes loses no item if it is interrupted after %i.5 ms",
+  "a take after a read of an expired value loses no item if its transaction is interrupted after %i.5 ms",
   (millis) =>
     simulate(function* () {
       const queue = DQueue.make("queue", { value: Schema.Int })

@@ -1,4 +1,4 @@
-/** Collections whose value Schema needs a service, or encodes asynchronously. */
+/** Collections must work the same if their value Schema needs a service, or encodes asynchronously. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -59,8 +59,8 @@ for (const wrap of [false, true]) {
       )
     )
 
-  describe(`services in values, ${wrap ? "without" : "with"} the synchronous methods`, () => {
-    it("are available in every operation", () =>
+  describe(`values whose codec needs a service, ${wrap ? "without" : "with"} the synchronous methods`, () => {
+    it("round-trip through the operations of DMap, DQueue, DRef and DDoc", () =>
       run(
         Effect.gen(function* () {
           expect(yield* secrets.getAndSet("a", "one")).toEqual(Option.none())
@@ -90,7 +90,7 @@ for (const wrap of [false, true]) {
         })
       ))
 
-    it("are encoded once per operation, however often it runs", () =>
+    it("are encoded once per operation, even if the operation is rerun", () =>
       run(
         Effect.gen(function* () {
           const cipher = yield* Cipher
@@ -103,7 +103,7 @@ for (const wrap of [false, true]) {
         })
       ))
 
-    it("are atomic inside a transaction, and leave no trace when it fails", () =>
+    it("commit with their transaction, and are not written if it fails", () =>
       run(
         Effect.gen(function* () {
           const body = Effect.gen(function* () {
@@ -136,7 +136,7 @@ for (const wrap of [false, true]) {
         })
       ))
 
-    it("fail like other values", () =>
+    it("fail with InvalidInput if they are invalid", () =>
       run(
         Effect.gen(function* () {
           const error = yield* Effect.flip(secrets.set("a", "much too long"))

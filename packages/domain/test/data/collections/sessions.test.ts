@@ -1,6 +1,6 @@
 /**
- * Sessions and acknowledged takes in simulated time. Several engines on one store stand for several processes. A
- * process "dies" when its fibers stop and nothing is closed.
+ * Sessions and acknowledged takes (`process`, `takeLeased`) in simulated time. Several engines on one store stand for
+ * several processes. A process "dies" when its fibers stop and nothing is closed.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -117,7 +117,7 @@ describe("observation", () => {
       observation.observe(at, Version.make(epoch, 1), Object.entries(heartbeats)).map(([sid]) => sid)
   }
 
-  it("finds a session that sent no heartbeat for a lease, and not earlier", () => {
+  it("reports a session as dead after a lease without a heartbeat, and not earlier", () => {
     const read = observe()
     expect(read(0, { a: 0, b: 0 })).toEqual([])
     expect(read(400, { a: 0, b: 1 })).toEqual([])
@@ -138,13 +138,13 @@ describe("observation", () => {
     expect(read(60_600)).toBe(1)
   })
 
-  it("starts again in a new epoch of the store, and does not count its own pauses", () => {
+  it("restarts its timing in a new epoch, and discounts pauses of the observing process", () => {
     const read = observe()
     expect(read(0, { a: 0 })).toEqual([])
     expect(read(500, { a: 0 })).toEqual([])
     expect(read(999, { a: 0 }, 1)).toEqual([])
     expect(read(1100, { a: 0 }, 1)).toEqual([])
-    // A stretch of an hour counts for half a lease.
+    // A gap of an hour between two reads counts as only half a lease.
     expect(read(3_600_000, { a: 0 }, 1)).toEqual([])
     expect(read(3_600_400, { a: 0 }, 1)).toEqual(["a"])
   })
@@ -170,7 +170,7 @@ describe("sessions", () => {
       })
     ))
 
-  it("of a silent process are removed by others, and it is notified", () =>
+  it("of a frozen process are removed by other processes, and its work fails with SessionLost", () =>
     inTestTime(
       Effect.gen(function* () {
         const w = makeCluster()
@@ -197,7 +197,7 @@ describe("sessions", () => {
       })
     ))
 
-  it("survive an outage of the store that is longer than a lease", () =>
+  it("are not removed right after a store outage that was longer than a lease", () =>
     inTestTime(
       Effect.gen(function* () {
         const w = makeCluster()
@@ -209,12 +209,13 @@ describe("sessions", () => {
         yield* pass(30_000)
         for (const { state } of processes) state.down = false
         yield* pass(4_000)
-        // Their holders gave up by their own clocks, so they end; but not within a lease of the recovery.
+        // The holders have given up by their own clocks, so the sessions will end, but not within a lease of the
+        // recovery.
         expect(w.sessions()).toBe(2)
       })
     ))
 
-  it("can commit nothing after they were removed, however long the pause", () =>
+  it("that were removed unnoticed are found lost, and replaced, at the next takeLeased", () =>
     inTestTime(
       Effect.gen(function* () {
         const w = makeCluster()
@@ -223,7 +224,7 @@ describe("sessions", () => {
         expect(yield* b.run(Sessions.remove(Store, session.id, 99))).toBe(false)
         expect(w.sessions()).toBe(1)
         expect(yield* b.run(Sessions.remove(Store, session.id, 0))).toBe(true)
-        // It does not know yet, and takes anyway: the transaction sees that the session is gone and opens another.
+        // Process a does not know yet, and takes an item. Its transaction finds the session gone, and opens another.
         expect(session.isLost()).toBe(false)
         yield* b.run(queue.offer("x"))
         const delivery = yield* a.run(Effect.scoped(queue.takeLeased))
@@ -258,7 +259,7 @@ describe("acknowledged takes", () => {
       })
     ))
 
-  it("return their items if their process dies, until these are dead letters", () =>
+  it("requeue their item if the process dies, and dead-letter it after maxDeliveries", () =>
     inTestTime(
       Effect.gen(function* () {
         const w = makeCluster()
@@ -294,7 +295,7 @@ describe("acknowledged takes", () => {
     { take: queue.process((value, { deliveries }) => Effect.succeed(`${value} ${deliveries}`)), taken: "x 2" },
     // A program that only takes has no session.
     { take: queue.take, taken: "x" }
-  ])("wake a waiting taker when an item comes back", ({ take, taken }) =>
+  ])("wake a waiting taker when a dead process's item is requeued", ({ take, taken }) =>
     inTestTime(
       Effect.gen(function* () {
         const w = makeCluster()

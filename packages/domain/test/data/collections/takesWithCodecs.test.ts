@@ -79,14 +79,14 @@ class MailClass extends Schema.Class<MailClass>("Mail")({ n: Schema.Int, plan: w
 class WithJson extends Schema.Class<WithJson>("Mail")({ n: Schema.Int, plan: Schema.fromJsonString(Schema.String) }) {}
 
 describe.for(Object.entries(consumers))("%s", ([, consumer]) => {
-  it("makes as few calls with a class, a default or JSON text as with a struct", async () => {
+  it("makes as few store calls with a class, a default or JSON text as with a struct", async () => {
     const { calls } = await drain(consumer, Plain)
     for (const value of [MailClass, WithJson])
       expect((await drain(consumer, value)).calls).toBeLessThanOrEqual(1.1 * calls)
   })
 
   it.for([0, 2, 30])(
-    "decodes with the services of each caller, if the codec first waits for item %i",
+    "decodes with each caller's own services, if the codec is asynchronous from item %i on",
     async (first) => {
       const signed = (mail: Mail) => Effect.map(Effect.delay(Caller, 1), (plan) => ({ ...mail, plan }))
       const decode = SchemaGetter.transformEffect((mail: Mail) =>

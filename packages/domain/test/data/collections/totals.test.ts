@@ -104,7 +104,7 @@ it("a total can't have the name of an index, but can replace one", async () => {
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
 })
 
-it("a process that ends right after a read in a transaction counts the pending entries of an older release", async () => {
+it("a short-lived process that reads a total in a transaction catches up on writes made without the total", async () => {
   const backend = FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.yieldNow })
   const inProcess = <A, E>(self: Effect.Effect<A, E, Store>) =>
     Effect.runPromise(Effect.provide(self, Store.layer(Layer.succeed(Backend, backend))))
@@ -116,7 +116,7 @@ it("a process that ends right after a read in a transaction counts the pending e
   expect(await inProcess(cellsOf("amounts"))).toHaveLength(length)
 })
 
-it("a total whose `sum` takes the key does not count an entry whose key only a newer release can read", () =>
+it("a total whose `sum` uses the key fails with Undecodable if only a newer release can read a key", () =>
   Effect.gen(function* () {
     const signed = { ...all, of: (_: number) => [null], sum: (n: number, key: string) => (key === "in" ? n : -n) }
     const old = DMap.indexed("flows", { key: Schema.Literals(["in", "out"]), value: Schema.Int, totals: { signed } })

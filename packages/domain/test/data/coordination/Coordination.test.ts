@@ -1,4 +1,7 @@
-/** Runs the coordination suite on the store in memory, with and without its synchronous methods. */
+/**
+ * Runs the coordination suite on the store in memory, with and without its synchronous methods. Also tests deadlock
+ * detection, and barriers under interruptions and new epochs.
+ */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer } from "effect"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -62,7 +65,7 @@ it("of two nested requests that wait for each other, only the younger must fail"
   assert.strictEqual(reasonNeverGranted(queue.slice(0, 3), 3), undefined)
 })
 
-it.live("a party that is interrupted while its arrival commits leaves nothing, even if the others pass then", () => {
+it.live("a barrier party interrupted while its arrival commits leaves no cell, even if the barrier trips", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   const hasArrived = Deferred.makeUnsafe<void>()
   const mayRespond = Deferred.makeUnsafe<void>()
@@ -88,7 +91,7 @@ it.live("a party that is interrupted while its arrival commits leaves nothing, e
     yield* Deferred.succeed(mayRespond, undefined)
     yield* Fiber.join(interruption)
     const { ranges } = yield* memory.read({ keys: [], ranges: [{ start: "", end: "\uffff" }] })
-    // Only the number of generations is left, and the reminder to remove it.
+    // Only the barrier's generation counter is left, and the reminder to remove it.
     assert.strictEqual(ranges[0]!.filter(({ key }) => key.includes("barrier")).length, 2)
   })
 })

@@ -1,4 +1,7 @@
-/** Which fencing tokens a verifier accepts, and that the tokens of locks are suitable. */
+/**
+ * Tests which fencing tokens `FenceRules` and `FenceVerifier` accept, including the tokens of real locks. Each step in
+ * the table has the kind of access, the token, and whether it is accepted.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"

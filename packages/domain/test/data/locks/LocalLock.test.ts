@@ -1,4 +1,4 @@
-/** Runs the lock suite on the implementation for one process. */
+/** Runs the lock suite on `LocalLock`, the tree lock within one process, and tests its limits and wake-ups. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Option, Schema, SchemaGetter, Scope } from "effect"
 import { maxWaiters } from "../../../src/data/locks/internal/lockErrors.ts"

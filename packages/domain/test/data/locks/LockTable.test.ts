@@ -50,7 +50,7 @@ describe("LockTable", () => {
     assert.strictEqual(ask(table, ["/c"], []).state, "granted")
   })
 
-  it("an idle lock keeps no nodes in memory that were removed", () => {
+  it("a cached reference to an evicted node keeps no other nodes in memory", () => {
     const table = new LockTable()
     const idle: ReadonlyArray<CachedNodeMode> = nodes([], ["/idle"])
     table.release(table.requestIfFree(idle, undefined)!)
@@ -125,7 +125,7 @@ describe("LockTable", () => {
     assert.isTrue(up)
   })
 
-  it("a request under another lock may wait behind 12,000 others", () => {
+  it("deadlock detection finds no cycle for a nested request behind 12,000 waiters", () => {
     const table = new LockTable()
     for (let i = 0; i < 12_000; i++) ask(table, [], ["/a"])
     const held = ask(table, [], ["/b"])

@@ -54,7 +54,7 @@ for (const [name, backend, settle] of [
   )
 }
 
-it.live("a request under another lock reads the queue before it once, however many wait there", () => {
+it.live("a request made while holding another lock does not reread the wait queue for each waiter", () => {
   const memory = MemoryBackend.make()
   const { sync } = memory
   let entriesRead = 0

@@ -1,4 +1,7 @@
-/** What it costs to hand a lock or a permit to the next process, and that faults never make too many holders. */
+/**
+ * Tests what it costs to hand a lock or a permit to the next process, and that faults never break mutual exclusion. A
+ * waiter learns of releases from a change stream, here called a feed.
+ */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -107,7 +110,7 @@ it("of many waiters for a semaphore in one process, only the first few wait in t
       const fibers = yield* Effect.replicateEffect(Effect.forkScoped(run(use)), 40)
       yield* Effect.sleep(100)
       assert.strictEqual(engine.waiters.size, 8)
-      // These are the requests that the next ones watch.
+      // Cancels the waiters at the front, on which the later waiters depend.
       yield* Fiber.interruptAll(fibers.splice(2, 8))
       yield* Deferred.succeed(mayEnd, undefined)
       yield* Fiber.joinAll(fibers)
@@ -140,10 +143,10 @@ const spend = Effect.fnUntraced(function* (permits: number, weights: ReadonlyArr
 describe("the weights of a semaphore", () => {
   const times = (count: number, weight: number) => Array.from({ length: count }, () => weight)
 
-  it("cost the same in any unit", async () => {
+  it("cause the same number of ticket reads if they are scaled by a million", async () => {
     const { tickets } = await simulated(spend(4, times(60, 1)))
     assert.deepStrictEqual(await simulated(spend(4e6, times(60, 1e6))), { tickets, mostInUse: 4e6 })
-    // The waiters of one process read only near the front. Those of many processes need this limit.
+    // Waiters in one process read only the front of the queue. With many processes, `firstLimit` bounds their reads.
     assert.strictEqual(firstLimit({ weight: 1e6, permits: 4e6 }), firstLimit({ weight: 1, permits: 4 }))
   })
 
@@ -157,7 +160,7 @@ describe("the weights of a semaphore", () => {
     assert.strictEqual(mostInUse, 1000)
   })
 
-  it("may add up to more than a number holds exactly", () => {
+  it("may add up to more than Number.MAX_SAFE_INTEGER", () => {
     const permits = Number.MAX_SAFE_INTEGER
     const standings = (weights: ReadonlyArray<number>) => {
       const tickets = weights.map((weight, i) => [String(i), { weight, permits }] as const)
@@ -169,7 +172,7 @@ describe("the weights of a semaphore", () => {
   })
 })
 
-it("a waiter does not trust the commits after a gap, which may hide an upgrade", () =>
+it("a release after a Gap does not grant a waiter its lock, because the Gap may hide an upgrade", () =>
   simulated(
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -233,10 +236,12 @@ it.each([
   )
 )
 
-describe("a second feed of a waiter's process that has the same tickets", () => {
+describe("a second change stream over the same tickets in a waiter's process", () => {
   const tree = Lock.make("tree")
   const { locks } = SystemKeys.shared
-  /** Its channels differ from a waiter's. So do those of an upgrade, and of each client of a server. */
+  /**
+   * Opens a second feed, because its channels differ from a waiter's. An upgrade, or a client of a server, also does.
+   */
   const followAllLocks = Operation.make(Store, "follow", (tx) => {
     tx.range({ start: locks, end: prefixEnd(locks) })
     throw retry
@@ -281,7 +286,7 @@ describe("a second feed of a waiter's process that has the same tickets", () => 
       })
     ))
 
-  it("does not make a token smaller than that of the last holder", () =>
+  it("does not give the waiter a fencing token below the previous holder's", () =>
     simulated(
       Effect.gen(function* () {
         const { firstFeed, hold, holder, start } = yield* openProcesses
@@ -332,7 +337,9 @@ it("a free permit is acquired with a timeout below a round trip, even after cont
     })
   ))
 
-/** What a caller holds: permits, or for a path all of them to write and one to read. */
+/**
+ * What a caller holds, in permits. A path counts as a semaphore: a writer takes all permits, and a reader takes one.
+ */
 interface Holder {
   readonly of: string
   readonly weight: number
@@ -340,7 +347,10 @@ interface Holder {
   readonly actionKey: Key
 }
 
-/** Callers of three processes, while feeds are cut, epochs begin, a process is paused beyond its lease, and one dies. */
+/**
+ * Runs callers in three processes, while feeds are cut, epochs begin, a process is paused beyond its lease, and one
+ * dies.
+ */
 const disturbed = Effect.fnUntraced(function* (seed: number) {
   const prng = new Prng(seed)
   const server = MemoryBackend.make()
@@ -420,6 +430,6 @@ const disturbed = Effect.fnUntraced(function* (seed: number) {
 })
 
 it.each(isFullScale ? Array.from({ length: 200 }, (_, i) => i + 1) : [1])(
-  "faults never make too many holders, and service returns: seed %i",
+  "faults never cause too many holders, and grants resume afterwards: seed %i",
   (seed) => simulated(disturbed(seed), seed)
 )

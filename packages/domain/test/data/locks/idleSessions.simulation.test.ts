@@ -1,7 +1,7 @@
 /**
  * Processes take a lock or a permit so rarely that their sessions close in between. Their requests and their deaths fall
- * near the moment of that close. No two hold the lock at the same time, no living process loses its lock, and nothing
- * is left behind.
+ * near the moment of that close. No two processes may hold the lock at the same time, no living process loses its lock,
+ * and nothing is left behind.
  */
 import { Effect, Fiber, Latch, References } from "effect"
 import { expect, it } from "vitest"

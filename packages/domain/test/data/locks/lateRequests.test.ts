@@ -64,7 +64,7 @@ it("the late rollback of an upgrade that got no response does not disturb the ne
       }
       return isDown ? noResponse : inner.commit(requests)
     }
-    // After an outage, the upgrade would try again.
+    // Uses `Denied`, because the upgrade would retry after `Unavailable`.
     const noResponse = Effect.fail(storeError(new StoreError.Denied({ message: "no response" })))
     const program = Effect.gen(function* () {
       const tree = Lock.make("late")

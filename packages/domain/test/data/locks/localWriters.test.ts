@@ -61,7 +61,7 @@ const tests: Record<string, Test> = {
     for (let i = 1; i < 16; i++) assert.isAbove(tokens[i]!, tokens[i - 1]!)
   }),
 
-  "a writer sleeps for any writer that shares a path, even one from withLockIfFree": Effect.gen(function* () {
+  "a writer sleeps behind any local writer that shares a path, even from withLockIfFree": Effect.gen(function* () {
     yield* start(tree.write("/x", "/a").withLockIfFree(Effect.never))
     yield* start(tree.write("/y", "/a").withLock(Effect.void))
     assert.strictEqual(yield* waitingInStore, 0)
@@ -69,7 +69,7 @@ const tests: Record<string, Test> = {
       assert.deepStrictEqual((yield* start(other.withLock(Effect.void))).pollUnsafe(), Exit.void)
   }),
 
-  "after a cancel, the next writer waits in the store": Effect.gen(function* () {
+  "if a sleeping writer is interrupted, the next writer waits in the store": Effect.gen(function* () {
     const { release } = yield* hold(writer)
     const [cancelled, next] = [yield* start(write), yield* start(write), yield* start(write)]
     yield* Effect.andThen(Fiber.interrupt(cancelled), settle)
@@ -85,7 +85,7 @@ const tests: Record<string, Test> = {
     assert.strictEqual((yield* Fiber.join(late)).reason._tag, "LockTimeout")
   }),
 
-  "a downgrade wakes the next writers, and the store decides": Effect.gen(function* () {
+  "a downgrade wakes the next writers, and only those on freed paths get the lock": Effect.gen(function* () {
     const { held, release } = yield* hold(tree.write("/a", "/b"))
     const [blocked, freed] = [yield* start(write), yield* start(tree.write("/b").withLock(Effect.void))]
     yield* Effect.andThen(held.downgrade({ read: ["/a"] }), settle)
@@ -94,7 +94,7 @@ const tests: Record<string, Test> = {
     assert.deepStrictEqual(blocked.pollUnsafe(), Exit.void)
   }),
 
-  "a writer that wakes waits for earlier readers, and later ones don't disturb it": Effect.gen(function* () {
+  "a woken writer waits for earlier readers, and later readers don't wake it again": Effect.gen(function* () {
     const { waiters } = (yield* Store).engine
     for (const path of ["/", "/a", "/a/b"]) {
       const { release } = yield* hold(writer)
@@ -117,7 +117,7 @@ const tests: Record<string, Test> = {
     assert.deepStrictEqual(next.pollUnsafe(), Exit.void)
   }),
 
-  "if the holder finds its lock lost, the next writer wakes, and is not granted": Effect.gen(function* () {
+  "if the holder finds its lock lost, the next writer wakes and fails with LockLost": Effect.gen(function* () {
     const { held } = yield* hold(writer)
     const next = yield* start(Effect.flip(write))
     yield* removeSession
@@ -158,7 +158,7 @@ it.effect("writers that wake each other in turn let other fibers run", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a writer never sleeps for a later one that has joined first", () =>
+it.effect("a writer never sleeps behind a writer with a later stamp that joined the local queue first", () =>
   Effect.gen(function* () {
     const session = yield* Sessions.current(Store)
     addLocalWriter(session, ["queue"], "2")
@@ -166,7 +166,7 @@ it.effect("a writer never sleeps for a later one that has joined first", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("10,000 queued writers wake without a deep stack, and leaves nothing behind", () =>
+it.effect("10,000 queued writers wake without a deep stack, and leave nothing behind", () =>
   Effect.gen(function* () {
     const session = yield* Sessions.current(Store)
     const line = Array.from({ length: 10_000 }, (_, i) => addLocalWriter(session, ["queue"], `${10_000 + i}`))

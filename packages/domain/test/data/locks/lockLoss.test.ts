@@ -1,4 +1,4 @@
-/** Locks in the store in memory when the session of their holder is removed. */
+/** A holder that has lost its lock, or already released it, must commit nothing. Runs on the store in memory. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
 import { Backend } from "../../../src/backend/Backend.ts"

@@ -1,6 +1,6 @@
 /**
- * Regression tests for flaws that model checking found in lock designs. The numbers identify the flaws, and the models
- * of `LockModels.simulation.test.ts` cover the missing ones.
+ * Regression tests for flaws that model checking found in lock designs. Each title begins with the number of its flaw.
+ * The models of `LockModels.simulation.test.ts` cover the other numbers.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -66,7 +66,7 @@ class LockStore {
     return Cells.actionPrefix(sid) + stampBytes(version, value!)
   }
 
-  /** Whether a request is granted; one that is not waits from now on. */
+  /** Returns whether a request is granted. If it is not, registers it as a waiter. */
   isGranted(actionKey: Key): boolean {
     const { request, value: ahead } = runOperation(this.store, (tx) =>
       lockOps.ticketsAhead(tx, actionKey, tree, this.nodesOf(tx, actionKey))
@@ -112,7 +112,7 @@ describe("known flaws of lock designs", () => {
     assert.strictEqual(locks.store.version, before)
   })
 
-  it("2: a token is above those of all holders that the request waited for, upgrades included", () =>
+  it("2: a fencing token exceeds the tokens of all holders that the request waited for, even upgraded ones", () =>
     Effect.gen(function* () {
       const tree = Lock.make("flaw 2")
       const waiting = (count: number) =>
@@ -174,7 +174,7 @@ describe("known flaws of lock designs", () => {
     assert.isFalse(locks.isGranted(third))
   })
 
-  it("9: each deadlock cycle is reported to its youngest request, even if another has a younger one", () => {
+  it("9: each of several overlapping deadlock cycles is reported to its own youngest request", () => {
     const locks = new LockStore()
     const claims = { read: ["/a"] }
     const [a, b, c] = ["a", "b", "c"].map((sid) => locks.ask(sid, claims)) as [Key, Key, Key]

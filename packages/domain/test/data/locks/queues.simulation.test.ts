@@ -1,6 +1,7 @@
 /**
- * Requests of several processes queue for a tree lock or a semaphore, and leave in random order. After each step, exactly
- * those hold their lock that a plain model of the queue grants. Many queues are longer than a waiter reads at once.
+ * Requests of several processes queue for a tree lock or a semaphore, and leave in random order. After each step, the
+ * holders must equal those in a simple model of the queue. A waiter first reads only the `firstLimit` tickets right
+ * ahead of it, and many queues here are longer than that.
  */
 import { Effect, Fiber } from "effect"
 import { deepStrictEqual } from "node:assert"
@@ -30,20 +31,20 @@ interface Request<Claim> {
   claim: Claim
   /** The requests that were in the queue when this one came. */
   readonly cameAfter: ReadonlyArray<Request<Claim>>
-  /** Set by the grant. */
+  /** Upgrades or downgrades the lock. Defined only once the request is granted. */
   change?: (claim: Claim) => Step
 }
 
 /** A kind of lock, with its model. */
 interface Kind<Claim> {
-  /** A large claim is one to write, or one for many permits. */
+  /** Generates a claim. A large claim is a write lock, or a request for many permits. */
   readonly draw: (isLarge: boolean) => Claim
   /** Calls `onGrant`, and holds the lock until it is interrupted. */
   readonly hold: (claim: Claim, onGrant: (change: (claim: Claim) => Step) => void) => Step
   readonly isGranted: (claim: Claim, ahead: ReadonlyArray<Claim>) => boolean
   /** The claim to which a holder may change without waiting. */
   readonly changed: (claim: Claim, others: ReadonlyArray<Claim>) => Claim | undefined
-  /** Gets a waiter, and the requests that are still ahead of it. */
+  /** Records which `situations` a waiter has reached, given the requests that are still ahead of it. */
   readonly noteWaiter: (waiter: Request<Claim>, ahead: ReadonlyArray<Request<Claim>>) => void
 }
 
@@ -195,7 +196,7 @@ const histories = [
   (prng: Prng) => play(prng, semaphore(prng, [40], 20), prng.between(14, 24))
 ]
 
-it("a request holds its lock exactly when those ahead of it allow that", async () => {
+it("a request is granted exactly when the requests ahead of it in the queue allow it", async () => {
   const first = chooseSeed()
   for (let seed = first; seed < first + scale(21, 2_000); seed++) {
     const history = histories[seed % histories.length]!(new Prng(seed))

@@ -38,7 +38,7 @@ const twoProcesses = Effect.gen(function* () {
 const simulated = <A, E>(self: Effect.Effect<A, E, Scope.Scope>) =>
   new Sim({ taskDuration: 0.001 }).run(Effect.scoped(self))
 
-it("a free lock around a get and a set takes three round trips, or two if a response has brought the value", () =>
+it("a free lock around a get and a set takes three round trips, or two if the value is in the cache", () =>
   simulated(
     Effect.gen(function* () {
       const [one, other] = yield* twoProcesses

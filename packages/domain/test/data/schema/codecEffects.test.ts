@@ -46,7 +46,7 @@ it.for([
   })
 )
 
-it("a function that runs again after a fetch gets a fresh argument", () =>
+it("an update callback that reruns after a fetch gets an unmutated argument", () =>
   simulate(function* () {
     const { run } = yield* farStore()()
     const ref = DRef.make("ref", { value: waiting(Mutable), initial: { n: 0 } })
@@ -62,7 +62,7 @@ it("entries with the same bytes don't share a mutable value", () =>
     expect((yield* run(map.values())).map(increment)).toEqual([{ n: 1 }, { n: 1 }])
   }))
 
-it("an update in place is not mistaken for the unchanged value of a newer release", () =>
+it("an older release detects that its callback has mutated a newer release's value in place", () =>
   simulate(function* () {
     const { run } = yield* farStore()()
     const fields = { ...Mutable.fields, plan: waiting(Schema.String) }
@@ -89,7 +89,7 @@ it("a migration that changes a kept field in place is refused", () =>
     expect((yield* Effect.flip(run(map.get("a")))).message).toContain('changes the field "n"')
   }))
 
-it("an operation that runs in the middle of another does not use its memo", () =>
+it("an operation that runs in the middle of another does not use the other's memoized codec results", () =>
   simulate(function* () {
     const { run } = yield* openProcess(MemoryBackend.make())
     const map = DMap.make("map", { key, value: waiting(Schema.String) })

@@ -1,6 +1,7 @@
 /**
- * Compares the fast parser with Effect's on the JSON of random Schemas, with valid and invalid values and JSON. Replay
- * with `WEFT_SEED=<seed> npx vitest run packages/domain/test/data/schema/fastParser.test.ts`.
+ * Compares the fast parser with Effect's on the JSON of random Schemas, with valid and invalid values and JSON. The
+ * fast parser may decline an input, which Effect's parser then handles. Replay with `WEFT_SEED=<seed> npx vitest run
+ * packages/domain/test/data/schema/fastParser.test.ts`.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -68,6 +69,7 @@ const damage = (random: Prng.Prng, given: unknown): unknown => {
 const toLast = SchemaTransformation.transform<unknown, unknown>({ decode: () => "last", encode: () => "last" })
 const Last = Schema.Unknown.pipe(Schema.decodeTo(Schema.Unknown, toLast))
 
+/** Counts inputs: accepted by the fast parser (`taken`), invalid (`refused`), and valid but declined (`left`). */
 class Counts {
   taken = 0
   refused = 0
@@ -80,7 +82,7 @@ class Counts {
     this[Exit.isFailure(expected) ? "refused" : Option.isSome(fast) ? "taken" : "left"]++
     if (Option.isSome(fast))
       expect(textOf(fast.value), replay).toBe(Exit.isSuccess(expected) ? textOf(expected.value) : "refused")
-    // In a union, a wrong refusal gives the input to the next member.
+    // In a union, a wrong rejection would pass the input to the next member.
     const inUnion = FastParser[`${direction}Option`](Schema.Union([codec, Last]), options)(input)
     if (Option.isSome(inUnion)) expect(inUnion.value === "last", replay).toBe(Exit.isFailure(expected))
     return expected

@@ -8,7 +8,7 @@ import { farStore } from "../../stm/verify/support/farStore.ts"
 const key = Schema.String
 const Euros = Schema.Struct({ euros: Schema.Int })
 
-it("a transaction reads its own write by its own Schema, although its process has learned the other one", () =>
+it("a transaction decodes its own write with its own Schema, even after the other Schema took that number", () =>
   Effect.gen(function* () {
     const older = DMap.make("prices", { key, value: Euros })
     const migrations = [Migrations.migration(Euros, ({ euros }) => 100 * euros)]

@@ -50,7 +50,7 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["-0 or a string", Union([Schema.Int, Text]), -0, "-0"],
   ["an offset with seconds", Schema.DateTimeZoned, oldTime],
   [
-    "such a time or a string",
+    "a time with seconds in its offset, or a string",
     Union([Text, Schema.Option(Schema.DateTimeZoned), Schema.DateTimeZoned]),
     oldTime,
     Option.some(oldTime)
@@ -63,7 +63,7 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["structs without tags", Union([Struct({ a: Schema.Date }), Struct({ a: Text })]), { a: date }, { a: "Room 12" }],
   ["a struct with fewer fields first", Union([Struct({ a: Text }), Struct({ a: Text, b: Num })]), { a: "a", b: 1 }],
   ["a struct without required fields", Union([Struct({ a: Schema.optional(Text) }), Schema.Date]), {}, date],
-  ["such structs in an option", Schema.Option(Union([Struct({}), Struct({ b: Num })])), Option.some({ b: 1 })],
+  ["structs without tags in an option", Schema.Option(Union([Struct({}), Struct({ b: Num })])), Option.some({ b: 1 })],
   [
     "optional JSON in an option",
     Schema.Option(Schema.UndefinedOr(Schema.Json)),
@@ -96,12 +96,12 @@ const codecs: Record<string, (schema: AnyCodec) => AnyCodec> = {
 
 describe.each(Object.entries(codecs))("%s", (_, codecOf) => {
   for (const [name, schema, ...values] of samples) {
-    it(`returns the same values: ${name}`, () => {
+    it(`round-trips values through JSON: ${name}`, () => {
       for (const value of values) expect(throughJson(codecOf(schema), value)).toStrictEqual(value)
     })
   }
 
-  it("refuses what has no JSON", () => {
+  it("rejects values that JSON can't represent", () => {
     const cycle: Array<unknown> = []
     cycle.push(cycle)
     for (const value of [new Map(), () => 1, [new Id("a")], cycle]) {
@@ -110,7 +110,7 @@ describe.each(Object.entries(codecs))("%s", (_, codecOf) => {
   })
 })
 
-it("returns the same values for generated Schemas and unions of them", { timeout: 600_000 }, () => {
+it("values of generated Schemas, and of unions of them, round-trip through JSON", { timeout: 600_000 }, () => {
   const random = Prng.make(Prng.chooseSeed())
   for (let i = 0; i < (isFullScale ? 3_000 : 100); i++) {
     const plan = { t: "union", of: [drawPlan(random), drawPlan(random, 0), drawPlan(random, 0)] } as const
@@ -124,7 +124,7 @@ it("returns the same values for generated Schemas and unions of them", { timeout
   }
 })
 
-it("tags only what is ambiguous", () => {
+it("adds a type tag only to values whose JSON would be ambiguous", () => {
   const schema = Struct({
     born: Schema.NullOr(Schema.Date),
     nick: Schema.optional(Text),

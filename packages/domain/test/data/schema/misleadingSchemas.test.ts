@@ -1,6 +1,7 @@
 /**
  * Weft must detect whether a value has changed, or has a field that an old release would lose. Comparing bytes or using
- * `Equal` misleads for these Schemas: "sealed" strings may encode differently each time, and entities are equal by id.
+ * `Equal` misleads for these Schemas: "sealed" strings may encode differently each time, like encrypted ones, and
+ * entities are equal by id.
  */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Option, Schema, SchemaGetter, Stream } from "effect"
@@ -126,7 +127,7 @@ describe("a transformation whose decoded side has changed", () => {
     })
 })
 
-inStore("a migration must not change a kept entity, although it stays equal", function* () {
+inStore("a migration that changes a kept entity is refused, although `Equal` finds no change", function* () {
   const [Old, Next] = [Schema.Struct({ owner: Entity }), Schema.Struct({ owner: Entity, state })]
   const withCard = (card: string) => ({ owner: new Entity({ id: 1, card }), state: "open" })
   for (const id of [1, 2]) yield* mapOf(Old).set(id, withCard(String(id)))
@@ -138,7 +139,7 @@ inStore("a migration must not change a kept entity, although it stays equal", fu
   expect(yield* refusal(next.get(2))).toContain('changes the field "owner"')
 })
 
-inStore("a live query emits a changed entity, although it stays equal", function* () {
+inStore("a live query emits a changed entity, although `Equal` finds no change", function* () {
   const ref = DRef.make("owner", { value: Entity, initial: new Entity({ id: 1, card: "a" }) })
   const change = () => ref.set(new Entity({ id: 1, card: "b" }))
   const seen = yield* Tx.live(ref.get).pipe(Stream.tap(change), Stream.take(2), Stream.runCollect)

@@ -1,6 +1,7 @@
 /**
- * Opening a collection must not compare all pairs of its past Schemas (`Comparison`). `test/year` bounds the cost of a
- * whole startup.
+ * Opening a collection must not compare all pairs of its past Schemas (`Comparison`). A Schema is retired once
+ * `migrate` has converted all its values. The history is the store's record of migrations and retired Schemas.
+ * `test/year` bounds the cost of a whole startup.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -84,17 +85,17 @@ describe.for(Object.entries(changes))("after many migrations for %s", ([, change
   })
 })
 
-it("a retired Schema still stops a migration from it to an earlier one", () => {
+it("a migration from a retired Schema back to an earlier Schema is refused", () => {
   const comparison = aged(changes["a required field"]!, last).compare(1, [2])
   expect(comparison.verdictOn(comparison.stored.registered[2]!).mismatch?.message).toContain("has had before")
 })
 
-it("a retired Schema also stops a migration to an earlier one that only the history knows", () => {
+it("a migration back to an earlier Schema is refused even if only the history records that Schema", () => {
   const comparison = aged(changes["a required field"]!, last).compare(0, [1], 1)
   expect(comparison.verdictOn(comparison.stored.registered[0]!).mismatch?.message).toContain("has had before")
 })
 
-it("a comparison is not used for another store that has the same history, but other Schemas", () => {
+it("a cached comparison is not reused for a store with the same history but other Schemas", () => {
   const comparison = aged(changes["a version"]!, last).compare(releases, [])
   const { history, registered } = comparison.stored
   const withLast = (change: object) => registered.with(releases, { ...registered.at(-1)!, ...change })
@@ -107,7 +108,7 @@ it("shapes that differ only beyond their outlines (fingerprints) are compatible,
   const [narrow, wide] = [deep(Schema.Literal("a")), deep(Schema.Literals(["a", "b"]))]
   expect([isCompatible(narrow, wide), isSame(narrow, wide), isSame(wide, narrow)]).toEqual([true, false, false])
   expect(new ShapeMap([[narrow, "narrow"]]).get(wide)).toBeUndefined()
-  // The outline of the second ends a level earlier.
+  // The shape with 501 fields has an outline that ends a level earlier.
   const withFlags = (count: number) => Shape.of(flags(count, Schema.optionalKey(Schema.Boolean)))
   expect(isCompatible(withFlags(1), withFlags(501))).toBe(true)
 })
@@ -128,7 +129,7 @@ it("a handle notices a new Schema that has not changed the history", async () =>
   expect(await Effect.runPromise(Effect.provide(program, Store.layerMemory))).toEqual({ cents: 2 })
 })
 
-it("a history has each shape once", () => {
+it("a serialized history contains each shape only once", () => {
   const { history, text } = aged(changes["a required field"]!, upTo)
   expect(text.match(/"flag0"/g)).toHaveLength(releases)
   expect(JSON.stringify(parseHistory(text))).toHaveLength(JSON.stringify(history).length)
@@ -147,7 +148,7 @@ describe("the cache of parsed texts", () => {
     expect(parseOnce(b, parse)).not.toBe(parsedB)
   })
 
-  it("does not return what a text means in another kind of cell", () => {
+  it("caches the same text separately for each parser", () => {
     parseOnce("[]", JSON.parse)
     expect(parseOnce("[]", parse)).toEqual({ length: 2 })
   })

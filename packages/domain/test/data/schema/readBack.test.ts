@@ -1,4 +1,7 @@
-/** A value or a key that is accepted can be read, also if its stored form differs from the one that was checked. */
+/**
+ * Storing can change a value, for example by normalizing a decimal, so that it no longer passes its Schema's checks. A
+ * write must reject such a value or key, because it could not be read back.
+ */
 import { BigDecimal, Context, Duration, Effect, Option, Schema, SchemaGetter, SchemaIssue } from "effect"
 import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
@@ -153,7 +156,7 @@ it("refuses a struct that passes its check only with a field that it does not de
   return run(expectRefusal(DQueue.make("queue", { value }).offer(wider)))
 })
 
-it("accepts a key that would not read back as a bound and in an index, but not in a total", () =>
+it("a key that would not read back is accepted in range bounds and indexes, but refused in totals", () =>
   run(
     Effect.gen(function* () {
       const set = DSet.make("set", { value: Money })
@@ -168,7 +171,7 @@ it("accepts a key that would not read back as a bound and in an index, but not i
     })
   ))
 
-it("refuses a value that would not read back in a document and a job", () =>
+it("DDoc and DJobs refuse a value that would not read back", () =>
   run(
     Effect.gen(function* () {
       const value = Payment.check(amountHasCents)

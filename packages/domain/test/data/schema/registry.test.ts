@@ -111,7 +111,7 @@ describe("schemas of a collection", () => {
     })
   }
 
-  it("recommend a default if new fields are the only difference, and that fixes it", async () => {
+  it("that only add required fields fail with the advice to add a default, and open with that default", async () => {
     const { program } = sharedStore()
     await program(DMap.make("m", { key, value: V1 }).set("k", { name: "x" }))
     const read = (fields: Record<string, Schema.Codec<unknown, unknown>>) =>
@@ -158,7 +158,7 @@ describe("schemas of a collection", () => {
       Option.some({ first: "Ada", last: "Lovelace" }),
       Option.some({ first: "Ada", last: "King" })
     ])
-    // One more cell has the migration.
+    // Three cells for the Schemas, and one for the migration.
     expect(schemas()).toBe(4)
   })
 
@@ -187,7 +187,7 @@ describe("schemas of a collection", () => {
     for (const [operation, why] of wrong) expect((await program(reasonOf(operation))).message).toContain(why)
   })
 
-  it("of a document may gain optional fields, and never lose one", async () => {
+  it("may gain optional fields in a DDoc, but may not lose a field", async () => {
     const { program } = sharedStore()
     const [a, b] = [Schema.Number, Schema.optionalKey(Schema.String)]
     const one = DDoc.make("s", { value: Schema.Struct({ a }), initial: { a: 0 } })
@@ -201,7 +201,7 @@ describe("schemas of a collection", () => {
     expect((await program(reasonOf(none.get))).message).toContain("value.a: the field is gone")
   })
 
-  it("registered by a newer version of the application while an older one runs: the older reads what is compatible and rejects the rest", async () => {
+  it("may be registered by a newer release: a running older one reads compatible values and rejects the rest", async () => {
     const { program } = sharedStore()
     const older = DMap.make("m", { key, value: V2 })
     const seen = await program(
@@ -218,7 +218,7 @@ describe("schemas of a collection", () => {
     expect(seen[2]).toEqual(seen[0])
   })
 
-  it("migrated by a newer version of the application while an older one runs: the older fails for single values", async () => {
+  it("may be migrated by a newer release: `results` of a running older one fails only for the new values", async () => {
     const { program } = sharedStore()
     const old = DMap.make("m", { key, value: V1 })
     const migrations = [Migrations.migration(V1, ({ name }) => ({ first: name, last: "" }))]
@@ -289,7 +289,7 @@ describe("schemas of a collection", () => {
     expect(results).toEqual(programs.map(() => Option.none()))
     expect(schemas()).toBe(2)
     expect((await program(DMap.make("m", { key, value: V2 }).entries())).length).toBe(programs.length)
-    // A turn that a closed store leaves behind holds all others up for a second.
+    // A turn that a closed store left behind would block all other processes for a second.
     expect(cells(priorityPrefix)).toEqual([])
   })
 

@@ -41,7 +41,7 @@ it("validates the other fields once, however often a value with an unusual field
   }
 })
 
-it("shares a struct with a default among its readers, and keeps its bytes", () => {
+it("decode returns one shared frozen object for a struct with a default, and leaves the bytes unchanged", () => {
   const codec = new Codec(Schema.Struct({ plan, n: Schema.FiniteFromString }))
   const write = () => codec.encode({ plan: "paid", n: 1 }, 0, key)
   for (const value of [write(), new Value(write().bytes)]) {
@@ -78,7 +78,7 @@ it("encodes once, although a transformation gives other bytes each time", () => 
   expect([read(value).content, read(new Value(value.bytes)).content, nonce]).toEqual(["a 1", "a 1", 1])
 })
 
-it("skips the fast codec while a transformation returns effects, and then returns to it", () => {
+it("skips the fast codec while a transformation returns lazy effects, and uses it again afterwards", () => {
   let calls = 0
   const lazily = SchemaGetter.transformEffect((text: string) => {
     calls++
@@ -93,7 +93,7 @@ it("skips the fast codec while a transformation returns effects, and then return
   expect([write("eager").decoded, write("eager").decoded]).toEqual([undefined, { x: "eager" }])
 })
 
-it("normalizes a decimal also for the process that wrote it, but checks it as it was given", () => {
+it("a BigDecimal reads back normalized even in the writing process, but is validated before normalization", () => {
   const { read, write } = codecOf(Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale <= 2)))
   expect(read(write(BigDecimal.make(150n, 2))).scale).toBe(1)
   expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not match")
@@ -162,7 +162,7 @@ describe("each reader runs the effect of a field with its own services", () => {
   const declared = Schema.declareConstructor<string>()([], () => () => readerName, { toCodecJson: () => undefined })
 
   it.each<readonly [string, Schema.Codec<any, any>, (text: string) => unknown]>([
-    ["a transformation that needs them for some values", forSome, (text) => text],
+    ["a transformation that needs services for some values", forSome, (text) => text],
     ["a delegated field", Schema.Record(Schema.String, forSome), (text) => ({ text })],
     ["a default", Schema.String.pipe(Schema.withDecodingDefaultKey(Reader, { encodingStrategy: "omit" })), String],
     ["a declared type", Schema.OptionFromNullOr(Schema.Struct({ declared })), (text) => Option.some({ declared: text })]

@@ -1,6 +1,7 @@
 /**
- * A process closes its shared session when that holds nothing, and stops its periodic checks (ticks) for dead sessions.
- * A process in `onCall` has no session, but still cleans up after dead ones. In simulated time.
+ * A process closes its shared session (`Sessions.current`) once the session holds nothing, and stops its periodic
+ * checks for dead sessions (its watch). A process that waits in `onCall` has no session, but still cleans up dead
+ * sessions. In simulated time.
  */
 import { Effect, Fiber, Latch, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
@@ -170,7 +171,7 @@ describe("the shared session", () => {
     })
   )
 
-  it.for(["holds something", "could not be closed"])("closes with its store if it %s", (why) =>
+  it.for(["holds something", "could not be closed"])("closes when its store closes if it %s", (why) =>
     inWorld(function* ({ open, sessions }) {
       const process = Effect.gen(function* () {
         const { run, state } = yield* open()
@@ -190,7 +191,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "is not closed immediately when it is lost, because its work may still be ending",
+    "is not closed immediately when it is lost, because the work under it may still be stopping",
     inWorld(function* ({ open, sessions }) {
       const { run } = yield* open()
       yield* run(Effect.flatMap(current, (session) => Sessions.renew(Store, session)))
@@ -241,7 +242,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "after it has closed, its process keeps watching other sessions and removes a dead one",
+    "may close while its process keeps watching other sessions, and removes a dead session",
     inWorld(function* ({ open, sessions }) {
       const [brief, dying] = [yield* open(), yield* open()]
       yield* brief.run(current)
@@ -254,7 +255,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "after it has closed, the watch for dead sessions survives a failed read",
+    "leaves a watch for dead sessions behind when it closes, which survives a failed read",
     inWorld(function* ({ open, sessions }) {
       const [brief, dying] = [yield* open(), yield* open()]
       yield* brief.run(current)
@@ -269,7 +270,7 @@ describe("the shared session", () => {
   )
 
   it(
-    "after it has closed, the watch runs orphaned cleanup actions before it stops",
+    "leaves a watch behind when it closes, which runs orphaned cleanup actions before it stops",
     inWorld(function* ({ count, open }) {
       const { run } = yield* open()
       yield* Effect.andThen(run(current), Effect.sleep(5_000))
@@ -282,7 +283,7 @@ describe("the shared session", () => {
 })
 
 it(
-  "a process with a session of its own watches the others, but only until it closes that session",
+  "a process with a session from Sessions.make watches for dead sessions only until it closes its session",
   inWorld(function* ({ open, sessions }) {
     const [{ run, state }, dying, other] = [yield* open(), yield* open(), yield* open()]
     yield* dying.run(current)
@@ -322,7 +323,7 @@ describe("a process in onCall", () => {
   )
 
   it(
-    "removes a dead session that holds nothing, and later another",
+    "removes a dead session that holds nothing, and also a second session that dies later",
     inWorld(function* ({ open, sessions }) {
       yield* (yield* open()).fork(onCall(Store))
       for (const dying of [yield* open(), yield* open()]) {
@@ -348,7 +349,7 @@ describe("a process in onCall", () => {
   it.for([
     ["onCall", onCall(Store)],
     ["an idle `process`", queue.process(Effect.succeed)]
-  ] as const)("removes what has expired, though its writer is gone: %s", ([, wait]) =>
+  ] as const)("evicts expired entries whose writer has exited: %s", ([, wait]) =>
     inWorld(function* ({ count, open }) {
       const cache = DMap.make("cache", { key: Schema.Int, value: Schema.Int, timeToLive: "1 hour" })
       yield* (yield* open()).fork<unknown, unknown>(wait)
@@ -361,7 +362,7 @@ describe("a process in onCall", () => {
   )
 
   it(
-    "runs an orphaned cleanup action, and retries an unknown one only every four leases",
+    "runs an orphaned cleanup action, and retries an action of an unknown kind only every four leases",
     inWorld(function* ({ count, open }) {
       const [{ fork, state }, other] = [yield* open(), yield* open()]
       yield* Effect.andThen(fork(onCall(Store)), Effect.sleep("1 minute"))

@@ -41,7 +41,7 @@ it.effect("cleanup actions of an unknown, newer kind are preserved, and don't bl
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a cleanup that fails does not hold up those of other sessions", () =>
+it.effect("a cleanup action that fails does not block the cleanup of other sessions", () =>
   Effect.gen(function* () {
     const operation = <A>(run: Parameters<typeof Operation.make<Store, A>>[2]) => Operation.make(Store, "test", run)
     const held = encode([null, "test", "held"])
@@ -74,7 +74,7 @@ it.effect("a session that could not be opened leaves nothing in the scope of its
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a lost session leaves nothing in the scope of its store once there is another one", () =>
+it.effect("a lost session leaks no finalizer into the store's scope once a new session replaces it", () =>
   Effect.gen(function* () {
     const { engine } = yield* Store
     const loseSession = Effect.gen(function* () {

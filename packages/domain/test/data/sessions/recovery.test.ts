@@ -82,7 +82,7 @@ for (const [name, attempt] of Object.entries({
   poll: Effect.map(queue.poll, Option.isSome),
   withLockIfFree: Effect.map(lock.withLockIfFree(Effect.void), Option.isSome)
 })) {
-  it.live(`processes that each call ${name} once and exit eventually recover what was held`, () =>
+  it.live(`short-lived processes that call ${name} once eventually recover what a dead process held`, () =>
     Effect.gen(function* () {
       const store = yield* Effect.provideService(afterDeath, Sessions.Lease, "200 millis")
       const once = Effect.provide(Effect.orDie<boolean, unknown, Store>(attempt), store, { local: true })

@@ -9,7 +9,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as SessionSuite from "../../support/SessionSuite.ts"
 
 for (const isSync of [true, false]) {
-  SessionSuite.suite(`sessions ${isSync ? "on the synchronous methods" : "on a store that answers later"}`, {
+  SessionSuite.suite(`sessions ${isSync ? "on the synchronous methods" : "on an asynchronous backend"}`, {
     processes: Effect.suspend(() => {
       const { sync, ...rest } = MemoryBackend.make()
       const backend = () =>

@@ -146,7 +146,7 @@ it.each([
   expect(world.warnings).toEqual([])
 })
 
-it("a job's time limit does not count the time for which it has waited to start", async () => {
+it("a job's timeout does not count the time that its handler has waited for a time slice", async () => {
   const world = new World()
   const jobs = DJobs.make("limited", { value: Schema.Int, result: Schema.Int, timeout: "5 seconds" })
   await world.run(
@@ -226,7 +226,8 @@ it.each([1, 2])(
       Effect.gen(function* () {
         const start = (self: Effect.Effect<unknown, unknown, Store>) =>
           Effect.tap(Effect.forkChild(inTimeSlices(self)), Effect.sleep(10))
-        // The two takes share a commit. The first one makes the time slice long, so the second is resumed, and must wait.
+        // The two takes share a commit. The first then overruns its time slice, so the second must wait for the next
+        // slice.
         const interruptsSecond = Effect.sync(() => queueMicrotask(() => second.interruptUnsafe()))
         yield* start(Effect.all([items.take, world.compute(), interruptsSecond]))
         const second: Fiber.Fiber<unknown, unknown> = yield* start(items.take)
@@ -237,7 +238,7 @@ it.each([1, 2])(
   }
 )
 
-it("handlers continue while the store does not respond, and endless ones don't starve others", async () => {
+it("handlers continue while the store does not respond, and endless handlers don't starve each other", async () => {
   const world = new World()
   await world.run(
     Effect.gen(function* () {

@@ -23,7 +23,7 @@ export const processOf = (context: Context.Context<Store>) => ({
 
 type Process = ReturnType<typeof processOf>
 
-/** `name` is new in the store. */
+/** `name` is a collection name that the store does not have yet. */
 type Case = (name: string, here: Process, other: Process) => Promise<void>
 
 const numbers = (name: string) => {

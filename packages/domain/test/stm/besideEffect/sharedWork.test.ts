@@ -1,6 +1,7 @@
 /**
  * Transactions that use Effect's caches, resolvers, `Deferred` or `Effect.tx`. Work that several callers share must not
- * run in the attempt of one of them, so Weft refuses it and names the fix.
+ * run in the attempt of one of them, so Weft refuses it and names the fix. `keepers` (`mechanisms.ts`) are Effect's
+ * caching mechanisms, and `elsewhere` runs an effect in another process.
  */
 import {
   Deferred,
@@ -60,7 +61,7 @@ describe.each(storeKinds)("a cached lookup %s", (storeKind) => {
       })
     )
 
-    it("gets the committed value by Tx.outside", () =>
+    it("reads the committed value if it is wrapped in Tx.outside", () =>
       runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(Tx.outside(Tx.transact(forks["all"]!(tax.get))))
         expect([yield* sell(elsewhere, rate), yield* stock.get]).toEqual([{ result: 19, attempts: 2 }, 49])
@@ -79,7 +80,7 @@ describe.each(storeKinds)("a cached lookup %s", (storeKind) => {
       expect(yield* Effect.provide(Lock.write("/a").withLock(tax.get), stores.get("tenant"))).toBe(19)
     }))
 
-  it("a Pool acquires outside the transaction by itself", () =>
+  it("a Pool acquires its resource outside the transaction, without Tx.outside", () =>
     runOn(storeKind, function* (elsewhere) {
       const pool = yield* Pool.makeWithTTL({ acquire: tax.get, min: 0, max: 1, timeToLive: "1 hour" })
       expect(yield* sell(elsewhere, Effect.scoped(Pool.get(pool)))).toEqual({ result: 19, attempts: 2 })
@@ -117,7 +118,7 @@ describe.each(storeKinds)("a bailout in a Deferred %s", (storeKind) => {
 })
 
 describe.each(storeKinds)("a batch %s", (storeKind) => {
-  it.each(["directly", "all"])("of a plain resolver is refused, whoever calls first (%s)", (fork) =>
+  it.each(["directly", "all"])("of a resolver without Tx.resolver is refused, whoever calls first (%s)", (fork) =>
     runOn(storeKind, function* () {
       const read = ask(plainResolver(forks[fork]!(stock.get)))
       for (const first of [withdraw(read), read]) {
@@ -128,7 +129,7 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
     })
   )
 
-  it("may be shared if it uses Tx.outside, or no store", () =>
+  it("may mix callers if its resolver uses Tx.outside, or does not use the store", () =>
     runOn(storeKind, function* () {
       for (const work of [Tx.outside(tax.get), Effect.succeed(19)]) {
         const read = ask(plainResolver(work))
@@ -136,7 +137,7 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
       }
     }))
 
-  it("of Tx.resolver has the requests of one transaction and group, and fails alone", () =>
+  it("of Tx.resolver has only requests of one transaction and group, and its failure affects no other batch", () =>
     runOn(storeKind, function* () {
       const batches: Array<string> = []
       const resolver = RequestResolver.make<Ask>((entries) => {
@@ -154,7 +155,7 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
       expect(batches.sort()).toEqual(["a,b", "cc", "d,e", "x"])
     }))
 
-  it("of Tx.resolver can wait, and keeps live queries current", () =>
+  it("of Tx.resolver can block on a take, and its reads trigger reruns of live queries", () =>
     runOn(storeKind, function* (elsewhere) {
       const untilEmpty = Stream.runDrain(
         Stream.takeUntil(Tx.live(ask(Tx.resolver(plainResolver(stock.get)))), (left) => left === 0)
@@ -186,7 +187,7 @@ describe.each(storeKinds)("Effect.tx %s", (storeKind) => {
       expect([yield* tax.get, yield* stock.get]).toEqual([1, 2])
     }))
 
-  it("loses no item of a TxQueue at a conflict", () =>
+  it("is refused inside a Weft transaction, so a conflict loses no item of a TxQueue", () =>
     runOn(storeKind, function* (elsewhere) {
       const queue = yield* TxQueue.unbounded<number>()
       yield* TxQueue.offerAll(queue, [1, 2, 3])

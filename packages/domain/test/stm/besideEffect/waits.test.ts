@@ -18,7 +18,7 @@ const count = DRef.make("count", { value: Schema.Int, initial: 0 })
 
 const refused: Record<string, Body> = {
   "a take with a time limit": Effect.timeoutOption(orders.take, 100),
-  "a wrapped take with a time limit": Effect.timeoutOption(Tx.transact(orders.take), 100),
+  "a take in a nested transaction under Effect.timeoutOption": Effect.timeoutOption(Tx.transact(orders.take), 100),
   "a time limit in a nested transaction": Tx.transact(Effect.timeout(orders.take, 100)),
   "a time limit inside a transaction's own timeout": Tx.transactWith(Effect.timeout(orders.take, 100), {
     timeout: "1 day"
@@ -43,7 +43,7 @@ const refused: Record<string, Body> = {
   )
 }
 
-/** Each ends with "tea", which `returns` gets after a second. */
+/** Each body returns "tea", which the test offers to `returns` after a second. */
 const accepted: Record<string, Body> = {
   "a race of takes": Effect.race(orders.take, returns.take),
   "a race with a take that was forked before": Effect.flatMap(
@@ -61,14 +61,14 @@ const accepted: Record<string, Body> = {
     (_, item) => item,
     { concurrent: true }
   ),
-  "an alternative to a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () =>
+  "Tx.orElse around a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () =>
     Effect.succeed("tea")
   ),
   "a take under the timeout of Tx.transactWith": Effect.orElseSucceed(
     Tx.transactWith(orders.take, { timeout: 100 }),
     () => "tea"
   ),
-  "a time limit outside": Tx.outside(Effect.timeout(returns.take, "1 minute"))
+  "a take with a time limit in Tx.outside": Tx.outside(Effect.timeout(returns.take, "1 minute"))
 }
 
 const clocks: Record<string, Effect.Effect<number>> = {
@@ -78,7 +78,7 @@ const clocks: Record<string, Effect.Effect<number>> = {
   "the clock in a fork": Effect.flatMap(Effect.forkChild(Clock.currentTimeMillis), Fiber.join)
 }
 
-/** Its calls read the clock, which must not count as a read of the body. */
+/** A remote store whose calls read the clock. That must not count as a clock read by the body. */
 const remote = () =>
   FarStore.remote(MemoryBackend.make(), { there: Effect.andThen(Clock.currentTimeMillis, Effect.sleep(1)) })
 

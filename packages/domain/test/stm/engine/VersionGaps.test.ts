@@ -21,7 +21,7 @@ it("a gap that a later batch fills is local", () => {
   expect(gaps.mayBeOwn(10, 0)).toBe(true)
 })
 
-it("a gap that remains is foreign, although newer batches are in flight", () => {
+it("a gap that the batches then in flight don't fill is foreign, even while newer batches are in flight", () => {
   const gaps = afterFirst(12)
   gaps.committed(13, 12, 1, 3)
   gaps.resolvedUpTo(2)

@@ -1,4 +1,4 @@
-/** Which commits an engine sends together. */
+/** Group commit: the size limit of a batch, and that one bad commit does not fail the rest of its batch. */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"

@@ -24,7 +24,7 @@ type Call = ReturnType<Service["commit"]>
 type Body = (tx: TxView) => unknown
 
 interface Setup {
-  /** How the n-th call of `commit` travels, from 1. By default each way takes 100 ms. */
+  /** The latency or failure of the n-th call of `commit`, counted from 1. By default each way takes 100 ms. */
   readonly routes?: Record<number, (call: Call) => Call>
   readonly limits?: Partial<Limits>
   readonly capabilities?: Partial<Service["capabilities"]>
@@ -156,11 +156,11 @@ describe("a commit while a batch is in flight", () => {
     expect(await timesOf(sets(2), { hasWriterLease: () => true })).toEqual([0, 200])
   })
 
-  it("waits if that batch is very large", async () => {
+  it("waits if the batch in flight is very large", async () => {
     expect(await timesOf([(tx) => tx.set("a", new Value(new Uint8Array(2 ** 20))), set("b")])).toEqual([0, 200])
   })
 
-  it("does not wait because it has read a version of another process", () =>
+  it("is sent immediately even if it has read at a version that another process committed", () =>
     simulate(function* () {
       const { at, server, times } = yield* open()
       const other = yield* FarStore.openProcess(server)
@@ -186,7 +186,7 @@ it.each([64, 2048])("%i callers that begin one after the other share few batches
 )
 
 describe("a batch that is overtaken by the next one", () => {
-  it("takes effect, and the next one is resolved only after it", () =>
+  it("takes effect, and the overtaking batch's caller returns only afterwards", () =>
     simulate(function* () {
       const { at, now, stats } = yield* open({ routes: { 1: withLatency(300, 100) } })
       yield* at(0, set("a"))
@@ -194,7 +194,7 @@ describe("a batch that is overtaken by the next one", () => {
       expect([yield* now, stats.commits, stats.attempts]).toEqual([400, 2, 2])
     }))
 
-  it("takes effect once if its reply is lost, and nothing more is sent until then", () =>
+  it("takes effect once if its reply is lost, and no new batch is sent until it is resolved", () =>
     simulate(function* () {
       const losesReply = (call: Call) => Effect.andThen(withLatency(1, 14)(call), Effect.fail(lost))
       const { inSteps, run, times } = yield* open({ routes: { 1: losesReply } })
@@ -203,7 +203,7 @@ describe("a batch that is overtaken by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(3)
     }))
 
-  it("stays within the store's limit outcomesPerClient, so it needs no retry", () =>
+  it("needs no retry, because later batches stay within the store's limit outcomesPerClient", () =>
     simulate(function* () {
       const { inSteps, stats } = yield* open({ limits: { outcomesPerClient: 4 }, routes: { 1: withLatency(300, 100) } })
       yield* inSteps(sets(6))
@@ -240,7 +240,7 @@ describe("a batch that is overtaken by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(2)
     }))
 
-  it("does not let a store that has evicted its client apply the next one twice", () =>
+  it("does not cause the overtaking batch to be applied twice after the store has evicted their client", () =>
     simulate(function* () {
       const losesReply = (call: Call) => Effect.andThen(withLatency(1, 1000)(call), Effect.fail(lost))
       const routes = { 1: failsWith(corrupted), 2: losesReply }
@@ -253,7 +253,7 @@ describe("a batch that is overtaken by the next one", () => {
       expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(1)
     }))
 
-  it("fails with CommitUnknown when the store closes, while the next one succeeds", () =>
+  it("fails with CommitUnknown when the store closes, while the overtaking batch succeeds", () =>
     simulate(function* () {
       const { at, engine } = yield* open({ routes: { 1: () => Effect.never } })
       const fibers = [yield* at(0, set("a")), yield* at(10, set("b"))]
@@ -262,7 +262,7 @@ describe("a batch that is overtaken by the next one", () => {
       yield* Fiber.join(fibers[1]!)
     }))
 
-  it("counts as a change since the version of the next one", () =>
+  it("counts for speculative reads as a change after the version of the overtaking batch", () =>
     simulate(function* () {
       const { at, engine } = yield* open({ routes: { 1: withLatency(300, 100) } })
       const { speculativeReads } = engine.groupCommit!
@@ -277,7 +277,7 @@ describe("a batch that is overtaken by the next one", () => {
 describe("on a server", () => {
   const capabilities = { maxQueueMillis: 500 }
 
-  it("no more commits are in flight than one batch may have", () =>
+  it("the commits in flight never exceed the maximum size of one batch", () =>
     simulate(function* () {
       const { at, inOneBatch, times } = yield* open({ capabilities })
       yield* at(0, set("a"))
@@ -285,7 +285,7 @@ describe("on a server", () => {
       expect(times()[1]).toBe(200)
     }))
 
-  it("the next batch backs off after a refusal", () =>
+  it("the next batch backs off after the server has refused a batch as overloaded", () =>
     simulate(function* () {
       const busy = overloaded("Busy.", { limit: "maxQueueTime", max: 500 })
       const { inSteps, times } = yield* open({ capabilities, routes: { 1: failsWith(busy) } })

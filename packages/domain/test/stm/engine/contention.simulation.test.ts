@@ -1,4 +1,7 @@
-/** What orders and payments cost as processes are added, 1 ms away from their store. `WEFT_SEED=n` replays a run. */
+/**
+ * A TPC-C-like load of orders and payments: its round trips and attempts must stay bounded as processes are added. The
+ * store is 1 ms away. `WEFT_SEED=n` replays a run.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

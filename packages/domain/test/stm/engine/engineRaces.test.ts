@@ -1,4 +1,7 @@
-/** Races within the engine that random programs rarely hit. Each test forces one, in simulated time. */
+/**
+ * Races within the engine that random programs rarely hit. Each test forces one, in simulated time. A priority cell is
+ * the cell by which a transaction requests priority over other processes.
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Scheduler, type Scope } from "effect"
 import { unavailable } from "../../../src/backend/errors.ts"
@@ -16,7 +19,7 @@ import { Sim } from "../../../testing/Sim.ts"
 const setUp = Effect.gen(function* () {
   const server = MemoryBackend.make()
   const far = remote(server)
-  /** `beforeReads` has what happens to the next reads. */
+  /** Each of the next reads first runs one effect of `beforeReads`, to delay or fail it. */
   const link = { reads: 0, beforeReads: [] as Array<Effect.Effect<void, StoreError>> }
   const read: typeof far.read = (request) => {
     link.reads++
@@ -73,7 +76,7 @@ test("a validation of the read set also covers what is read while it is in fligh
   assert.strictEqual(attempts, 2)
 })
 
-test("a commit is not queued if one that it has read from has just failed", function* ({ engine, other, run }) {
+test("enqueue reports a local conflict if the attempt has read from a commit that has just failed", function* ({ engine, other, run }) {
   const results: Array<unknown> = []
   const conflicting = Tx.transact(Effect.andThen(Cells.get("a"), (a) => (a === 0 ? Cells.set("b", 1) : Effect.void)))
   const reader = Effect.gen(function* () {
@@ -99,7 +102,7 @@ test("an interrupted wait for priority removes its priority cell", function* ({ 
   assert.strictEqual(yield* priorityCells, 1)
 })
 
-test("a failed read of earlier priorities removes the priority cell", function* ({ engine, link, priorityCells, run }) {
+test("acquire removes its priority cell if reading the others fails", function* ({ engine, link, priorityCells, run }) {
   yield* Effect.andThen(run(Cells.set("a", 1)), Effect.sleep(10))
   link.beforeReads.push(Effect.fail(unavailable("away")))
   yield* Effect.flip(engine.sharedPriority.acquire({}, allKeys))
@@ -125,7 +128,7 @@ test("interrupting a fiber that waits to be rescheduled removes its priority cel
   assert.strictEqual(yield* priorityCells, 0)
 })
 
-test("a closed store gives no priority", function* ({ engine }) {
+test("acquiring priority on a closed store fails with Closed", function* ({ engine }) {
   yield* engine.close
   assert.strictEqual((yield* Effect.flip(engine.sharedPriority.acquire({}, allKeys))).reason._tag, "Closed")
 })

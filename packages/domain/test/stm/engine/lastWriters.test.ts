@@ -37,7 +37,7 @@ const writtenBy = (pending: PendingCommit, write: Write, version: number): reado
   return [key, `${key}\0`]
 }
 
-it("finds whether a commit since then has overwritten a range, in every history", () => {
+it("mayHaveChanged and findOverwritten agree with a linear search for later writes to a range, in random histories", () => {
   const seed = Prng.chooseSeed()
   const random = Prng.make(seed)
   let found = 0

@@ -70,7 +70,7 @@ describe("a lone request", () => {
     ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, iterations: 1 }],
     ["an update", update, { calls: 2, fibers: 2, iterations: 0 }],
     ["an update under a lock", (i) => Lock.write(`/${i}`).withLock(update(i)), { calls: 4, fibers: 6, iterations: 1 }]
-  ])("%s runs once, and has its budget of calls, fibers and iterations", (_, request, budget) =>
+  ])("%s runs once, with an exact number of store calls, fibers and event loop iterations", (_, request, budget) =>
     simulate(function* (sim) {
       const { counts, engine, run } = yield* openLone()
       const limiter = yield* run(Layer.build(Layer.provide(RateLimiter.layer, WeftRateLimiter.layerStore())))
@@ -145,7 +145,7 @@ describe("a lone request", () => {
       expect(yield* run(numbers.get(0))).toEqual(Option.some(7))
     }))
 
-  it("gets the version of a key that its process writes all the time", () =>
+  it("of getVersioned is not starved by continuous writes of its process to the same key", () =>
     simulate(function* () {
       const { run } = yield* openLone()
       const writer = yield* Effect.forkChild(run(Effect.replicateEffect(numbers.set(0, 7), 300)))
@@ -167,7 +167,7 @@ describe("a lone request", () => {
   it.each([
     ["immediately in an idle process", Effect.delay(views.increment, "2 seconds")],
     ["although no further request follows", Effect.sleep("2 seconds")]
-  ])("reaches the metrics %s", (_, rest) =>
+  ])("is counted in the batch metrics %s", (_, rest) =>
     simulate(function* () {
       const withRegistry = Effect.provideService(Metric.MetricRegistry, new Map())
       const { run, stats } = yield* withRegistry(openLone())
@@ -179,7 +179,7 @@ describe("a lone request", () => {
 })
 
 describe("16 callers", () => {
-  it("share their reads, except the first after a quiet time", () =>
+  it("share one read request, except that the first read after lone requests is sent by itself", () =>
     simulate(function* () {
       const { counts, run } = yield* openLone()
       for (const expected of [2, 1]) {
@@ -193,8 +193,8 @@ describe("16 callers", () => {
     readonly [string, Backend["Service"]["capabilities"]["durability"], Effect.Effect<unknown, unknown, Store>, number]
   >([
     ["add jobs in two batches of 8", "memory", mails.add(1), 8],
-    ["share one sync", "disk", mails.add(1), 16],
-    ["share one batch if a second one has waited for the first", "memory", numbers.set(1, 1), 16]
+    ["share one batch on a store that syncs to disk", "disk", mails.add(1), 16],
+    ["share one batch if they write the same key, so that batches can't overlap", "memory", numbers.set(1, 1), 16]
   ])("%s", (_, durability, request, expected) =>
     simulate(function* () {
       const far = FarStore.remote(MemoryBackend.make())

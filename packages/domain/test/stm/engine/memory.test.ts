@@ -29,7 +29,7 @@ it("an engine does not keep large values that were written", () =>
   run(({ groupCommit }) =>
     Effect.gen(function* () {
       const { speculativeReads } = groupCommit!
-      // Nobody writes there, so only an engine that has evicted its commits can't tell.
+      // Nobody writes this range, so it is reported as possibly changed only once the engine has evicted commits.
       const hasForgotten = () => speculativeReads.mayHaveChanged({ start: "y", end: "z" }, -1, -1)
       const value = text("x".repeat(1024 * 1024))
       yield* raw.run((tx) => tx.set("a", value))
@@ -82,7 +82,7 @@ it("an engine does not keep all that is written in a range that was read once", 
     })
   ))
 
-it("the calls of a store do not keep their responses", async () => {
+it("`Calls` does not retain the responses of finished store calls", async () => {
   const responses: Array<WeakRef<object>> = []
   const respond = () => {
     const response = { cells: [] }
@@ -98,7 +98,7 @@ it("the calls of a store do not keep their responses", async () => {
   await Effect.runPromise(calls.interruptAll)
 })
 
-it("an engine remembers the name of a queue only while it has a handle", () =>
+it("an engine remembers the name of a DQueue only until its last handle is garbage-collected", () =>
   run((engine) =>
     Effect.gen(function* () {
       const open = (name: string) => {

@@ -1,7 +1,7 @@
 /**
- * Snapshot reads: when a long reader holds its version, what that costs, and when it loses it. A report is a slow
- * transaction that sums all accounts. The process `office` reads, and `bank` writes. The exported suite tests that the
- * results are consistent.
+ * Snapshot reads: when a long reader holds its version, what that costs, and when the snapshot is lost. To keep old
+ * values, the reader's process opens a stream of changes. A report is a slow transaction that sums all accounts. The
+ * process `office` reads, and `bank` writes. The exported suite tests that the results are consistent.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Array, Clock, Effect, Exit, Fiber, Number, Option, Schedule, Schema, type Scope, Stream } from "effect"
@@ -28,7 +28,7 @@ const files = DMap.make("files", { key: Schema.Int, value: Schema.String })
 const ids = Array.range(0, 99)
 const total = 100 * ids.length
 
-/** Like PostgreSQL and Redis, it answers each read at its newest version. */
+/** A remote store that serves each read at its newest version, as PostgreSQL and Redis do. */
 const far = (server: Service): Service =>
   uncached({
     ...server,
@@ -116,7 +116,7 @@ for (const [where, connect] of Object.entries(stores))
         }
       })
 
-    test("a report ends although the store discards its version before the stream has begun", function* () {
+    test("a reader completes although the store discards its version before the stream of changes opens", function* () {
       const { bank, office } = yield* setUp(connect)
       const add = (id: number) => Effect.delay(accounts.update(id, Number.increment), 1)
       for (const id of ids.slice(0, 24)) yield* Effect.forkScoped(bank.run(Effect.forever(add(id))))
@@ -167,7 +167,7 @@ for (const [where, connect] of Object.entries(stores))
     })
 
     for (const writer of ["bank", "office"] as const)
-      test(`a reader whose snapshot moved past commits of the ${writer} also sees their time`, function* () {
+      test(`a snapshot that advances past commits of the ${writer} also advances the reader's time`, function* () {
         const { office, transfer, ...others } = yield* setUp(connect)
         const { run } = writer === "bank" ? others.bank : office
         const mails = DQueue.make("mails", { value: Schema.Int })
@@ -200,7 +200,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.deepStrictEqual([attempts, yield* bank.run(logins.get(1))], [4, Option.some(1)])
     })
 
-    test("a snapshot from before a drop does not tell its process that a Schema is still registered", function* () {
+    test("a write after a drop registers its Schema again, although an older snapshot still showed it", function* () {
       const { bank, office, transfer } = yield* setUp(connect)
       yield* office.run(logins.setMany([[0, 0]]))
       const drop = Effect.andThen(Migrations.drop(logins), logins.size)
@@ -232,7 +232,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.match(String(waited), /WaitInReadOnly/)
     })
 
-    test("the oldest snapshot ends at maxSnapshotBytes, with an error that names it", function* () {
+    test("the oldest snapshot fails with LimitExceeded once old values exceed maxSnapshotBytes", function* () {
       const { keepWriting, office } = yield* setUp(connect, { maxSnapshotBytes: 5000 })
       yield* keepWriting()
       const stream = Stream.runDrain(Stream.tap(logins.stream(), () => Effect.sleep(1)))
@@ -270,7 +270,7 @@ for (const [where, connect] of Object.entries(stores))
     })
 
     for (const isExpired of [false, true])
-      test(`a reader moves to a newer version only if its reads are unexpired there: ${!isExpired}`, function* () {
+      test(`a reader advances its snapshot only if no read has expired (unexpired: ${!isExpired})`, function* () {
         const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
         const fill = (text: string) => bank.run(files.setMany(ids.map((id) => [id, text.repeat(1000)])))
         yield* fill("a")
@@ -361,7 +361,7 @@ describe("a commit of the reader's process is in flight", () => {
   })
 
   for (const options of [{}, { readOnly: true }])
-    test(`a report with ${JSON.stringify(options)} sees it if it was queued before`, function* () {
+    test(`a report with ${JSON.stringify(options)} that starts later sees the commit`, function* () {
       const { office, overtake } = yield* withSlow("commits")
       yield* Effect.forkChild(office.run(logins.set(0, 1)))
       yield* Effect.sleep(20)
@@ -370,7 +370,7 @@ describe("a commit of the reader's process is in flight", () => {
       assert.deepStrictEqual(found, Option.some(1))
     })
 
-  test("a reader that has missed it in a range, and then writes, runs again", function* () {
+  test("a reader whose range read has missed the commit runs again if it then writes", function* () {
     const { office } = yield* withSlow("replies")
     yield* Effect.forkChild(Effect.delay(office.run(logins.set(1, 1)), 50))
     const body = Effect.gen(function* () {
@@ -401,7 +401,7 @@ describe("the stream of changes", () => {
     ["within", longLog],
     ["beyond", 64]
   ] as const)
-    test(`a collection that is first read late is of the same version, ${when} the store's log`, function* () {
+    test(`a collection first read much later shows the snapshot's version, ${when} the store's log`, function* () {
       const { bank, office, streams } = yield* setUp(far, {}, recentCommits)
       yield* bank.run(logins.set(0, 0))
       const raise = bank.run(Effect.replicateEffect(Effect.delay(logins.update(0, Number.increment), 5), 300))
@@ -410,7 +410,7 @@ describe("the stream of changes", () => {
       assert.strictEqual(streams.begun, 2)
     })
 
-  test("drops a collection after its last reader, although other snapshots overlap forever", function* () {
+  test("unsubscribes from a collection after its last reader, although other snapshots overlap forever", function* () {
     const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* keepWriting()
     yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(files.set(0, "text"), 20))))
@@ -474,7 +474,7 @@ describe("the stream of changes", () => {
     assert.strictEqual(streams.begun, 1)
   })
 
-  test("is open only once for a report and a scan of another map", function* () {
+  test("is shared by a report and a scan of another map", function* () {
     const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, 1])))
     yield* keepWriting()
@@ -493,7 +493,7 @@ describe("the stream of changes", () => {
     assert.strictEqual(streams.begun, 0)
   })
 
-  test("a gap in it fails a readOnly report with SnapshotLost", function* () {
+  test("fails a readOnly report with SnapshotLost if it has a gap", function* () {
     const { keepWriting, office, streams } = yield* setUp(far)
     yield* keepWriting()
     streams.areBroken = true

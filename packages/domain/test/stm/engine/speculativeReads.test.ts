@@ -57,7 +57,7 @@ const onTopOf = (first: Work, ...others: ReadonlyArray<Work>) =>
     concurrency: "unbounded"
   })
 
-/** Writes to `result` how many keys there are from k to l. */
+/** Writes the number of keys that begin with "k" to the key "result". */
 const count = raw.run((tx) => tx.set("result", number(tx.range({ start: "k", end: "l" }).length)))
 
 it("a no-op commit does not hide a foreign commit just before it", () =>
@@ -86,11 +86,11 @@ it("a range is read again if it included a write of a commit that failed", () =>
     })
   ))
 
-it("a sum with an addition that failed is read again", () =>
+it("a counter is read again if its value included an addition of a commit that failed", () =>
   run((foreign) =>
     Effect.gen(function* () {
       yield* raw.set("x", 1)
-      // From here on what is added to it is known without a fetch.
+      // From here on, the engine knows the counter's value after an addition without a fetch.
       yield* onTopOf(
         raw.add("n", 1),
         raw.run((tx) => tx.counter("n"))
@@ -138,7 +138,7 @@ it("a range that was fetched ahead is fetched again after very many writes", () 
     })
   ))
 
-it("a commit that must be rejected is not sent, and nobody sees its writes", async () => {
+it("a commit whose reads a local commit has overwritten is not sent, and no transaction sees its writes", async () => {
   const mayRespond = Latch.makeUnsafe(true)
   const store = later(MemoryBackend.make())
   const replies: Array<string> = []

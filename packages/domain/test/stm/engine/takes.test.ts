@@ -14,7 +14,7 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import { later, raw, setups, type StoreSetup } from "../support.ts"
 
 const withoutTaken: StoreSetup = {
-  name: "whose replies don't tell what was taken",
+  name: "whose replies omit the taken cells",
   layer: () => {
     const backend = later(MemoryBackend.make())
     const commit: typeof backend.commit = (requests) =>
@@ -32,7 +32,7 @@ describe.each([...setups, withoutTaken])("takes on a store $name", (setup) => {
   const run = (body: () => Generator<Effect.Effect<any, StoreError, Store>, void, any>) =>
     Effect.runPromise(Effect.provide(Effect.andThen(fill, Effect.gen(body)), setup.layer()))
 
-  it("combine if they are equal, and report their cells", () =>
+  it("are merged into one if they have the same arguments, and the commit returns the taken cells", () =>
     run(function* () {
       const { taken } = yield* versioned(Store, "take", (tx) => {
         tx.take("q", 1, "t", "!")
@@ -44,7 +44,7 @@ describe.each([...setups, withoutTaken])("takes on a store $name", (setup) => {
       expect(yield* raw.keys("q", "u")).toEqual(["q4", "t1!", "t2!"])
     }))
 
-  it("count only from branches that succeed", () =>
+  it("are rolled back with a branch that does not succeed", () =>
     run(function* () {
       yield* Tx.transact(Tx.orElse(Effect.andThen(takeOne, Tx.retry), () => takeOne))
       expect(yield* raw.keys("q", "u")).toEqual(["q2", "q3", "q4", "t1"])

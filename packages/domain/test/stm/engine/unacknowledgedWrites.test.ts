@@ -25,7 +25,7 @@ it("finds the newest pending write of every key, and drops keys without one", ()
   for (let position = 0; position < 20_000; position++) {
     const journal = new Journal()
     for (let i = random.between(1, 3); i > 0; i--) {
-      // Keys that come back, and ever new ones.
+      // Half of the writes go to eight recurring keys, and half to new keys.
       const key = keyOf(random.chance(0.5) ? random.below(8) : ++keys + 8)
       journal.addRead(key, undefined)
       const kind = random.unit()
@@ -62,7 +62,7 @@ it("finds the newest pending write of every key, and drops keys without one", ()
   expect(unacknowledged.size, replay).toBe(0)
 })
 
-it("computes sums from the store and the pending writes alone", () => {
+it("computes a counter's value from its stored value and the pending writes, unless a lineage was broken", () => {
   const random = Prng.make(seed)
   const unacknowledged = new UnacknowledgedWrites()
   const keys = ["a", "b", "c"]

@@ -1,4 +1,8 @@
-/** Which waiting transactions a commit wakes, and what finding them costs. */
+/**
+ * `Waiters`: which blocked transactions a commit wakes, and what finding them costs. A waiter may have a filter
+ * (`wakes`), which sees the changed keys and decides whether it wakes, and a `feed`, the change stream that it listens
+ * to.
+ */
 import { assert, it } from "vitest"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { type Waiter, Waiters } from "../../../src/stm/waiting/Waiters.ts"
@@ -33,7 +37,7 @@ it("a changed key wakes exactly the waiters whose ranges contain it", () => {
   }
 })
 
-it("a commit wakes a waiter once, and shows its filter each key that it has read, but only from its own feed", async () => {
+it("notify wakes a waiter once, and passes its filter the changed keys that it has read, only from its own feed", async () => {
   const situations = new Situations([
     "a filter gets several keys",
     "a key is read twice",
@@ -101,7 +105,7 @@ it("a commit wakes a waiter once, and shows its filter each key that it has read
   situations.assertAllReached()
 })
 
-it("a commit costs O(log n) if n wait for other ranges", () => {
+it("notify takes O(log n) comparisons with n waiters on other ranges", () => {
   const waiters = new Waiters()
   for (let i = 0; i < 10_000; i++) waiters.add(waiterFor(`queue ${i}\0\x09`, prefixEnd(`queue ${i}\0\x09`)))
   waiters.notify(1, ["queue 7\0\x09x", "other"])

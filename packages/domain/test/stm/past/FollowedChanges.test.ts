@@ -1,4 +1,8 @@
-/** Which new snapshots a running stream of changes can serve, and which commits they have missed. */
+/**
+ * `FollowedChanges` is a stream of changes that several snapshots share. A new snapshot can join it if the stream
+ * covers the snapshot's key ranges and still buffers the commits since its version. `missedBy` returns these commits,
+ * or `undefined` if the snapshot can't join.
+ */
 import { describe, expect, it } from "vitest"
 import type { CommitRecord, KeyChange, Range } from "../../../src/core/commits/Commit.ts"
 import { allKeys } from "../../../src/core/machine/UndoLog.ts"
@@ -37,7 +41,7 @@ it.for<[string, string, boolean]>([
   ["bd", "fh", false],
   ["bd fh", "fh", true],
   ["bd fh", "bh", false]
-])("a stream for the ranges %j serves one of %j: %s", ([open, needed, isServed]) => {
+])("a stream for the ranges %j can serve a snapshot of the range %j: %s", ([open, needed, isServed]) => {
   expect(streamFor(open).missedBy(tracked(1, needed))).toEqual(isServed ? [] : undefined)
 })
 
@@ -48,7 +52,7 @@ it.for<[string, string, boolean]>([
   ["bd fh", "fh bd", false],
   ["bd fh", "fh", true],
   ["be", "cd", true]
-])("a stream for the ranges %j is wider than one for %j: %s", ([open, needed, isWider]) => {
+])("a stream for the ranges %j is wider than needed for the ranges %j: %s", ([open, needed, isWider]) => {
   expect(streamFor(open).isWiderThan(needed.split(" ").map((range) => tracked(1, range)))).toBe(isWider)
 })
 
@@ -59,7 +63,7 @@ it("a stream of more than 64 different ranges subscribes to all keys", () => {
   expect([rangesFor(64, 1)?.length, rangesFor(65, 1), rangesFor(65, 0)?.length]).toEqual([64, undefined, 1])
 })
 
-it("a range can't join from before a gap", () => {
+it("a snapshot can't join a stream if its version is older than a gap in the stream", () => {
   const followed = new FollowedChanges([tracked(10)])
   followed.add(commit(11))
   followed.add({ _tag: "Gap", from: 11, to: 12, reason: "overrun", collections: ["c"] })
@@ -67,7 +71,7 @@ it("a range can't join from before a gap", () => {
   expect([missedAt(followed, 11), missedAt(followed, 12)]).toEqual([undefined, [13]])
 })
 
-it("a stream begins at the first commit that a range lacks, and its version never falls", () => {
+it("a stream starts at the oldest version of its ranges, and its version never decreases", () => {
   const followed = new FollowedChanges([tracked(9), tracked(5), tracked(7)])
   expect(followed.version).toBe(5)
   followed.add({ _tag: "Progress", version: 8 })
@@ -90,7 +94,7 @@ it.for<Case>([
   expect(missedAt(followed, version)).toEqual(missed)
 })
 
-describe("each commit replaces 1 MiB", () => {
+describe("a stream whose commits each carry 1 MiB of old values drops its oldest commits", () => {
   const cell = { version: 0, value: new Value(new Uint8Array(1024 * 1024)) }
   it.for<[number, ...Case]>([
     [3, 0, [1, 2, 3]],

@@ -13,7 +13,10 @@ export interface State {
   readonly entries: ReadonlyArray<Entry>
 }
 
-/** Each has the keys of one collection. With so few keys, commits often change the first or the last key of a range. */
+/**
+ * Each span has the keys of one collection. With so few keys, commits often change the first or the last key of a
+ * range.
+ */
 export const spans: ReadonlyArray<KeySpan> = ["a", "b", "c"].map((name) => ({
   start: `${name}\x000`,
   end: `${name}\x008`
@@ -23,7 +26,7 @@ const keyIn = ({ start }: KeySpan, index: number) => start.slice(0, -1) + index
 
 export const drawKey = (prng: Prng, span: KeySpan) => keyIn(span, prng.below(8))
 
-/** There are few different ranges, so a read cache often has the one that another reader asks for. */
+/** There are few different ranges, so a read cache often has the range that another reader asks for. */
 export const drawRange = (prng: Prng, span: KeySpan): Range =>
   prng.pick([
     span,

@@ -1,7 +1,8 @@
 /**
  * A transaction reads some keys and ranges. One key changes, and the store truncates its log past the transaction's
- * version. The attempt must continue if its reads are unchanged, and restart otherwise. `overlappingReaders` has so
- * many changes that one would hide another.
+ * version. The attempt must continue if its reads are unchanged, and restart otherwise.
+ * `overlappingReaders.simulation.test.ts` can't check this: among its many changes, a detected change would hide an
+ * undetected one.
  */
 import { Effect } from "effect"
 import { deepStrictEqual } from "node:assert"

@@ -1,6 +1,8 @@
 /**
  * Transactions, scans and held versions overlap in one process, so they share its undo log, its stream of changes and its
- * read cache. Each reader sees one state that the store has had, or fails with the error of a fault that its seed has drawn.
+ * read cache. Each reader must see one state that the store has had, or fail with the error of an injected fault.
+ * `world.ts` picks the connection and the faults by the seed, and `situations` lists the cases that the runs must
+ * reach.
  */
 import { Effect, Fiber, References, Stream } from "effect"
 import { deepStrictEqual, ok } from "node:assert"
@@ -247,7 +249,7 @@ const play = Effect.fnUntraced(function* (seed: number) {
   yield* Effect.sleep(200)
   deepStrictEqual([engine.past.log.snapshots.size, engine.past.log.bytes, streams.size], [0, 0, 0])
 
-  // Service returns: without faults, readers succeed concurrently with as many commits as the smallest limits allow.
+  // Liveness: once the faults end, readers succeed concurrently with as many commits as the smallest limits allow.
   faults.clear()
   const change = Effect.sync(() => model.change(prng, 1))
   yield* Effect.replicateEffect(change, 12)

@@ -1,4 +1,7 @@
-/** One process that reads, its connection to a `ModelStore`, and a writer. A seed draws their limits, delays and faults. */
+/**
+ * One process that reads, its connection to a `ModelStore`, and a writer. Their limits, delays and faults are chosen at
+ * random from a seed.
+ */
 import { Effect, Stream } from "effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import { denied, unavailable } from "../../../src/backend/errors.ts"

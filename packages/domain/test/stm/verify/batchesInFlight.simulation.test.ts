@@ -49,7 +49,7 @@ const checkTotal = Effect.fnUntraced(function* (problems: Array<string>) {
 interface Counts {
   /** Batches that have reached the store after a later one of their process. */
   passed: number
-  /** The same for further copies of a batch. */
+  /** Retransmitted batches that have reached the store after a later batch of their process. */
   passedCopies: number
   /** Invalid requests, such as one that depends on a commit of another batch. The workloads accept their failures. */
   refused: number

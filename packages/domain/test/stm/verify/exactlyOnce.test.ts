@@ -20,7 +20,7 @@ const file = "exactlyOnce.test.ts"
 /** What the caller of one commit learned: success, failure, or the id of an unknown commit. */
 type Reported = "ok" | "failed" | CommitId
 
-/** One commit that shows whether it was applied, and how often: an item of a log, and one more in a counter. */
+/** Makes a commit that shows how often it was applied: it appends `item` to a log, and increments a counter. */
 const commit = (item: number): Effect.Effect<Reported, never, Store> =>
   Effect.map(Effect.exit(Tx.transact(Effect.andThen(Cells.append("log", item), Cells.add("count", 1)))), (exit) => {
     if (Exit.isSuccess(exit)) return "ok"
@@ -35,7 +35,7 @@ const commit = (item: number): Effect.Effect<Reported, never, Store> =>
 interface Run {
   readonly seed: number
   readonly clients: number
-  /** Of each client. */
+  /** The number of commits per client. */
   readonly commits: number
   readonly plan: Omit<FaultyBackend.Plan, "seed">
   /** Simulated time after which all faults end. */
@@ -64,7 +64,7 @@ const run = (options: Run) => {
       { concurrency: "unbounded" }
     )
     faults.heal()
-    // The engine may still learn outcomes, and requests given up may still arrive: ask for the truth before and after that.
+    // Abandoned requests may still arrive. So this asks for the outcomes first, and reads the store an hour later.
     const outcomes = new Map<number, string>()
     for (const [item, what] of heard) {
       if (typeof what === "object") outcomes.set(item, (yield* Store.outcome(what))._tag)
@@ -77,7 +77,10 @@ const run = (options: Run) => {
   return sim.run(Effect.provide(program, Store.layer(faults.layer(memory)))).then((result) => ({ ...result, faults }))
 }
 
-/** Every commit applied once at most; what was acknowledged, once; what failed, never; what was unknown, as its outcome says. */
+/**
+ * Checks that an acknowledged commit was applied once, a failed commit never, and an unknown commit as `Store.outcome`
+ * says.
+ */
 const validate = ({ count, faults, heard, log, outcomes }: Awaited<ReturnType<typeof run>>, how: string) => {
   const times = new Map<number, number>()
   for (const item of log) times.set(item, (times.get(item) ?? 0) + 1)
@@ -113,7 +116,7 @@ const responseFaults: ReadonlyArray<FaultyBackend.Fault> = [
 
 describe("exactly once", () => {
   for (const clients of [1, 3]) {
-    it(`each fault at each commit, ${clients} client${clients > 1 ? "s" : ""}`, async () => {
+    it(`holds for each single fault at each commit, ${clients} client${clients > 1 ? "s" : ""}`, async () => {
       const points = 6
       for (const fault of responseFaults) {
         for (let nth = 1; nth <= points; nth++) {
@@ -128,7 +131,7 @@ describe("exactly once", () => {
     })
   }
 
-  it("pairs of faults, one after the other", async () => {
+  it("holds for each pair of faults at consecutive commits", async () => {
     for (const first of responseFaults) {
       for (const second of responseFaults) {
         const plan = {
@@ -142,7 +145,7 @@ describe("exactly once", () => {
     }
   })
 
-  it("random lost, repeated and late replies", { timeout: 600_000 }, async () => {
+  it("holds when requests and replies are randomly lost, duplicated or late", { timeout: 600_000 }, async () => {
     const least = scale(2_000, 100_000)
     const rates = {
       dropReply: 0.1,
@@ -165,7 +168,7 @@ describe("exactly once", () => {
     expect(injected).toBeGreaterThan(least / 20)
   })
 
-  it("a store that does not answer for long: CommitUnknown, and the outcome is right later", async () => {
+  it("in a long outage, commits fail with CommitUnknown, and Store.outcome is correct afterwards", async () => {
     let unknown = 0
     const told = new Set<string>()
     const rounds = scale(12, 200)

@@ -65,7 +65,7 @@ describe("single faults at chosen commits", () => {
     return yield* counters(rounds)
   })
   for (const fault of faults) {
-    it(`${fault}: resent until answered, each commit takes effect once`, async () => {
+    it(`${fault}: each commit takes effect once if it is resent until it gets a reply`, async () => {
       for (let nth = 1; nth <= rounds; nth++) {
         const faulty = FaultyBackend.make({ seed: nth, script: [{ call: "commit", nth, fault }] })
         const layer = faulty.layer(MemoryBackend.layer())
@@ -163,7 +163,7 @@ describe("faults of the change feed", () => {
   }
   it("loseWakeup reports a Gap", async () =>
     expect(await feed("loseWakeup")).toEqual(["Commit 1", "Gap 2", "Commit 3"]))
-  it("cutFeed fails", async () => expect(await feed("cutFeed")).toEqual(["Commit 1", "Unavailable"]))
+  it("cutFeed fails the stream with Unavailable", async () => expect(await feed("cutFeed")).toEqual(["Commit 1", "Unavailable"]))
   it("delayChange keeps the order", async () =>
     expect(await feed("delayChange")).toEqual(["Commit 1", "Commit 2", "Commit 3"]))
 })

@@ -1,4 +1,7 @@
-/** The helpers `support/internal/Interleavings.ts` and `testing/Sim.ts` themselves. */
+/**
+ * Tests the helpers `support/internal/Interleavings.ts` and `testing/Sim.ts`. Fibers stop at a gate, and `explore`
+ * releases them in every possible order. Each such order is a schedule.
+ */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
 import * as Interleavings from "../../support/internal/Interleavings.ts"
@@ -38,7 +41,7 @@ describe("exploring interleavings", () => {
     [3, 20],
     [4, 70]
   ] as const) {
-    it(`two fibers of ${times} gates have ${count} schedules, all different`, async () => {
+    it(`two fibers that stop ${times} times each have ${count} schedules, all different`, async () => {
       const seen = new Set<string>()
       const explored = await Interleavings.explore(passing(times), (order) => seen.add(order.join("")), 1000)
       expect(explored).toEqual({ schedules: count, complete: true })
@@ -53,7 +56,7 @@ describe("exploring interleavings", () => {
     for (const { choices } of found) expect(await Interleavings.replay(torn, choices)).toBe(1)
   })
 
-  it("reports that it was incomplete", async () => {
+  it("reports an incomplete search if it reaches the limit of schedules", async () => {
     expect(await Interleavings.explore(passing(4), () => undefined, 10)).toEqual({ schedules: 10, complete: false })
   })
 })
@@ -74,7 +77,7 @@ describe("simulated time", () => {
     expect(sim.elapsedMillis).toBe(1000)
   })
 
-  it("one seed gives one order of fibers, another seed another", async () => {
+  it("the same seed gives the same order of fibers, and another seed a different order", async () => {
     const run = async (seed: number) => {
       const order: Array<number> = []
       const walk = (i: number) =>

@@ -47,7 +47,7 @@ const setups: ReadonlyArray<StoreSetup> = [
     stores: (shared, _gate, count) => Array<Layer.Layer<Store>>(count).fill(storeOn(shared))
   },
   {
-    name: "by batches, requests and replies stopped too",
+    name: "one engine on an asynchronous backend, with requests and replies interleaved too",
     stores: (shared, gate, count) => Array<Layer.Layer<Store>>(count).fill(storeOn(gated(shared, gate, "store")))
   },
   {
@@ -62,7 +62,7 @@ const setups: ReadonlyArray<StoreSetup> = [
     }
   },
   {
-    name: "an engine each on one backend, by batches",
+    name: "an engine each on one asynchronous backend",
     stores: (shared, gate, count) => Array.from({ length: count }, (_, i) => storeOn(gated(shared, gate, `store ${i}`)))
   }
 ]
@@ -195,7 +195,7 @@ describe("every interleaving of these fixed pairs is serializable", () => {
       ]
     ],
     [
-      "a range and a cell of it are of one state",
+      "a range read and a read of one of its cells see the same state",
       [
         [
           { op: "range", key: "x" },
@@ -231,7 +231,7 @@ describe("the check can fail", () => {
     expect(serialOutcomes.has(Programs.outcomeText([end, end], torn))).toBe(false)
     expect(serialOutcomes.size).toBe(2)
   })
-  it("a body that can continue must not wait", () => {
+  it("no serial outcome has a body blocked on a condition that already holds", () => {
     const waiter: Programs.Body = [{ op: "await", key: "x1" }]
     expect([...Programs.serialOutcomes([waiter], start)]).toEqual(["ok(x1=1) => x1:1 x2:10 q:100"])
   })

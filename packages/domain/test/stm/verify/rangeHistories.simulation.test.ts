@@ -1,4 +1,4 @@
-/** What transactions read from ranges is what the store had just before their commit. */
+/** In random concurrent transactions, each range read must equal the store's contents just before the commit. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -15,7 +15,10 @@ import { replay, scale, seedOf } from "./support/scale.ts"
 
 const rounds = scale(20, 3000)
 
-/** Runs rounds on one store, or on two that share their cells. `rates`: without, the store is in memory. */
+/**
+ * Runs rounds on one store, or on two that share their cells. `rates` are the rates of faults. Without them, the store
+ * is called synchronously.
+ */
 const validated = async (stores: number, rates?: FaultyBackend.Plan["rates"]) => {
   let count = 0
   for (let seed = seedOf(1); seed < seedOf(1) + rounds; seed++) {

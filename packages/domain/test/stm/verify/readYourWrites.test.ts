@@ -16,7 +16,10 @@ import * as Sim from "../../../testing/Sim.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 import * as Setups from "./support/storeSetups.ts"
 
-/** What a transaction should see: a sorted map in plain JavaScript. Keys of appends are the placeholders that it was given. */
+/**
+ * What a transaction should see: a sorted map in plain JavaScript. An appended entry has the placeholder key that
+ * `tx.append` returned.
+ */
 type Model = Map<Key, string>
 
 const prefixes = ["a", "b", "c"].map((name) => Cells.key(name))
@@ -115,7 +118,7 @@ const scan = (prng: Prng): Step => {
 
 const operation = <A>(run: (tx: TxView) => A) => Operation.make(Store, "step", run)
 
-/** An operation that fails after these steps has done nothing. */
+/** Runs `steps` in one operation that then fails, which must leave no write. */
 const failed = (steps: ReadonlyArray<Step>, trace: Array<string>): Effect.Effect<void, unknown, Store> => {
   trace.push(`failed: ${steps.map(({ text }) => text).join(", ")}`)
   const refused = storeError(new InvalidInput({ message: "refused" }))
@@ -191,7 +194,7 @@ const contents = (model: Model): ReadonlyArray<string> => [
 
 for (const setup of [Setups.inProcess, Setups.byBatches]) {
   describe(`a transaction sees its own writes, ${setup.name}`, () => {
-    it("like a sorted map in plain JavaScript, also after the commit", async () => {
+    it("random operations agree with a sorted map as the model, also after the commit", async () => {
       const rounds = scale(400, 10_000)
       for (let seed = seedOf(1), n = 0; n < rounds; n++, seed++) {
         const prng = new Prng(seed)

@@ -1,4 +1,4 @@
-/** Mistakes of earlier systems of this kind, such as lost updates and endless retries. */
+/** Checks that Weft avoids bugs known from other transactional systems, such as lost updates and endless retries. */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"

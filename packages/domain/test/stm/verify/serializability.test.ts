@@ -1,4 +1,7 @@
-/** The checker of histories itself: handwritten histories, and a comparison with a search over all serial orders. */
+/**
+ * Tests the serializability checker (`Serializability.check`) on handwritten histories, and against a brute-force
+ * search over all serial orders.
+ */
 import { describe, expect, it } from "vitest"
 import * as History from "../../../testing/History.ts"
 import * as Prng from "../../../testing/Prng.ts"
@@ -38,7 +41,7 @@ describe("the checker on hand-written histories", () => {
 
 describe("histories as data", () => {
   const text = "a ok [1,2] append x 1, list x [1]\nb unknown [3,4] read y null, write y 7\nc failed [5,6] "
-  it("print and parse", () => {
+  it("round-trip through format and parse", () => {
     const history = History.parse(text)
     expect(history.map(History.format).join("\n")).toBe(text)
     expect(History.fromLines(History.toLines(history))).toEqual(history)
@@ -55,7 +58,10 @@ interface Shape {
   readonly blind: boolean
 }
 
-/** A history that some serial order gives, with overlapping times; then, half the time, spoilt in one or two places. */
+/**
+ * Generates a history from a serial order, with overlapping times. Then it corrupts the reads of up to two
+ * transactions.
+ */
 const random = (prng: Prng.Prng, { blind, lists }: Shape): History.History => {
   const keys = ["x", "y", "z"].slice(0, prng.between(1, 3))
   const state = new Map<string, ReadonlyArray<number>>()
@@ -128,14 +134,14 @@ describe("the checker compared with a search over all serial orders", () => {
     // A comparison where one verdict hardly occurs would prove little.
     expect(Math.min(counts.ok, counts.bad)).toBeGreaterThan(rounds / 20)
   }
-  it("lists: the same verdict", () => compare({ lists: true, blind: true }, (found, exists) => found === exists))
-  it("registers that are read before they are written: the same verdict", () =>
+  it("agrees on histories of lists", () => compare({ lists: true, blind: true }, (found, exists) => found === exists))
+  it("agrees on histories of registers that are read before they are written", () =>
     compare({ lists: false, blind: false }, (found, exists) => found === exists))
-  it("registers written blindly: an anomaly is never a false alarm", () =>
+  it("reports no false anomaly on histories of registers with blind writes", () =>
     compare({ lists: false, blind: true }, (found, exists) => found || !exists))
 })
 
-it("takes time in proportion to the history", () => {
+it("the checker's dependency graph grows linearly with the history", () => {
   const run = (count: number) => {
     const prng = Prng.make(1)
     const state = new Map<string, Array<number>>()

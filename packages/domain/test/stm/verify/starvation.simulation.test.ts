@@ -80,7 +80,7 @@ const race = (setup: Setups.StoreSetup, seed: number, engines: 1 | 2) =>
       yield* Effect.provideContext(fill, mine)
       const before = shared.sync!.version
       const crowd = Array.from({ length: writers }, () => Effect.provideContext(writer(prng.fork()), theirs))
-      // The reader comes when the writers are in full swing.
+      // The reader starts once the writers are running.
       const late = Effect.andThen(
         Effect.sleep("20 millis"),
         Effect.provideContext(reader(setup === Setups.delayed), mine)

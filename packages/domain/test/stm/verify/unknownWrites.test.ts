@@ -1,6 +1,7 @@
 /**
- * Only the store knows the effect of counts, appends and takes, so a process can't read them speculatively. Readers
- * must still finish, and see one state, while such writes are in flight.
+ * Only the store knows the effect of appends, takes and counts (the write by which a blind `set` updates a map's size),
+ * so a process can't read them speculatively. Readers must still finish, and see one state, while such writes are in
+ * flight.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -61,7 +62,7 @@ describe.each([false, true])("with a read cache: %s", (hasCache) => {
     )
   })
 
-  it("a commit whose count changes nothing does not hide the commit of another process", () =>
+  it("a reader sees one state if a foreign commit is followed by a local commit that changes nothing", () =>
     simulate(
       Effect.fnUntraced(function* (open) {
         const [a, b] = [yield* open({ hasCache }), yield* open({ hasCache })]
@@ -82,7 +83,7 @@ describe.each([false, true])("with a read cache: %s", (hasCache) => {
     ))
 })
 
-it("a nested transaction counts its sets after a clear", () =>
+it("a map's size includes the sets of a nested transaction that follows a clear", () =>
   simulate(
     Effect.fnUntraced(function* (open) {
       const { run } = yield* open()
@@ -117,7 +118,7 @@ it("an attempt sees one state if a pending commit that overwrote its read then f
     })
   ))
 
-it.each(["this", "another"])("a set does not hide from its transaction an index that %s process has added", (where) =>
+it.each(["this", "another"])("a transaction sees its own set in an index that %s process has added", (where) =>
   simulate(
     Effect.fnUntraced(function* (open) {
       const a = yield* open()

@@ -1,4 +1,4 @@
-/** A waiting transaction wakes exactly if something that it has read changes. */
+/** A waiting transaction wakes if and only if something that it has read changes. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Scheduler from "effect/Scheduler"
@@ -29,7 +29,7 @@ type Interest =
 interface Waiter {
   readonly interest: Interest
   attempts: number
-  /** Attempts that began because a wait ended; others because what was read was overtaken. */
+  /** The attempts that began because a wait ended. The other attempts follow a conflict. */
   wakes: number
   /** What its last attempt saw, as text. */
   saw: string
@@ -80,7 +80,7 @@ const touches = (touched: Touched, what: Interest): boolean => {
   }
 }
 
-/** What a change may touch, as it is now. */
+/** Reads the current values of everything that a change may touch. */
 const state = (cells: ReadonlyArray<string>, logs: ReadonlyArray<string>, counters: ReadonlyArray<string>) =>
   Effect.gen(function* () {
     const seen = new Map<string, string>()
@@ -175,7 +175,10 @@ const settled = (setup: Setups.StoreSetup, seed: number, count: number, rounds: 
     })
   )
 
-/** Changes fall anywhere: before the read, between read and wait, after. Nobody may be left with an old view, or woken for nothing. */
+/**
+ * Makes changes before a waiter's read, between its read and its wait, and afterwards. No waiter may miss a change, or
+ * wake without one.
+ */
 const racing = (setup: Setups.StoreSetup, seed: number, count: number, rounds: number) =>
   Effect.scoped(
     Effect.gen(function* () {

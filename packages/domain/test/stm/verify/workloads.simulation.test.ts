@@ -86,7 +86,7 @@ describe("serializability", () => {
   })
 })
 
-it("one seed gives one history, faults, back-offs and all", async () => {
+it("the same seed gives the same history and the same faults", async () => {
   const run = async (seed: number) => {
     const faults = FaultyBackend.make({ seed, rates: FaultyBackend.badNetwork })
     const workload = Workloads.register("registers", { keys: 2 })

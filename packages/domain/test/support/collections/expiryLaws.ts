@@ -118,7 +118,8 @@ const IsClient = Context.Reference("expiryLaws/IsClient", { defaultValue: () => 
 
 /**
  * A clock whose time only the history moves. Its monotonic time differs, so it follows no store's clock. A removal in the
- * background would cause the very conflict that the law asks for, so only the timers of clients ever fire.
+ * background would cause the conflict that the law expects the transactions to cause, so only the timers of clients
+ * ever fire.
  */
 const manualClock = (real: Clock.Clock, time: { readonly millis: number }): Clock.Clock => {
   const nanos = () => BigInt(time.millis) * 1_000_000n

@@ -23,7 +23,7 @@ import {
 import { drawEntry, valueSteps } from "./valueSteps.ts"
 import type { Process, World } from "./World.ts"
 
-/** Most Schemas of one collection. With more, hardly two processes could read each other's values. */
+/** The maximum number of Schemas of one collection. With more, few processes could read each other's values. */
 const maxVersions = 4
 
 /** Deploys the first release of a collection, which writes some values. */

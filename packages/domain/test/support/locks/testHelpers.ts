@@ -21,6 +21,7 @@ export interface Options {
   readonly momentStep?: number | undefined
 }
 
+/** Like `Options`, for any kind of lock. */
 export interface HelperOptions<Subject> {
   /** Returns something new to test at each call. */
   readonly make: () => Effect.Effect<Subject, unknown, Scope.Scope>

@@ -14,7 +14,7 @@ export interface Write<M> extends Step<M> {
 export interface Subject<M = any> {
   readonly name: string
   readonly empty: M
-  /** The first write. A reader must find enough to lose. */
+  /** The first write. It stores enough data for later writes to change or remove. */
   readonly fill: (random: Prng) => Write<M>
   /** Returns one read of each kind. A read of many steps may run `pause` between two of them. */
   readonly reads: (random: Prng, pause: Effect.Effect<void>) => ReadonlyArray<Step<M>>

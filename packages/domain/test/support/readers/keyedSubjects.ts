@@ -141,7 +141,7 @@ const plain = DMap.make("plain", ints)
 
 export const plainMap = mapSubject(plain, keys)
 
-/** A read of so many keys that its transaction counts as long from the start. */
+/** A read of enough keys that its transaction counts as long from the start. */
 export const readOfManyKeys = step<Model>("getMany(all keys)", plain.getMany(numbers(keys)), (m, now) =>
   numbers(keys).map((key) => valueOf(m, now, key))
 )

@@ -1,4 +1,4 @@
-/** What the tests of workflows share. They run under a `TestClock`. */
+/** Builds small workflows for tests. `asTimePasses`, `waitUntil` and `reaches` need a `TestClock`. */
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -22,11 +22,14 @@ import { until } from "../until.ts"
 
 type InWorkflow<A> = Effect.Effect<A, unknown, Store | WorkflowEngine | WorkflowInstance | Scope.Scope>
 
+/** The collections in which the default engine stores its executions. */
 export const executions: Executions = new Executions("workflow")
 
+/** An activity with any result and any error. */
 export const step = <E, R>(name: string, execute: Effect.Effect<unknown, E, R>) =>
   Activity.make({ name, success: Schema.Any, error: Schema.Any, execute: Effect.map(execute, (it) => it ?? null) })
 
+/** An activity whose writes commit together with its journal entry. */
 export const transactional = <E, R>(name: string, execute: Effect.Effect<unknown, E, R>) =>
   step(name, Tx.transact(execute)).annotate(ClusterSchema.WithTransaction, true)
 
@@ -41,13 +44,15 @@ export const logged = (log: Array<string>, name: string) =>
     )
   )
 
-/** A sleep of more than a second suspends its execution. Inside a step, only one of more than an hour does. */
+/** A durable timer. It suspends its execution if it lasts more than a second, or more than an hour inside a step. */
 export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration })
 
 const signalNamed = (name: string) => DurableDeferred.make(name, { success: Schema.String })
 
+/** Waits for the signal with this name. `send` of a scenario sends it. */
 export const signal = (name: string) => DurableDeferred.await(signalNamed(name))
 
+/** A durable race: its winner is stored, so a replay has the same winner. */
 export const race = (...effects: readonly [InWorkflow<unknown>, ...Array<InWorkflow<unknown>>]) =>
   DurableDeferred.raceAll({ name: "race", success: Schema.Any, error: Schema.Any, effects })
 
@@ -79,8 +84,9 @@ export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, 
   })
 
 /**
- * Makes a workflow, and an engine without workers that controls its execution with the key "a". The option `halts` sets
- * `SuspendOnFailure`, and `escapes` turns `CaptureDefects` off.
+ * Makes a workflow with this body, named "Law" by default. Returns a client for its execution with the key "a". `start`
+ * only starts that execution, and `result` also waits for its end. `call` runs an effect with the client's engine,
+ * which has no workers. The option `halts` sets `SuspendOnFailure`, and `escapes` turns `CaptureDefects` off.
  */
 export const scenario = Effect.fnUntraced(function* (
   body: (key: string) => InWorkflow<unknown>,
@@ -110,6 +116,7 @@ export const scenario = Effect.fnUntraced(function* (
       yield* Layer.buildWithScope(Layer.fresh(Layer.provide(handlers, layer)), scope)
       return { stop: Scope.close(scope, Exit.void) }
     }),
+    // The job of the execution. Its `failure` says why the execution has stalled or halted.
     job: Effect.map(executions.queue(workflow._tag).get(id), Option.getOrUndefined),
     start: call(workflow.execute({ key: "a" }, { discard: true })),
     result: call(workflow.execute({ key: "a" })),

@@ -15,7 +15,7 @@ const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, time
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
-it("a schedule without an end takes at most 10,000 steps after a failure", () => {
+it("an endless Schedule is stepped at most 10,000 times to compute a backoff", () => {
   let steps = 0
   const counting = Schedule.modifyDelay(Schedule.forever, () => Effect.sync(() => Duration.millis(++steps)))
   return Effect.gen(function* () {
@@ -24,7 +24,7 @@ it("a schedule without an end takes at most 10,000 steps after a failure", () =>
   }).pipe(Effect.runPromise)
 })
 
-it("a process runs one step for each failure, and replays the steps of other processes without logging", () => {
+it("the Schedule steps once per failure, and failures in other processes are replayed without logs", () => {
   const logged: Array<unknown> = []
   let steps = 0
   const backoffs = new Backoffs(

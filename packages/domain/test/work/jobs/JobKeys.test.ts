@@ -1,4 +1,7 @@
-/** `JobKeys` reuses the key under which it has found a job, but only while that key is still right. */
+/**
+ * `JobKeys` reuses the key under which it has found a job, but only while that key is still right. A locator is a
+ * second cell, by which an id finds its job.
+ */
 import { expect, it } from "vitest"
 import { idSuffix } from "../../../src/work/jobs/stored/generatedIds.ts"
 import { JobKeys } from "../../../src/work/jobs/stored/JobKeys.ts"

@@ -17,7 +17,7 @@ const slotsOf = (isOpen: boolean) =>
 
 const begin = Effect.forkChild({ startImmediately: true })
 
-it.effect("a worker refuses a lender beyond maxLentSlots, until another has gone", () =>
+it.effect("`lend` is refused at maxLentSlots, until another lender ends", () =>
   Effect.gen(function* () {
     const slots = slotsOf(true)
     const [first] = yield* Effect.replicateEffect(begin(slots.lend(Effect.never)), maxLentSlots)

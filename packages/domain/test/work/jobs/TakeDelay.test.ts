@@ -8,7 +8,7 @@ import { describe, expect, it } from "vitest"
 import { DJobs, Store } from "../../../src/index.ts"
 import { addRow, mails, second, test, value, warmUp, type World } from "./workerWorld.ts"
 
-/** Starts workers, of which the first is the nearest to the store. A job is a number of milliseconds. */
+/** Starts workers, of which the first is the nearest to the store. A job's value is its duration in milliseconds. */
 const startWorkers = Effect.fnUntraced(function* ({ openAt }: World, count: number, jobs = mails) {
   const starts: Array<{ readonly worker: number; readonly millis: number }> = []
   for (let worker = 0; worker < count; worker++) {
@@ -36,8 +36,8 @@ describe("the nearest of four workers gets only its share of long jobs", () => {
     })
 })
 
-describe("of two active workers with free slots, the one without a job gets the next", () => {
-  test("if the other has received several in one take", function* (world) {
+describe("of two active workers with free slots, the idle one gets the next job", () => {
+  test("if the busy one has received several jobs in one take", function* (world) {
     const starts = yield* startWorkers(world, 2)
     yield* world.run(Effect.all([warmUp, mails.addMany(many(3, 9_000)), Effect.sleep(second), mails.add("0")]))
     yield* Effect.sleep(100)
@@ -51,7 +51,7 @@ describe("of two active workers with free slots, the one without a job gets the 
     expect(starts.map(({ worker }) => worker)).toEqual([0, 0, 0, 0, 0, 1, 1, 0])
   })
 
-  test("if the other relays the job from the inbox", function* ({ note, run, start, starts }) {
+  test("even if the busy one relays that job from the inbox", function* ({ note, run, start, starts }) {
     yield* start(mails.worker((job) => (job === "short" ? Effect.sleep(2 * second) : note(job))))
     yield* run(Effect.all([warmUp, mails.add("short")]))
     // The newer worker is the scheduler.
@@ -82,7 +82,7 @@ describe("a worker that runs several long jobs", () => {
       expect([gaps.length, gaps.filter((millis) => millis > 10)]).toEqual([11, []])
     })
 
-  test("delays a rare job by less than 50 ms, and frequent jobs not at all", function* ({ note, ...world }) {
+  test("delays an occasional job by less than 50 ms, and frequent jobs not at all", function* ({ note, ...world }) {
     const { run } = yield* world.openAt(0.15)
     const handler = (name: string) => (name === "0" ? Effect.never : note(name))
     yield* Effect.forkScoped(run(mails.worker(handler, { concurrency: 200, grace: 0 })))

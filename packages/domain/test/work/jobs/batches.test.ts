@@ -88,7 +88,7 @@ simulate("a call omits jobs cancelled before it, and is interrupted if all its j
   expect([log, yield* statesOf("abc")]).toEqual([["bc", "!"], "cancelled cancelled cancelled"])
 })
 
-simulate("the shortest time limit ends a call, and fails all its jobs", function* () {
+simulate("the shortest `timeout` in a batch interrupts the call, and fails all its jobs", function* () {
   yield* add("a")
   yield* add("b", { timeout: 300 })
   const { log } = yield* start({ size: 2 })
@@ -97,7 +97,7 @@ simulate("the shortest time limit ends a call, and fails all its jobs", function
   expect(Option.getOrThrow(yield* jobs.get("a")).failure).toMatch(/JobTimedOut.*job "b".*300 ms/)
 })
 
-simulate("a worker that stops requeues the jobs of its calls and those that wait for one", function* () {
+simulate("a stopping worker requeues the jobs of running and of incomplete batches", function* () {
   yield* add("abc")
   const { fiber, log } = yield* start({ size: 2, wait: "1 minute", concurrency: 2 })
   yield* Effect.delay(Fiber.interrupt(fiber), 100)

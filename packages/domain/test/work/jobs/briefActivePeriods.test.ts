@@ -1,7 +1,7 @@
 /**
  * Tests the brief active period in which a parked worker runs an occasional job (`runWorker.ts`). Its first take opens
  * a session, and its last completion closes it. A job must cost few commits at any arrival rate, and survive a fault in
- * either commit. In simulated time.
+ * either commit. The simulated processes and their helpers are from `workerWorld.ts`.
  */
 import { Clock, Duration, Effect, Fiber, Latch, Layer, Schedule, Schema } from "effect"
 import { DurableClock, Workflow } from "effect/workflow"
@@ -38,7 +38,7 @@ const aSecond = Effect.sleep(second)
 const startIn = <E>(process: Process, worker: Effect.Effect<unknown, E, Store>) =>
   Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
 
-describe("the commits of a job, with its add", () => {
+describe("the commits per job, including its add,", () => {
   const intervals = [1, 2, 3, 12, 60, 3_600]
   /**
    * Commits per job. `awake` is for the first two intervals, at which workers stay active. `brief` is for all others.
@@ -56,7 +56,7 @@ describe("the commits of a job, with its add", () => {
     { name: "a rate limit", options: { rateLimit: { max: 9, per: second } }, awake: [5.4, 5.8], brief: 4 }
   ]
   for (const { awake, brief, concurrency, delay, name, options, workers = 1 } of rows)
-    test(`with ${name}, at pauses of ${intervals.join(", ")} s`, function* ({ callsIn, run, start }) {
+    test(`are bounded with ${name}, at intervals of ${intervals.join(", ")} s`, function* ({ callsIn, run, start }) {
       const jobs = DJobs.make("mails", { value, ...options })
       let [added, runs] = [0, 0]
       yield* Effect.replicateEffect(start(jobs.worker(() => Effect.sync(() => void runs++), { concurrency })), workers)
@@ -72,7 +72,7 @@ describe("the commits of a job, with its add", () => {
       expect(runs).toBe(added)
     })
 
-  test("are three again, a minute after frequent jobs", function* ({ callsIn, note, run, start }) {
+  test("drop to three again, a minute after frequent jobs have ended", function* ({ callsIn, note, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(warmUp), Effect.sleep(minute))
     const calls = yield* callsIn(Effect.andThen(run(mails.add("a")), Effect.sleep(minute)))
@@ -90,7 +90,7 @@ describe("a brief active period", () => {
       expect([yield* sessionCells, yield* hasScheduler, yield* idleKeys]).toEqual([0, false, []])
     })
 
-  test("starts new and delayed jobs during a long one", function* ({ hasScheduler, millisUntil, note, run, start }) {
+  test("starts new and delayed jobs during a long job", function* ({ hasScheduler, millisUntil, note, run, start }) {
     yield* start(mails.worker((name) => (name === "long" ? anHour : note(name)), { concurrency: 2, grace: 0 }))
     yield* Effect.all([run(warmUp), untilIdle, run(mails.add("long")), aSecond])
     expect(inRoundTrips((yield* millisUntil("new", mails.add("new"))) - takeDelayMillis)).toBeLessThanOrEqual(4)
@@ -113,7 +113,7 @@ describe("a brief active period", () => {
     expect([(yield* run(mails.counts)).delayed, yield* sessionCells]).toEqual([1, 0])
   })
 
-  test("shares its session with the worker of another queue, and the last closes it", function* (world) {
+  test("shares its session with another queue's worker, and the last job closes it", function* (world) {
     const { note, run, sessionCells, start, starts } = world
     const slow = DJobs.make("slow", { value })
     yield* start(
@@ -156,7 +156,7 @@ const meanwhile = (millis: number, act: () => unknown) => (commit: Commit) =>
 
 const killAfter = (millis: number, { state }: Process) => meanwhile(millis, () => (state.isKilled = true))
 
-test("takes that fail in an outage neither pile up nor hold up other callers", function* (world) {
+test("in an outage, takes that open a session neither pile up nor block `Sessions.current`", function* (world) {
   const { callsIn, note, open, run, starts } = world
   const queues = ["a", "b", "c", "d"].map((name) => DJobs.make(name, { value }))
   const process = yield* open
@@ -178,7 +178,7 @@ test("takes that fail in an outage neither pile up nor hold up other callers", f
 })
 
 describe("the take that opens a session", () => {
-  test("is released immediately if it is interrupted", function* ({ note, open, run, sessionCells }) {
+  test("requeues its job and closes the session if it is interrupted", function* ({ note, open, run, sessionCells }) {
     const process = yield* open
     const worker = yield* startIn(process, mails.worker(note))
     const interrupt = meanwhile(2, () => worker.interruptUnsafe())
@@ -187,7 +187,7 @@ describe("the take that opens a session", () => {
     expect([(yield* run(mails.counts)).waiting, yield* sessionCells]).toEqual([1, 0])
   })
 
-  test("lets others record a death for the worker's `onDead`", function* ({ note, open, run, start, starts }) {
+  test("registers `onDead`, so that it runs if a crash kills the job", function* ({ note, open, run, start, starts }) {
     const withOnDead = DJobs.make("mails", { value, onDead: note })
     const process = yield* open
     const die = Effect.sync(() => void (process.state.isKilled = true))
@@ -246,7 +246,7 @@ describe("the completion that closes a session", () => {
   })
 
   for (const how of ["opened the session", "came later", "belongs to `process`"])
-    test(`leaves it open if another queue's job can't record its end, and its take ${how}`, function* (world) {
+    test(`keeps the session if another queue's job can't commit its end, and its take ${how}`, function* (world) {
       const { note, open, run, start, starts } = world
       const others = DJobs.make("others", { value })
       const process = yield* open
@@ -271,7 +271,7 @@ describe("the completion that closes a session", () => {
       expect([...starts.keys()]).toEqual(["a"])
     })
 
-  test("reads under 10 kB with 5,000 active jobs, as does a close after a failure or after ticks", function* (world) {
+  test("reads under 10 kB with 5,000 active jobs, as do the other ways to close it", function* (world) {
     const { open, run, sessionCells } = world
     const jobs = DJobs.make("mails", { value, retry: Schedule.spaced(day) })
     yield* run(jobs.addMany(Array.from({ length: 5_000 }, () => ({ value: "other" }))))
@@ -293,7 +293,7 @@ for (const [number, edge] of [
   [1, "take that opens"],
   [2, "completion that closes"]
 ] as const)
-  describe(`a job is done, and nothing is left, if the ${edge} the session`, () => {
+  describe(`a job completes, and no session remains, if the ${edge} the session`, () => {
     const faults: Record<
       string,
       (process: Process, worker: Fiber.Fiber<unknown, unknown>) => (commit: Commit) => Commit

@@ -40,7 +40,7 @@ test("`cancelAll` ends despite busy workers, and every job that it counts is can
     expect(completed.filter((n) => n % 2 === 1)).toHaveLength(300)
   }))
 
-test("`cancelAll` finds the jobs that fail and go back to a list that it has read", () =>
+test("`cancelAll` finds a job that fails meanwhile, and so moves to a state already scanned", () =>
   Effect.gen(function* () {
     yield* jobs.addMany(numbered(40))
     let failures = 0
@@ -50,7 +50,7 @@ test("`cancelAll` finds the jobs that fail and go back to a list that it has rea
   }))
 
 for (const method of ["retryAll", "cancelAll", "removeAll"] as const)
-  test(`\`${method}\` ends although 300 jobs arrive after each step, and leaves these alone`, () =>
+  test(`\`${method}\` ends although 300 jobs arrive after each batch, and skips the new jobs`, () =>
     Effect.gen(function* () {
       yield* jobs.addMany([...numbered(20, { delay: "1 minute" }), { value: 0, delay: "1 day" }])
       const onProgress = () => Effect.andThen(Effect.sleep(1), jobs.addMany(numbered(300, { delay: "1 hour" })))
@@ -76,7 +76,7 @@ test("a job that changes between the search and the commit is matched against th
     expect([left.length > 0, count + left.length]).toEqual([true, 30])
   }))
 
-test("the children of a parent are cancelled in a few round trips for each step", () =>
+test("`cancelAll` cancels 150 children of one parent in under 40 round trips", () =>
   Effect.gen(function* () {
     yield* jobs.add(0, { children: (yield* jobs.addMany(numbered(150))).map(({ id }) => jobs.ref(id)) })
     const [took, count] = yield* Effect.timed(jobs.cancelAll("waiting"))

@@ -70,7 +70,7 @@ test("old and new processes that keep restarting leave the new schedules in forc
     }
   }))
 
-test("a rollback takes effect five minutes after the last new process, and lasts if one comes back", ({
+test("a rollback takes effect five minutes after the last new process stops, even if one restarts later", ({
   expectFor,
   start
 }) =>
@@ -91,7 +91,7 @@ test("a release that deletes the schedule that was added last takes effect immed
     yield* Effect.andThen(start("v3"), expectFor("v3", 360))
   }))
 
-test("short-lived processes roll back, too, although each ends before its challenge does", ({ expectFor, start }) =>
+test("short-lived old processes roll back, although each exits before its challenge ends", ({ expectFor, start }) =>
   Effect.gen(function* () {
     for (const version of ["v1", "v2"] as const) yield* Effect.flatten(start(version))
     for (let run = 0; run < 4; run++) yield* Effect.delay(Effect.flatten(start("v1")), "4 minutes")
@@ -118,7 +118,7 @@ test("after an outage, the other processes have five minutes again to respond to
     expect(overdue.indexOf(true)).toBeGreaterThanOrEqual(failingLook + maxUncontestedPolls)
   }))
 
-it("a set in force needs no timer, and is declared again when its cell is gone", () => {
+it("schedules in force are not polled, and are declared again after the store is reset", () => {
   const sim = new Sim({ seed: 1 })
   const program = Effect.gen(function* () {
     yield* jobs.declareSchedules([{ id: "kept", times: "1 day", value: 1 }], { name: "shop" })

@@ -27,7 +27,7 @@ const all = schemaOf(["both", "old", "new"])
 const oldSchema = schemaOf(["both", "old"])
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 
-/** A collection with one way to work on it. The first attempt that counts is also the last. */
+/** A collection and a way to consume it. Each task has only one attempt, so a wasted attempt loses the task. */
 interface Subject {
   readonly add: (value: Schema.Codec<Task>, task: Task) => Effect.Effect<unknown, unknown, Store>
   readonly work: (value: Schema.Codec<Task>, handler: Handler) => Effect.Effect<unknown, unknown, Store>
@@ -206,7 +206,7 @@ test("a handler that fails because of a move has used no attempt", function* () 
   yield* run(queue.awaitResult(id))
 })
 
-test("an item that is always too slow for its caller is no dead letter, and blocks no others", function* () {
+test("an item whose `process` always times out is not dead-lettered, and blocks no others", function* () {
   const run = yield* cluster()
   const queue = DQueue.make("slow", { value: Schema.Int, maxDeliveries: 1 })
   const seen: Array<number> = []
@@ -221,7 +221,7 @@ test("an item that is always too slow for its caller is no dead letter, and bloc
   expect(yield* run(queue.process((_, { deliveries }) => Effect.succeed(deliveries)))).toBe(1)
 })
 
-test("each old worker tries an execution that it can't read once, and then leaves it to a new one", function* () {
+test("each old worker tries an undecodable workflow execution once, and leaves it to a new worker", function* () {
   const start = cluster()
   const ran: Array<number> = []
   const workflowOf = (task: Schema.Codec<Task>) =>

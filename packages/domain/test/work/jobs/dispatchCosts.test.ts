@@ -23,7 +23,8 @@ const { active } = new JobCells(jobs.name).lists
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
 /**
- * Works off what `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before it.
+ * Runs the jobs that `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before
+ * it.
  */
 const dispatchesOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
   const sim = new Sim({ taskDuration: 0.001 })
@@ -68,7 +69,7 @@ it("a dispatch of plain jobs reads nothing, and deletes one cell for each", asyn
   expect(dispatches[2]).toEqual({ completed: 16, reads: 0, cells: 16, ranges: 0 })
 })
 
-it("values that are too large for their entries are read together", async () => {
+it("a dispatch reads all large values, which have cells of their own, in one round trip", async () => {
   const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map(() => ({ value: "x".repeat(5_000) }))))
   expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 2 * 16, ranges: 0 })
 })
@@ -83,7 +84,7 @@ it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB o
   expect([await roundTripsOf(100), await roundTripsOf(3_000), await roundTripsOf(20_000)]).toEqual([4, 4, 8])
 })
 
-it("a job of a group unblocks the next with four more cells, and one read for the dispatch", async () => {
+it("with groups, a dispatch needs one read, and four more cells per job to unblock the next job", async () => {
   const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
   expect(dispatches[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
 })
@@ -124,7 +125,7 @@ it("a plain job is one small cell, and a job with an id or a delay has a second"
   }
 })
 
-it("a large value is written once, whatever becomes of its job", async () => {
+it("a large value is written once, although its job fails, is retried and completes", async () => {
   const steps = Effect.gen(function* () {
     const id = yield* jobs.add("x".repeat(20_000), { group: "g" })
     yield* jobs.add(0, { children: [jobs.ref(id)] })
@@ -134,7 +135,7 @@ it("a large value is written once, whatever becomes of its job", async () => {
   expect((await setsOf(steps)).filter(({ value }) => value.size > 20_000)).toHaveLength(1)
 })
 
-it("an idle worker does not read again at the end of each wait", () => {
+it("an idle worker that has not parked makes only four reads in five seconds", () => {
   const server = MemoryBackend.make()
   let reads = 0
   const read: Backend["Service"]["read"] = (request) =>

@@ -134,7 +134,7 @@ simulate("a schedule's id is rejected as a child and as a flow", function* () {
 
 const parents = DJobs.make("parents", { value: Schema.String })
 
-simulate("the child of a removed parent does not count as one with its id in another queue", function* () {
+simulate("a re-added parent ignores its old child, whose id its new child has in another queue", function* () {
   const others = DJobs.make("others", { value: Schema.String })
   for (const queue of [jobs, others]) {
     yield* Effect.andThen(parents.remove("parent"), queue.add("child", { id: "child" }))
@@ -144,7 +144,7 @@ simulate("the child of a removed parent does not count as one with its id in ano
   yield* expectStates(parents, { parent: "blocked" })
 })
 
-simulate("the running child of a removed parent does not count as the next job with its id", function* () {
+simulate("a re-added parent waits for its new child, not for the running child with that id", function* () {
   const addFlow = Effect.andThen(
     jobs.add("child", { id: "child" }),
     parents.add("parent", { id: "parent", children: [jobs.ref("child")] })

@@ -1,6 +1,6 @@
 /**
  * Tests the pauses, holds and rate limits of job groups, with workers in many processes, 1 ms away from their store, in
- * simulated time.
+ * simulated time. A hold is a pause that ends by itself.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -134,7 +134,7 @@ it(`${groups} groups with backlogs, delays, holds and rate limits leave nothing 
   )
 )
 
-it("the age of a queue and the waits of its jobs show a backlog in groups, unless they are paused", () =>
+it("`oldestAgeMillis` and the wait histogram show a backlog in groups, and the age omits paused groups", () =>
   simulate(
     Effect.gen(function* () {
       const { add, run } = yield* start(1, 1, 10_000)

@@ -12,7 +12,7 @@ import { IdleWorkers } from "../../../src/work/jobs/stored/IdleWorkers.ts"
 
 const idle = new IdleWorkers("mails")
 
-/** Lets workers join, runs a step, and returns the keys that are left. */
+/** Lists workers as idle, runs a step, and returns the keys that are left. A worker that is woken leaves the list. */
 const leftAfter = (keys: ReadonlyArray<string>, step: (tx: TxView) => void) =>
   Effect.gen(function* () {
     yield* Operation.make(Store, "join", (tx) => keys.forEach((key) => idle.join(tx, key)))

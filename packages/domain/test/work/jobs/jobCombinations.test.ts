@@ -21,7 +21,7 @@ const make = (name: string, options?: Partial<DJobs.MakeOptions<typeof Schema.St
   DJobs.make(name, { value: Schema.String, retry: Schedule.recurs(0), ...options, store: undefined })
 
 const limits = { valueBytes: 9_000, requestBytes: 45_000 }
-/** Still small enough for its entry, so each change of its job writes it again. */
+/** Small enough to be stored inline in its job's cell, so each change of the job writes it again. */
 const large = "x".repeat(4_000)
 const idsOf = (length: number) => Array.from({ length }, (_, i) => `j${i}`)
 
@@ -65,7 +65,7 @@ test("a postponed run is not logged as a failure, unless the `postpone` was roll
     expect(log.filter((line) => line.includes(" failed"))).toHaveLength(1)
   }))
 
-test("callers that share an id get the result if one of them has asked to keep it", () =>
+test("`awaitResult` of an id that was added twice works if either add has `keepResult`", () =>
   Effect.gen(function* () {
     const jobs = make("jobs", { result: Schema.String, keepCompleted: 0 })
     const keepResult = "1 hour"
@@ -194,7 +194,7 @@ test("a worker that is stopped while it takes many large jobs requeues them all"
     }
   }))
 
-test("an export has the children that have ended without a result or a failure", () =>
+test("an export keeps the states of finished children that have neither a result nor an error", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
     const children = (yield* jobs.addMany(idsOf(2).map((id) => ({ id, value: "" })))).map(({ id }) => jobs.ref(id))

@@ -33,7 +33,10 @@ const note = (id: string, what: string) =>
 const pause = (maxMillis: number) => Effect.flatMap(Random.nextIntBetween(0, maxMillis), Effect.sleep)
 const persist = Effect.retry(Schedule.spaced(100))
 
-/** Adds jobs: small and large ones, some delayed. Right after that it looks at some, or removes them. */
+/**
+ * Adds jobs: small and large ones, some delayed. After some adds, it checks `counts`, `list` and `get`, or removes the
+ * job.
+ */
 const produce = Effect.fnUntraced(function* (node: string, idles: boolean) {
   for (let i = 0; i < jobsPerNode; i++) {
     const id = `${node}.${i}`
@@ -154,12 +157,12 @@ const scenario =
   }
 
 it(
-  "with lost and late messages, no job stays taken or runs twice",
+  "with lost and late messages, no job stays active or runs twice",
   scenario({ kills: 0, cuts: 0, network: badNetwork }, false),
   600_000
 )
 
-it("with kills and partitions, every job is done, and booked once", scenario({}, true), 600_000)
+it("with kills and partitions, every job is done, and its transaction commits once", scenario({}, true), 600_000)
 
 it(
   "every job is done if workers park between jobs, and die as they open or close a session",

@@ -1,4 +1,8 @@
-/** Workers in many processes, 1 ms away from their store, in simulated time: what a job costs, and who is woken. */
+/**
+ * Workers in many processes, 1 ms away from their store, in simulated time: how many round trips a job costs, and which
+ * worker it wakes. The scheduler is the one worker that does a queue's timed work, such as making delayed jobs ready. A
+ * take is the commit that makes jobs active.
+ */
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -28,8 +32,9 @@ const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 const wakeFirstWorker = Effect.replicateEffect(Effect.andThen(jobs.add(-1), Effect.sleep(50)), 4)
 
 /**
- * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless the workers are `isParked`,
- * the first is woken first, and the last is the scheduler.
+ * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless `isParked` is set, a job
+ * wakes the first worker, and the last worker is the scheduler. `hidesTaken` removes the taken cells from the replies
+ * to commits.
  */
 const start = Effect.fnUntraced(function* (count: number, { isParked = false, hidesTaken = false } = {}) {
   const server = MemoryBackend.make()
@@ -88,7 +93,7 @@ const simulate = (self: Effect.Effect<void, unknown, Scope.Scope>) => {
   )
 }
 
-it.each([1, 16])("%i workers start a backlog in order, without conflicts, with less than a round trip each", (count) =>
+it.each([1, 16])("%i workers start a backlog in order, without conflicts, in under a round trip per job", (count) =>
   simulate(
     Effect.gen(function* () {
       const { perJob, producer, started } = yield* start(count)
@@ -102,7 +107,7 @@ it.each([1, 16])("%i workers start a backlog in order, without conflicts, with l
   )
 )
 
-it("`addMany` reads all its ids and groups in one round trip, and the jobs that wait in another", () =>
+it("`addMany` reads all its ids and groups in one round trip, and the jobs to replace in another", () =>
   simulate(
     Effect.gen(function* () {
       const { open, producer } = yield* start(0)
@@ -169,7 +174,7 @@ it.each([1, 16])("a job wakes one of %i idle workers", (count) =>
   )
 )
 
-it("no job starts after a pause, paused workers idle, and a hold that has ended costs nothing", () =>
+it("during a pause, no job starts and workers make no calls, and an expired `hold` costs nothing", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(4)
@@ -257,7 +262,7 @@ it.each([1, 3])("a delayed job is on time right after a job has woken %i parked 
   )
 )
 
-it("a worker finds its jobs if the reply does not name them", () =>
+it("a worker finds its jobs if the reply to its take does not list them", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started } = yield* start(2, { hidesTaken: true })
@@ -280,7 +285,7 @@ it("a worker that stops hands its wake-up or its scheduler role to another", () 
     })
   ))
 
-it("a job that has woken a dead worker starts before that one's lease ends", () =>
+it("a job that has woken a dead worker starts elsewhere before the dead worker's lease ends", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(2)
@@ -293,7 +298,7 @@ it("a job that has woken a dead worker starts before that one's lease ends", () 
     })
   ))
 
-it("a worker takes the role of a late scheduler only if that one makes no progress", () =>
+it("a worker replaces a slow scheduler only if the overdue jobs make no progress", () =>
   simulate(
     Effect.gen(function* () {
       const { open, producer, server } = yield* start(0)
@@ -319,7 +324,7 @@ it("a worker takes the role of a late scheduler only if that one makes no progre
     })
   ))
 
-it("a worker that is stopped while its handlers start leaves their jobs to them", () =>
+it("a worker that is stopped while its handlers start lets them complete their jobs", () =>
   simulate(
     Effect.gen(function* () {
       const { producer } = yield* start(0)
@@ -415,7 +420,7 @@ const withLostReplies = Effect.fnUntraced(function* () {
 
 const isTake = ({ writes }: CommitRequest) => writes.some((write) => write._tag === "Take" && write.to !== undefined)
 
-it("a take whose outcome was unknown is undone, also if the read cache is older", () =>
+it("jobs of a take with an unknown outcome are requeued, even if the read cache is stale", () =>
   simulate(
     Effect.gen(function* () {
       const { network, run, server } = yield* withLostReplies()
@@ -437,7 +442,7 @@ it("a take whose outcome was unknown is undone, also if the read cache is older"
     })
   ))
 
-it("the end of the grace period does not fail a job, also if the worker still undoes a take", () =>
+it("a job cut off by the grace period uses no attempt, even while another take's outcome is unknown", () =>
   simulate(
     Effect.gen(function* () {
       const { network, run } = yield* withLostReplies()

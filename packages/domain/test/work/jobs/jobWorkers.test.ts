@@ -81,7 +81,7 @@ it("a worker continues after a busy store has refused its take", () => {
   )
 })
 
-it("a process that writes too much keeps its session, and so its jobs and locks", () => {
+it("a process whose commit queue is full keeps its session, and its handler keeps running", () => {
   const { run, whileBusy } = makeStore()
   return run(
     Effect.gen(function* () {
@@ -101,7 +101,7 @@ it("a process that writes too much keeps its session, and so its jobs and locks"
   )
 })
 
-it("a handler whose process lost its lease in an outage is not told that its job was removed", () => {
+it("if a handler's process loses its lease in an outage, the warning names the lease", () => {
   const { run, whileBusy } = makeStore()
   const warnings: Array<string> = []
   const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Warn" && warnings.push(String(message))))
@@ -118,7 +118,7 @@ it("a handler whose process lost its lease in an outage is not told that its job
   )
 })
 
-it("a handler that a new epoch interrupts is told so, and not that its lease was too short", () => {
+it("if a new epoch interrupts a handler, the warning names the epoch, and not the lease", () => {
   const warnings: Array<string> = []
   const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Warn" && warnings.push(String(message))))
   return makeStore().run(
@@ -213,14 +213,14 @@ const withoutHeartbeats = <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>)
     Effect.runPromise
   )
 
-it("a job that keeps killing its process ends as the only dead one, whatever ran with it", () =>
+it("a job that keeps crashing its process becomes dead, and the jobs that ran with it don't", () =>
   withoutHeartbeats(
     Effect.gen(function* () {
       expect(yield* runUntilDead([5, 60, 0, 600, 5], ["2"])).toEqual(["2"])
     })
   ))
 
-it("if two jobs have always lost their process together, neither is dead", () =>
+it("if two jobs were both running at every crash, neither becomes dead", () =>
   withoutHeartbeats(
     Effect.gen(function* () {
       expect(yield* runUntilDead([0, 0], ["0", "1"], 12)).toEqual([])

@@ -44,7 +44,7 @@ test("a dead child that is retried keeps its id and its flow, and is not removed
     expect(yield* drain(jobs, same)).toEqual(["child", "parent"])
   }))
 
-test("`uniqueFor` ends with a removal, survives a cancel or a death, and is ignored for a dropped add", () =>
+test("`uniqueFor` ends with a removal, survives a cancel or a death, and is ignored for a duplicate add", () =>
   Effect.gen(function* () {
     const jobs = make()
     const add = (id: string) => Effect.map(jobs.submit(0, { id, uniqueFor: "1 day" }), ({ outcome }) => outcome)
@@ -106,7 +106,7 @@ test("a due retry and an unblocked parent start behind the jobs that were ready 
     expect(yield* drain(jobs, same)).toEqual(["early", "parent", "retry", "late"])
   }))
 
-test("setting a schedule and a rate limit again applies the new intervals, and keeps a pause and past starts", () =>
+test("redefining a schedule and a rate limit applies the new intervals, keeps a pause, and counts past starts", () =>
   Effect.gen(function* () {
     const jobs = make()
     const start = (times: number) =>

@@ -21,7 +21,7 @@ const simulate = (program: Effect.Effect<void, unknown, Scope.Scope | Store>) =>
   return new Sim().run(Effect.provide(Effect.scoped(inProcess), Logger.layer([])))
 }
 
-it("`onDead` runs although the scheduler is of a release without it", () =>
+it("`onDead` runs although the worker that does the queue's timed work lacks the option", () =>
   Effect.gen(function* () {
     for (const release of [jobs, DJobs.make("jobs", options)]) {
       yield* Effect.forkScoped(release.worker(() => Effect.fail("no")))

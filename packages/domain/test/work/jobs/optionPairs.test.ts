@@ -1,6 +1,7 @@
 /**
- * Adds a job with each pair of options, in each situation of its id. Each option must be refused, or show its effect
- * on the stored job. The two exceptions are a dropped duplicate, and a `delay` with `replace`.
+ * Adds a job with each pair of options, while its id is free, or belongs to a job in each state. Each option must be
+ * refused, or show its effect on the stored job. The two exceptions are a dropped duplicate, and a `delay` with
+ * `replace`.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -50,7 +51,7 @@ const inRun = (step: Step) =>
     jobs.process(() => step)
   )
 
-/** Each runs a step while the id `a` is in some situation. */
+/** Each runs a step while the job `a` is in some state. `followed`: it is active, and its id was added again. */
 const situations: Record<string, (step: Step) => Step> = {
   free: (step) => step,
   waiting: (step) => Effect.andThen(first(), step),

@@ -1,7 +1,8 @@
 /**
  * Tests parked workers (`Parker.ts`). They make no call to the store, yet delays, retention and recovery still happen
- * on time. The scheduler is the one worker that does such timed work for a queue. `warmUp` adds enough jobs to keep a
- * worker active. In simulated time.
+ * on time. The scheduler is the one worker that does such timed work for a queue. The helpers are from
+ * `workerWorld.ts`: `note` is a handler that records its start, `callsIn` counts calls to the store, and `warmUp` adds
+ * enough jobs to keep a worker active.
  */
 import { Clock, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect } from "vitest"
@@ -34,7 +35,7 @@ import {
 } from "./workerWorld.ts"
 
 describe("a parked worker makes no call", () => {
-  test("after its start, and commits nothing if the queue has its options", function* ({ callsIn, note, open, start }) {
+  test("after three reads at its start, if its options are stored already", function* ({ callsIn, note, open, start }) {
     yield* start(mails.worker(note))
     const { run } = yield* open
     const started = yield* callsIn(Effect.timeoutOption(run(mails.worker(note)), hour))
@@ -92,7 +93,7 @@ describe("a parked worker makes no call", () => {
     expect((starts.get("b")! - starts.get("a")!) / second).toBeCloseTo(2 * 3_600, 0)
   })
 
-  test("until a delayed job is due, which starts at most a round trip later than if active", function* (world) {
+  test("until a delayed job is due, and starts it at most a round trip later than an active one", function* (world) {
     const { callsIn, note, run, start, starts } = world
     yield* start(mails.worker(note))
     yield* run(warmUp)
@@ -151,7 +152,7 @@ describe("a worker does not park", () => {
     expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
   })
 
-  test("while it waits for a permit, which it would keep from other workers", function* ({ note, run, start, starts }) {
+  test("while it waits for a shared permit, and so blocks no other worker", function* ({ note, run, start, starts }) {
     const permits = new SharedPermits(1)
     const other = DJobs.make("other", { value })
     const options = { concurrency: 1, permits }
@@ -201,14 +202,14 @@ describe("a worker does not park", () => {
     expect(yield* millisUntil("restored", addRow("restored"))).toBeLessThan(second)
   })
 
-  test("while the inbox has a refused row", function* (world) {
+  test("while the inbox has an invalid row", function* (world) {
     yield* world.start(mails.worker(world.note))
     yield* Effect.andThen(world.run(addRow(1)), Effect.sleep(second))
     // It commits only heartbeats, and does not stop and start again.
     expect((yield* world.callsIn(staysAwake(world))).commits).toBe(140 / 2.5)
   })
 
-  test("while a job is set aside that it can read", function* ({ note, open, run, start, starts }) {
+  test("while it can decode a job that an older worker has deferred", function* ({ note, open, run, start, starts }) {
     const older = DJobs.make("mails", { value: Schema.Literals(["a"]) })
     const newer = DJobs.make("mails", { value: Schema.Literals(["a", "b"]) })
     const old = yield* open
@@ -250,14 +251,14 @@ describe("a parked worker", () => {
     expect([state.inboxWatches, [...state.followed].filter((start) => start.startsWith(queue))]).toEqual([1, [queue]])
   })
 
-  test("wakes no other worker when it parks, and does not replace the scheduler when it wakes", function* (world) {
+  test("wakes no other worker by parking, and does not replace the scheduler when it wakes", function* (world) {
     const { idleKeys, note, roleVersion, run, start } = world
     yield* start(
       mails.worker((name) => (name === "long" ? Effect.sleep(hour) : note(name)), { concurrency: 2, grace: 0 })
     )
     yield* Effect.all([run(warmUp), run(mails.add("long")), Effect.sleep(second)])
     const awake = yield* idleKeys
-    // The end of its session would wake a worker, so a lock keeps that open.
+    // The end of its session would wake a worker, so a lock keeps the session open.
     yield* Effect.andThen(start(Lock.write("/a").withLock(mails.worker(note))), Effect.sleep(minute))
     expect(yield* idleKeys).toEqual(awake)
     const before = yield* roleVersion
@@ -265,7 +266,7 @@ describe("a parked worker", () => {
     expect([(yield* idleKeys).length, yield* roleVersion]).toEqual([2, before])
   })
 
-  test("removes a job when it was kept long enough", function* ({ note, run, start }) {
+  test("removes a cancelled job after `keepCancelled`", function* ({ note, run, start }) {
     const jobs = DJobs.make("mails", { value, keepCancelled: "1 hour" })
     yield* start(jobs.worker(note))
     yield* run(cancelled(jobs, "a"))
@@ -273,7 +274,7 @@ describe("a parked worker", () => {
     expect([yield* Effect.delay(isKept, hour - second), yield* Effect.delay(isKept, 2 * second)]).toEqual([true, false])
   })
 
-  test("removes the jobs beyond a limit", function* ({ hasScheduler, note, run, start }) {
+  test("removes the cancelled jobs beyond `maxCancelled`", function* ({ hasScheduler, note, run, start }) {
     const jobs = DJobs.make("mails", { value, maxCancelled: 1 })
     yield* start(jobs.worker(note))
     yield* Effect.andThen(run(cancelled(jobs, "a")), Effect.sleep(second))
@@ -299,7 +300,7 @@ describe("a parked worker", () => {
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
   })
 
-  test("does not overwrite a newer worker's longer retention, though it stored none itself", function* (world) {
+  test("does not overwrite a newer worker's longer retention, even if it has never written its own", function* (world) {
     const startWith = (keepCancelled: number) =>
       world.start(DJobs.make("mails", { value, keepCancelled }).worker(world.note))
     yield* Effect.replicateEffect(startWith(hour), 2)
@@ -318,13 +319,13 @@ describe("a parked worker", () => {
       expect(yield* world.run(mails.counts)).toMatchObject({ cancelled: 1 })
     })
 
-  test("stays parked if another worker keeps one state longer, and one shorter", function* (world) {
+  test("stays parked if another worker has a longer `keepDead` but a shorter `keepCancelled`", function* (world) {
     yield* world.start(DJobs.make("mails", { value, keepCancelled: day, keepDead: hour }).worker(world.note))
     yield* world.start(DJobs.make("mails", { value, keepCancelled: hour, keepDead: day }).worker(world.note))
     expect(yield* world.callsIn(Effect.sleep(10 * second))).toEqual(none)
   })
 
-  test("ends the hold of a group", function* ({ note, open, run, start }) {
+  test("deletes the expired `hold` of a group", function* ({ note, open, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(mails.group("g").hold("1 hour")), Effect.sleep(hour + 3 * second))
     const lapses = Operation.make(Store, "lapses", (tx) =>
@@ -338,7 +339,7 @@ describe("a parked worker", () => {
     Effect.ignore(mails.process(() => Effect.fail("no")))
   )
 
-  test("runs `onDead` for a death in a process without that option", function* ({ note, open, run, start, starts }) {
+  test("runs `onDead` for a job that dies in a process without it", function* ({ note, open, run, start, starts }) {
     const other = yield* open
     yield* run(mails.add("dead", { maxAttempts: 1 }))
     yield* Effect.forkScoped(other.run(mails.process(() => Effect.delay(Effect.fail("no"), 3 * minute))))
@@ -348,7 +349,7 @@ describe("a parked worker", () => {
     expect([...starts.keys()]).toEqual(["dead"])
   })
 
-  test("without `onDead` removes the deaths that nobody has handled for a week", function* ({ note, run, start }) {
+  test("without `onDead` drops the pending `onDead` calls after a week", function* ({ note, run, start }) {
     yield* Effect.flatMap(start(DJobs.make("mails", { value, onDead: note }).worker(note)), Fiber.interrupt)
     yield* run(kill)
     yield* start(mails.worker(note))
@@ -373,7 +374,7 @@ for (const [older, newer] of [
     { keepCompleted: day, maxCompleted: 100 }
   ]
 ])
-  test(`a worker with ${JSON.stringify(older)} removes no job that the newest keeps`, function* (world) {
+  test(`a worker with ${JSON.stringify(older)} removes no job that the newest worker retains`, function* (world) {
     const { callsIn, note, run, start } = world
     const startWith = (options: typeof older) => start(DJobs.make("mails", { value, ...options }).worker(note))
     yield* startWith(older)
@@ -410,19 +411,19 @@ describe("of two idle workers, the first", () => {
   /** The scheduler would find the job only in its next tick. */
   const promptly = 10 * roundTripMillis
 
-  test("hands over a wake-up that it has missed, when it stops", function* (world) {
+  test("passes a missed wake-up to the second when it stops", function* (world) {
     const { state, stop } = yield* startBoth(world)
     state.isDeaf = true
     expect(yield* world.millisUntil("a", Effect.andThen(mails.add("a"), stop))).toBeLessThan(promptly)
   })
 
-  test("hands over a wake-up that came during a pause, when it stops", function* (world) {
+  test("passes a wake-up from during a pause to the second when it stops", function* (world) {
     const { stop } = yield* startBoth(world)
     yield* world.run(Effect.all([mails.pause, mails.add("a"), Effect.sleep(promptly), stop]))
     expect(yield* world.millisUntil("a", mails.resume)).toBeLessThan(promptly)
   })
 
-  test("hands over a wake-up for which it has no permit", function* (world) {
+  test("passes a wake-up to the second if it has no permit", function* (world) {
     const permits = new SharedPermits(1)
     yield* startBoth(world, permits)
     permits.occupy(1)

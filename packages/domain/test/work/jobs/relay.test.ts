@@ -26,7 +26,7 @@ const relaysRow = ({ writes }: CommitRequest) => writes.some((write) => "key" in
 
 const simulated = (test: Effect.Effect<void, unknown, Scope.Scope>) => new Sim().run(Effect.scoped(test))
 
-it("a late relay adds no second job, although the first one has ended and its id is free", () =>
+it("a delayed relay of a row adds no duplicate job, even after the first job has ended", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const fast = yield* openProcess(remote(server))
@@ -48,7 +48,7 @@ it("a late relay adds no second job, although the first one has ended and its id
     assert.deepStrictEqual(sent, ["hello"])
   }).pipe(simulated))
 
-it("a row that is too large to be marked as refused stays, and does not end the worker", () =>
+it("an invalid row that is too large to be marked as refused stays, and the worker continues", () =>
   Effect.gen(function* () {
     const valueBytes = 20_000
     const { run } = yield* openProcess(remote(MemoryBackend.make({ limits: { valueBytes } })))
@@ -82,7 +82,7 @@ it("`process` relays a row that arrives while it waits, and still calls `OnWait`
     assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))
 
-it("queued callers of `process` relay a row, although the first of them never waits long", () =>
+it("concurrent callers of `process` relay a row, although other jobs keep arriving", () =>
   Effect.gen(function* () {
     const inbox = { call: () => ({ strings: [], values: [] }), watch: () => Effect.void }
     const { run } = yield* openProcess({ ...remote(MemoryBackend.make()), inbox })

@@ -85,7 +85,7 @@ class Program {
   private readonly processes: Array<Process & { workers: Array<Worker>; fiber: Fiber.Fiber<unknown, unknown> }> = []
   /** The times at which jobs have become ready. */
   private readonly arrivals: Array<number> = []
-  /** Until then, the laws of time don't hold because of a fault. */
+  /** Until then, a fault excuses violations of Prompt and Spread. */
   private troubleUntil = 0
   private lastBacklogAt = 0
 
@@ -128,7 +128,8 @@ class Program {
   /** Runs before a job starts. */
   private checkSpread(job: Job, worker: Worker): void {
     const since = job.readyAt - promptMillis
-    // A take is blind. So one that is in flight for another job, or after a completion, may get this job, too.
+    // A take does not choose its jobs. So a take that is in flight for another job, or follows a completion, may get
+    // this job, too.
     const isAlone = this.arrivals.filter((at) => at > since && at <= this.now).length === 1 && worker.endedAt < since
     if (!isAlone || this.troubleUntil > since) return
     const empty = this.workersOf(job.queue).filter(({ isEmptySince }) => isEmptySince < since)
@@ -300,7 +301,7 @@ const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 10))
 const known = process.env["WEFT_HISTORIES"] === undefined ? [10_162] : []
 
 it.for([...Array.from({ length: count }, (_, i) => first + i), ...known])(
-  "jobs start promptly, are spread, and leave nothing (WEFT_SEED=%i WEFT_HISTORIES=1)",
+  "jobs start promptly, are spread over workers, and leave no cells (WEFT_SEED=%i WEFT_HISTORIES=1)",
   (seed) =>
     simulate(
       function* (world) {

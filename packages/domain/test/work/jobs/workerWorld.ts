@@ -154,7 +154,9 @@ export const test = (name: string, body: Body) => it(name, () => simulate(body))
 
 /** The first two adds of a process also read the Schema. After four jobs in quick succession, a worker stays awake. */
 export const warmUp = Effect.replicateEffect(Effect.andThen(mails.add("first"), Effect.sleep(second)), 4)
+/** Long enough for all workers to park. */
 export const untilIdle = Effect.sleep(2 * minute)
 export const anHour = Effect.sleep(hour)
+/** What `callsIn` returns if no process has called the store. */
 export const none = { reads: 0, commits: 0 }
 export const inRoundTrips = (millis: number) => Math.round(millis / roundTripMillis)

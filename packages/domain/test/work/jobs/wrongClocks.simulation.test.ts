@@ -1,6 +1,6 @@
 /**
  * Jobs, expiry and rate limits while clocks differ or jump. A fast process has a clock that is ahead, and a slow one a
- * clock that is behind. All in simulated time.
+ * clock that is behind. A hold is a pause that ends by itself. All in simulated time.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -73,7 +73,7 @@ const startWorkers = Effect.fnUntraced(function* (
   return starts
 })
 
-/** Keeps the workers awake, by a row of the inbox that they refuse. They then check the time in each tick. */
+/** Keeps the workers from parking, by an invalid row in the inbox. They then check the time in each tick. */
 const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) => {
   const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value: "no number" }))
   const add = Operation.make(Store, "addRow", (tx) =>
@@ -103,7 +103,7 @@ describe("a store with a clock", () => {
       expect(world.warnings).toEqual([expect.stringContaining("this process is 2m ahead of that of the store")])
     }))
 
-  test("a fast scheduler ends no backoff early", (world) =>
+  test("a worker with a fast clock ends no backoff early", (world) =>
     Effect.gen(function* () {
       const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
       const jobs = makeJobs(everyMinute)
@@ -113,7 +113,7 @@ describe("a store with a clock", () => {
       expect(starts).toEqual([0, 60, 120])
     }))
 
-  test("a delay, a date, a hold and a schedule of a slow process count by the store's clock", (world) =>
+  test("`delay`, `at`, `hold` and `repeat` of a slow process use the store's clock", (world) =>
     Effect.gen(function* () {
       const [right, slow] = [yield* world.open(0), yield* world.open(-2 * hour)]
       const jobs = makeJobs()
@@ -202,7 +202,7 @@ const countTokens = (takes: ReadonlyArray<Effect.Effect<ReadonlyArray<boolean>, 
   )
 
 describe("a store without a clock", () => {
-  it("a rate limit holds between workers whose clocks differ, after one more burst", () =>
+  it("workers whose clocks differ exceed a rate limit by only one burst", () =>
     simulate(undefined, (world) =>
       Effect.gen(function* () {
         const [right, fast] = [yield* world.open(0), yield* world.open(2 * minute)]
@@ -282,7 +282,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(yield* countTokens([take], 110)).toEqual([3, 5])
     }))
 
-  test("a hold ends, also for a later process", (world, process, whileAhead) =>
+  test("a hold set meanwhile ends, also for a later process", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       const starts = yield* startWorkers(world, [process], jobs)
@@ -296,7 +296,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
 
   // Simulated clocks are not watched for jumps, so these workers notice only when their timers end. `clocks.test.ts` has
   // the watch.
-  test("a parked worker corrects a hold, also for a later process", (world, process, whileAhead) =>
+  test("a parked worker shortens a hold that was set meanwhile", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       yield* whileAhead(process.run(jobs.hold("20 seconds")))
@@ -305,7 +305,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(yield* (yield* world.open(0)).run(jobs.controls)).toEqual({ isPaused: false })
     }))
 
-  test("a parked worker corrects a delay behind a job whose time is right", (world, process, whileAhead) =>
+  test("a parked worker corrects a delay, although an `at` job sorts before it", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       const at = new Date((yield* trueMillis) + 2 * hour + minute)
@@ -329,7 +329,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(yield* run(jobs.process(() => seconds))).toBe(30)
     }))
 
-  test("a schedule recovers, behind a job that is due before its wrong time", (world, process, whileAhead) =>
+  test("a schedule recovers, although a job sorts before its wrong next time", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs()
       const start = yield* trueMillis

@@ -1,7 +1,8 @@
 /**
  * Tests `resume`, `interrupt`, `list` and `get` while executions change. A resume applies only to the failure that its
- * caller could have seen, and a replay does not send it again. `halts` sets `SuspendOnFailure`. The helpers are in
- * `laws.ts`.
+ * caller could have seen, and a replay does not send it again. `resume` retries the failed step (activity) of an
+ * execution that waits for an operator. The option `halts` makes a failure wait like that (`SuspendOnFailure`).
+ * `app.work` starts a worker. The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
@@ -37,7 +38,7 @@ law("`list` of failed executions ends, although they fail again and new ones fai
   assert.strictEqual(yield* app.call(count), 102)
 })
 
-law("a resume during a run does not retry the failure of that run", function* ({ log, note }) {
+law("a resume that is sent while a step runs does not retry its later failure", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), aWhile, Effect.fail("no")))
   const app = yield* scenario(() => all(note("run"), charge), { halts: true })
   yield* all(app.work, app.start, Effect.sleep("1 second"))
@@ -57,7 +58,7 @@ law("a resume with an old `failureId` does not retry a later failure", function*
   assert.lengthOf(log, 2)
 })
 
-law("a resume during a backoff does nothing, and logs why", function* ({ log, note }) {
+law("a resume during a step's retry backoff does nothing, and logs why", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const app = yield* scenario(() => Activity.retry(charge, { schedule: Schedule.spaced("10 minutes") }))
   yield* all(app.work, app.start, aWhile)
@@ -67,7 +68,7 @@ law("a resume during a backoff does nothing, and logs why", function* ({ log, no
   assert.match(log.join("\n"), /^charge\n.*backoffs keep their end times$/)
 })
 
-law("each compensation sends its own resume, although a replay skips the finished ones", function* ({ log, note }) {
+law("two compensations each resume another execution once, despite replays", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
   const undo = () => Effect.andThen(sleep("nap", 2_000), other.workflow.resume(other.id))
@@ -77,7 +78,7 @@ law("each compensation sends its own resume, although a replay skips the finishe
   assert.lengthOf(log, 3)
 })
 
-law("a workflow resumes another once for each call, however often it is replayed", function* ({ log, note }) {
+law("each `resume` call in a workflow is sent once, despite replays", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
   const resume = other.workflow.resume(other.id)
@@ -87,7 +88,7 @@ law("a workflow resumes another once for each call, however often it is replayed
   assert.lengthOf(log, 1 + calls.length)
 })
 
-law("a replay gets the first response to a resume, also a refusal", function* ({ log, note }) {
+law("a replayed `resume` call gets its recorded result or error", function* ({ log, note }) {
   const other = yield* scenario(() => fails, { workflow: "Other", halts: true })
   const resume = (name: string) =>
     Effect.matchEffect(WeftWorkflow.resume(other.workflow, other.id, { steps: [name] }), {
@@ -100,7 +101,7 @@ law("a replay gets the first response to a resume, also a refusal", function* ({
   assert.deepStrictEqual(log, ["InvalidInput", "true", "InvalidInput", "true"])
 })
 
-law("a workflow resumes an execution of another engine only in a step", function* ({ log, note }) {
+law("resuming an execution of another engine is refused outside a step", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const other = yield* scenario(() => charge, { name: "other", halts: true })
   let resume: ReturnType<typeof all> = other.resume
@@ -130,7 +131,7 @@ law("`get` returns the same execution as `list`, in each state", function* () {
 })
 
 law(
-  "the guide's long loop stops, however the cancel races with the start of its next execution",
+  "the guide's continue-as-new loop stops, even if the cancel races with the start of the next execution",
   function* ({ does, log }) {
     const present = DMap.make("present", { key: Schema.String, value: Schema.String })
     const startAt = (id: string, key: string) =>
@@ -166,7 +167,7 @@ law(
 law("`resumeFailed` skips an execution that fails again meanwhile", function* ({ log, note }) {
   const app = yield* scenario(() => step("charge", all(note("charge"), Effect.fail("no"))), { halts: true })
   yield* all(app.work, app.start, aWhile)
-  // Each commit of the command is late. Another operator resumes the execution before it arrives.
+  // Each commit of `resumeFailed` takes 5 seconds. Meanwhile another operator resumes the execution.
   const { backend } = (yield* Store).engine
   const commit: typeof backend.commit = (requests) =>
     Effect.andThen(Effect.sleep("5 seconds"), backend.commit(requests))

@@ -1,7 +1,8 @@
 /**
  * Tests compensation, interruption and child workflows, with one small workflow for each guarantee in
- * docs/guide/workflows.md. To undo a step is to run its compensation. An item is an item of a `DurableQueue`. The
- * helpers are in `laws.ts`, and `programs/` has random workflows.
+ * docs/guide/workflows.md. `does(name)` is a step (an activity) that logs its name, and `undone(step, name)` gives a
+ * step a compensation (`laws.ts`). An item is a task in a `DurableQueue`. A stalled execution is retried by itself, as
+ * after a non-determinism error. A halted execution waits for an operator. `programs/` has random workflows.
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Schedule, Schema, Semaphore } from "effect"
@@ -19,6 +20,7 @@ import { all, asChild, aWhile, inParallel, fails, law, type Code } from "./laws.
 const counter = DCounter.make("counter")
 const inspected: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
 
+/** Starts a `DurableQueue` with a worker. Returns the function by which a workflow adds an item and awaits it. */
 const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
   const queue = DurableQueue.make({
     name: "work",
@@ -33,7 +35,7 @@ const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.
 })
 
 describe("the journal tracks which steps need compensation", () => {
-  law("an interrupt undoes the steps after one that a deploy has added", function* ({ does, log, note, undone }) {
+  law("an interrupt compensates an old step, and skips a newly deployed one", function* ({ does, log, note, undone }) {
     let added: Code = Effect.void
     const app = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
     yield* Effect.all([app.work, app.start, aWhile])
@@ -49,7 +51,7 @@ describe("the journal tracks which steps need compensation", () => {
     "no such finalizer",
     "a new step with a result"
   ] as const)
-    law(`code with ${change} stalls compensation, until it is rolled back`, function* ({ does, log, undone }) {
+    law(`a deploy with ${change} stalls compensation until a rollback`, function* ({ does, log, undone }) {
       const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
       let part: Code = all(finalizer, charge)
       const app = yield* scenario(() => all(part, signal("never")))
@@ -69,7 +71,7 @@ describe("the journal tracks which steps need compensation", () => {
       assert.deepStrictEqual(log, ["charge", "refund", "mail"])
     })
 
-  law("both sides of a race are undone, long after its winner was stored", function* ({ does, log, slow, undone }) {
+  law("a later failure compensates the winner and the loser of a race", function* ({ does, log, slow, undone }) {
     const sides = race(undone(slow("late"), "undo late"), undone(does("early"), "undo early"))
     const app = yield* scenario(() => all(sides, sleep("nap", 10_000), fails))
     yield* Effect.all([app.work, Effect.flip(app.result)])
@@ -78,7 +80,7 @@ describe("the journal tracks which steps need compensation", () => {
 
   for (const what of ["an earlier step", "a step that has timed out"] as const)
     law(
-      `${what} inside a failing withCompensation halts the execution, until it is aborted`,
+      `${what} inside a failing withCompensation can't be compensated, and halts the execution`,
       function* ({ does, log, slow, undone }) {
         const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
         const app = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
@@ -89,7 +91,7 @@ describe("the journal tracks which steps need compensation", () => {
       }
     )
 
-  law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
+  law("withCompensation around Fiber.join stalls until it moves into the fork", function* ({ log, slow, undone }) {
     let part: Code = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
     const app = yield* scenario(() => inParallel(part, fails))
     yield* Effect.all([app.work, app.start, aWhile])
@@ -105,7 +107,7 @@ describe("the journal tracks which steps need compensation", () => {
     assert.deepStrictEqual(log, ["a", "b", "release", "release"])
   })
 
-  law("a compensation that is done does not run again under a new name", function* ({ does, log, undone }) {
+  law("a finished compensation does not run again after a deploy renames it", function* ({ does, log, undone }) {
     let name = "refund"
     const waits = Workflow.withCompensation(does("reserve"), () => Effect.asVoid(signal("back")))
     const app = yield* scenario(() => all(waits, undone(does("charge"), name), fails))
@@ -117,7 +119,7 @@ describe("the journal tracks which steps need compensation", () => {
 })
 
 describe("steps in flight finish before compensation begins", () => {
-  law("transactional steps concurrent with a failure are undone, or never commit", function* () {
+  law("transactional steps in parallel with a failure are compensated, or never commit", function* () {
     const take = (i: number) =>
       Workflow.withCompensation(transactional(`take ${i}`, counter.add(-1)), () =>
         Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
@@ -129,13 +131,13 @@ describe("steps in flight finish before compensation begins", () => {
     assert.strictEqual(yield* counter.get, 0)
   })
 
-  law("a plain step finishes first, even if it has no compensation", function* ({ does, log, slow, undone }) {
+  law("compensation waits even for a step that has no compensation", function* ({ does, log, slow, undone }) {
     const app = yield* scenario(() => all(undone(does("charge"), "refund"), inParallel(slow("mail"), fails)))
     yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["charge", "mail begins", "mail", "refund"])
   })
 
-  law("after an interrupt, a step that a shutdown has cut off runs again", function* ({ does, log, slow, undone }) {
+  law("a step cut off by a shutdown runs again before it is compensated", function* ({ does, log, slow, undone }) {
     const app = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
     const { stop } = yield* app.work
     yield* Effect.all([app.start, aWhile, stop, app.interrupt, app.work, Effect.exit(app.result)])
@@ -156,7 +158,7 @@ describe("steps in flight finish before compensation begins", () => {
     })
 })
 
-describe("children, steps and items end with their execution", () => {
+describe("child workflows, steps and queue items", () => {
   for (const how of ["interrupt", "failure", "lost race", "success", "force"] as const)
     law(`a child starts no further step after the ${how} of its parent`, function* ({ does, log, undone }) {
       const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
@@ -196,7 +198,7 @@ describe("children, steps and items end with their execution", () => {
 
   for (const isUndone of [true, false])
     law(
-      `a child that starts again has new idempotency keys only if it was undone: ${isUndone}`,
+      `a restarted child gets new idempotency keys only if it was compensated: ${isUndone}`,
       function* ({ undone }) {
         const keys = new Set<string>()
         const book = step(
@@ -222,7 +224,7 @@ describe("children, steps and items end with their execution", () => {
       }
     )
 
-  law("a child ends only after its own children, which start once", function* ({ log, slow, undone }) {
+  law("a parent compensates its child only after the grandchild's step ends", function* ({ log, slow, undone }) {
     const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })
     const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
     const child = yield* scenario(() => all(starts, sleep("nap", 500)), { workflow: "Child" })
@@ -231,7 +233,7 @@ describe("children, steps and items end with their execution", () => {
     assert.deepStrictEqual(log, ["pack begins", "pack", "cancel"])
   })
 
-  law("an item that a worker can't read waits for one that can", function* () {
+  law("an item that its worker can't decode waits until it can be decoded", function* () {
     let isKnown = false
     const named = (name: Schema.String) =>
       DurableQueue.make({ name: "work", payload: { name }, idempotencyKey: () => "" })
@@ -249,7 +251,7 @@ describe("children, steps and items end with their execution", () => {
     yield* app.result
   })
 
-  law("a step that loses its race while it waits for data never commits", function* () {
+  law("a transactional step that loses a race while it waits in Tx.check never commits", function* () {
     const takes = transactional(
       "take",
       all(
@@ -265,7 +267,7 @@ describe("children, steps and items end with their execution", () => {
   })
 
   law(
-    "an interrupt undoes a running item and removes a waiting one, and both run again after expiry",
+    "an interrupt compensates a running item and removes a waiting one, and a new execution runs both",
     function* ({ log, note, undone }) {
       const item = yield* queueWith((name) => Effect.delay(note(name), "5 seconds"))
       const second = all(sleep("nap", 500), undone(item("b"), "undo b"))
@@ -332,7 +334,7 @@ describe("a suspension is not a failure", () => {
       [1_000, "yes"],
       [20_000, "limit"]
     ] as const)
-      law(`a signal ${where} races by its arrival time, although no worker runs. Winner: ${winner}`, function* () {
+      law(`with no worker, a signal awaited ${where} races a timer by arrival time: ${winner} wins`, function* () {
         const app = yield* scenario(() => race(Effect.as(sleep("limit", 15_000), "limit"), side))
         const { stop } = yield* app.work
         yield* Effect.all([
@@ -346,7 +348,7 @@ describe("a suspension is not a failure", () => {
         assert.strictEqual(yield* app.result, winner)
       })
 
-  law("a branch that waits for the permit of a suspended one holds no worker", function* () {
+  law("an execution suspends while a branch waits for a suspended branch's semaphore", function* () {
     const app = yield* scenario(() => {
       const permits = Semaphore.makeUnsafe(1)
       return inParallel(permits.withPermit(signal("a")), permits.withPermit(signal("b")))
@@ -358,7 +360,7 @@ describe("a suspension is not a failure", () => {
 })
 
 for (const where of ["item", "race"] as const)
-  law(`an outage is retried, and not stored as the outcome of: ${where}`, function* () {
+  law(`a store outage is retried, and not recorded as the failure of its ${where}`, function* () {
     let outages = where === "item" ? 11 : 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
@@ -375,7 +377,7 @@ describe("invalid workflows are refused", () => {
     [/can't be retried inside one transaction/, transactional("outer", Activity.retry(all(adds, fails), { times: 1 }))]
   ] as const
   for (const [message, part] of refused)
-    law(`with a defect: ${message.source}`, function* () {
+    law(`a misused transactional step fails and writes nothing: ${message.source}`, function* () {
       const app = yield* scenario((): Code => part)
       yield* app.work
       assert.match(String(yield* Effect.exit(app.result)), message)
@@ -420,7 +422,7 @@ describe("invalid workflows are refused", () => {
     assert.strictEqual(yield* counter.get, 1)
   })
 
-  law("an execution beyond maxJournalBytes halts, and can still be undone", function* ({ does, log, undone }) {
+  law("an execution over maxJournalBytes halts, and an interrupt compensates it", function* ({ does, log, undone }) {
     const large = undone(step("large", Effect.succeed("é".repeat(600))), "undo")
     const app = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
     yield* Effect.all([app.work, app.start, aWhile])
@@ -430,7 +432,7 @@ describe("invalid workflows are refused", () => {
   })
 })
 
-law("a parent's cost grows linearly with its children, which end one by one", function* ({ counts }) {
+law("store calls grow linearly with the children of a parent, which replays once", function* ({ counts }) {
   let runs = 0
   const child = yield* scenario((key) => Effect.sleep(50 * Number(key.split("/")[1])), {
     workflow: "Child",

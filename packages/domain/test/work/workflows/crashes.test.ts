@@ -1,7 +1,7 @@
 /**
  * Tests crash recovery with a workflow for a shop's order. Its process dies right after one commit, and the execution
  * may be interrupted after another. In each case it must run all its steps once, or compensate them in reverse order.
- * The short form tries a few random commits. Replay with `WEFT_SEED=<seed> npx vitest run
+ * By default it tries 8 random crashes, and 600 with `WEFT_SCALE=full`. Replay with `WEFT_SEED=<seed> npx vitest run
  * packages/domain/test/work/workflows/crashes.test.ts`.
  */
 import { assert, it as test } from "@effect/vitest"
@@ -37,7 +37,7 @@ const reserve = transactional(
 const order = (child: Effect.Effect<unknown, unknown, any>) =>
   Effect.gen(function* () {
     yield* Workflow.withCompensation(booked("charge"), () => Effect.andThen(sleep("bank", 1_500), booked("refund")))
-    // The stock comes long before the limit. A survivor may take over after it.
+    // The stock arrives long before the time limit, but after a crash the next worker may start later than that limit.
     const reserved = race(Effect.as(sleep("limit", 6_000), false), Effect.as(reserve, true))
     if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? booked("release") : Effect.void))))
       return yield* Effect.fail("no stock")
@@ -47,7 +47,7 @@ const order = (child: Effect.Effect<unknown, unknown, any>) =>
     return "shipped"
   })
 
-/** Each prefix of the steps, and then its compensations. */
+/** The valid logs of a failed order: some first steps, and then their compensations. */
 const undone = ["", " charge refund", " charge reserve release refund", " charge reserve pack unpack release refund"]
 
 /** More commits than the first process makes for an order. */

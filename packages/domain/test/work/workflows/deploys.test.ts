@@ -1,6 +1,7 @@
 /**
  * Tests that a graceful stop of a worker, and a deploy that adds, renames or removes steps, repeat no step of a
- * workflow. The helpers are in `laws.ts`.
+ * workflow. A step is an activity. Assigning other code to a variable stands for a deploy. `does` and `slow` make steps
+ * that log, and `app.work` starts a worker (`laws.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
@@ -11,7 +12,7 @@ import { all, aWhile, inParallel, fails, law, millisOf, type Code } from "./laws
 const grace = "10 seconds"
 
 for (const where of ["function", "compensations"] as const)
-  law(`a worker that stops finishes its step in the ${where}, and begins no other`, function* ({ log, slow }) {
+  law(`a stopping worker finishes a step of the workflow's ${where}, and starts no other`, function* ({ log, slow }) {
     const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
     const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
     const app = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
@@ -30,7 +31,7 @@ law("a worker that stops lets a running step run its nested steps", function* ({
   assert.deepStrictEqual(log, ["a begins", "a", "b"])
 })
 
-law("a time limit still ends a step while its worker stops", function* ({ does, log, slow }) {
+law("a step still loses its race against a timer while its worker stops", function* ({ does, log, slow }) {
   const limited = race(slow("late"), sleep("limit", 4_500))
   const app = yield* scenario(() => inParallel(limited, all(sleep("nap", 3_500), does("next"))), { grace })
   const { stop } = yield* app.work
@@ -48,7 +49,7 @@ for (const change of ["added", "renamed"] as const)
     assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
   })
 
-law("the workflow body sees only the real result of a step that was added", function* ({ log, note }) {
+law("a replay gives a newly deployed step its own result, not an old step's", function* ({ log, note }) {
   let added: Code = Effect.void
   const app = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
   yield* Effect.all([app.work, app.start, aWhile])
@@ -57,7 +58,7 @@ law("the workflow body sees only the real result of a step that was added", func
   assert.deepStrictEqual(log, ["low"])
 })
 
-law("another execution gets only the real result of a step that was added", function* () {
+law("a signal sent after a newly deployed step carries that step's own result", function* () {
   const other = yield* scenario(() => signal("price"), { workflow: "Other" })
   const price = DurableDeferred.make("price", { success: Schema.String })
   const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })

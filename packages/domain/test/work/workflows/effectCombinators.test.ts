@@ -1,6 +1,7 @@
 /**
  * The guarantees of workflows (docs/guide/workflows.md) must hold with timeouts, streams, scopes, forks and other valid
- * uses of Effect that the random workflows in `programs/` lack. The helpers are in `laws.ts`.
+ * uses of Effect that the random workflows in `programs/` lack. `does(name)` is a step (an activity) that logs its
+ * name, and `undone(step, name)` gives a step a compensation (`laws.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
@@ -19,7 +20,7 @@ law(
   }
 )
 
-law("a run does not suspend for a signal while another part of its stream is busy", function* () {
+law("an execution does not suspend for a signal while its concurrent stream is busy", function* () {
   const first = Stream.make(Effect.asVoid(signal("never")), aWhile).pipe(
     Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
     Stream.take(1)
@@ -29,7 +30,7 @@ law("a run does not suspend for a signal while another part of its stream is bus
   assert.strictEqual(yield* app.state, "ended")
 })
 
-law("a step that releases a resource of the workflow's scope runs at the end", function* ({ does, log }) {
+law("a release step in the workflow's scope runs at the end, not at a suspension", function* ({ does, log }) {
   const rented = Workflow.provideScope(Effect.acquireRelease(does("rent"), () => does("return")))
   const app = yield* scenario(() => all(rented, signal("go")))
   yield* Effect.all([app.work, app.start, aWhile])
@@ -38,7 +39,7 @@ law("a step that releases a resource of the workflow's scope runs at the end", f
   assert.deepStrictEqual(log, ["rent", "return"])
 })
 
-law("a compensation's own compensation does not run", function* ({ does, log }) {
+law("a compensation registered inside a compensation does not run", function* ({ does, log }) {
   const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
   const app = yield* scenario(() =>
     all(
@@ -57,7 +58,7 @@ law("a detached fork starts no step during compensation", function* ({ does, log
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
 
-law("an endless retry that waits for one signal is refused", function* () {
+law("an endless retry around one signal halts the execution at maxJournalEntries", function* () {
   const app = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
   yield* Effect.all([app.send("go"), app.work, app.start, aWhile])
   assert.match((yield* app.job)!.failure!, /more than 20 times.*add the index/)
@@ -65,7 +66,7 @@ law("an endless retry that waits for one signal is refused", function* () {
 })
 
 for (const detached of [false, true])
-  law(`a stopped child starts anew with { discard: true, detached: ${detached} }`, function* ({ does, log, undone }) {
+  law(`a child stopped by a lost race can start again, detached: ${detached}`, function* ({ does, log, undone }) {
     const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
       workflow: "Child"
     })
@@ -79,7 +80,7 @@ for (const detached of [false, true])
 for (const [kind, make] of Object.entries({ plain: step, transactional }))
   for (const millis of [500, 5_000])
     law(
-      `the child of a ${kind} step stops when its branch loses after ${millis} ms`,
+      `a child started in a ${kind} step is interrupted when its branch loses a race after ${millis} ms`,
       function* ({ does, log, undone }) {
         const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
           workflow: "Child"
@@ -92,7 +93,7 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
       }
     )
 
-law("an uninterruptible branch can wait for one that waits for a signal", function* () {
+law("an uninterruptible branch can wait for another branch that awaits a signal", function* () {
   const isReady = yield* Deferred.make<void>()
   const open = Deferred.succeed(isReady, undefined)
   const app = yield* scenario(() =>
@@ -102,7 +103,7 @@ law("an uninterruptible branch can wait for one that waits for a signal", functi
   assert.strictEqual(yield* Effect.ensuring(app.state, open), "ended")
 })
 
-law("two compensations whose races have one name both run", function* ({ does, log }) {
+law("two compensations both run, although their races have the same name", function* ({ does, log }) {
   const book = (name: string) =>
     Workflow.withCompensation(does(name), () => Effect.orDie(race(does(`cancel ${name}`), signal("by hand"))))
   const app = yield* scenario(() => all(book("car"), book("room"), fails))
@@ -110,7 +111,7 @@ law("two compensations whose races have one name both run", function* ({ does, l
   assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
 })
 
-law("an interrupt undoes the steps before one whose result can't be stored", function* ({ does, log, undone }) {
+law("an interrupt compensates the steps before a step with an unstorable result", function* ({ does, log, undone }) {
   const mail = step(
     "mail",
     // @effect-diagnostics-next-line lazyPromiseInEffectSync:off -- this is the mistake that the engine refuses
@@ -121,7 +122,7 @@ law("an interrupt undoes the steps before one whose result can't be stored", fun
   assert.deepStrictEqual([yield* app.state, log], ["ended", ["charge", "mail", "refund"]])
 })
 
-law("a transactional step starts a child anew that is still stopping", function* ({ does, log, undone }) {
+law("a transactional step restarts a child that is still being interrupted", function* ({ does, log, undone }) {
   const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
     workflow: "Child"
   })
@@ -131,7 +132,7 @@ law("a transactional step starts a child anew that is still stopping", function*
   assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })
 
-law("a race with a compensation stalls if its replay has another result", function* ({ does, undone }) {
+law("an execution stalls if a race with a compensation replays to another result", function* ({ does, undone }) {
   let result = "first"
   const branch = Effect.map(undone(does("book"), "cancel"), () => result)
   const app = yield* scenario(() => Effect.tap(race(branch), signal("go")))

@@ -1,7 +1,8 @@
 /**
- * Tests the rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. An execution
- * stalls if its job is retried and no outcome is stored. In `scenario`, `halts` sets `SuspendOnFailure`, and `escapes`
- * turns `CaptureDefects` off.
+ * Tests the rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. A step is an
+ * activity, and a run is one replay by a worker. An execution stalls if its job is retried and no outcome is stored. A
+ * failed execution waits until an operator resumes or interrupts it. In `scenario`, `halts` sets `SuspendOnFailure`,
+ * and `escapes` turns `CaptureDefects` off.
  */
 import { assert, describe, it as test } from "@effect/vitest"
 import { Cause, Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
@@ -93,7 +94,7 @@ describe("errors that stall an execution instead of failing it", () => {
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
-  law("a transactor that fails after its commit does not fail the step", function* () {
+  law("a step succeeds if its `Transact` function fails after the commit", function* () {
     const transact: Transactor = (body) => Effect.andThen(Tx.transact(body), Effect.die("can't release the connection"))
     const app = yield* scenario(() => step("add", Effect.as(counter.add(1), "added")).annotate(Transact, transact))
     yield* app.work
@@ -119,7 +120,7 @@ describe("errors that stall an execution instead of failing it", () => {
   })
 })
 
-describe("an execution that has failed", () => {
+describe("a failed execution", () => {
   law("retries its last step on resume, but not a failure that it has handled", function* () {
     const log: Array<string> = []
     let isRepaired = false
@@ -154,7 +155,7 @@ describe("an execution that has failed", () => {
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
-  law("in a step of its finalizer can be resumed, too", function* () {
+  law("can be resumed if the failed step is in its finalizer", function* () {
     const left = [Effect.fail("no mail")]
     const mail = step(
       "mail",
@@ -178,7 +179,7 @@ describe("an execution that has failed", () => {
     assert.deepStrictEqual([yield* payload, (yield* app.job)?.state], [Option.some({ key: "first" }), "waiting"])
   })
 
-  law("at maxJournalEntries can be resumed under a higher limit", function* () {
+  law("that has reached maxJournalEntries can be resumed with a higher limit", function* () {
     const log: Array<string> = []
     const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
     const app = yield* scenario(body, { maxJournalEntries: 3 })
@@ -210,7 +211,7 @@ describe("compensations", () => {
     ["an interrupt, with SuspendOnFailure", { halts: true }, signal("never")]
   ] as const
   for (const [what, options, last] of cases)
-    law(`one that fails after ${what} stops the execution, and a resume repeats only that one`, function* () {
+    law(`after ${what}, a failing compensation halts the execution, and a resume retries only it`, function* () {
       const log: Array<string> = []
       let isRepaired = false
       const refund = tries(log, "refund", () => isRepaired)
@@ -237,7 +238,7 @@ describe("compensations", () => {
       assert.isFalse(Exit.hasDies(exit))
     })
 
-  law("one that throws does not make a resume repeat the step that has failed before it", function* () {
+  law("a resume after a defect in a compensation does not retry the failed step", function* () {
     const log: Array<string> = []
     const left = [Effect.die("a bug")]
     const throws = undo(Effect.suspend(() => left.shift() ?? Effect.void))
@@ -249,7 +250,7 @@ describe("compensations", () => {
   })
 
   for (const mended of ["goes on", "returns"])
-    law(`once they have begun, the execution fails although fixed code ${mended}`, function* () {
+    law(`once compensation has begun, the execution fails even if fixed code ${mended}`, function* () {
       const log: Array<string> = []
       let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
       const app = yield* scenario(() =>
@@ -261,7 +262,7 @@ describe("compensations", () => {
       assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
     })
 
-  law("none runs if the workflow body interrupts itself, because it is retried", function* () {
+  law("a workflow body that interrupts itself is retried, and not compensated", function* () {
     const log: Array<string> = []
     const left = [Effect.interrupt]
     const app = yield* scenario(() =>
@@ -285,11 +286,11 @@ describe("compensations", () => {
   })
 })
 
-describe("steps that wait for data", () => {
+describe("transactional steps that wait for data (Tx.check)", () => {
   const takes = transactional("take", Effect.tap(whenPositive, counter.add(-1)))
   const isTaken = Effect.map(counter.get, (left) => left === 0)
 
-  law("one item wakes one of many executions", function* () {
+  law("one unit of stock wakes only one of many waiting executions", function* () {
     let runs = 0
     const app = yield* scenario(
       () => {
@@ -309,7 +310,7 @@ describe("steps that wait for data", () => {
     assert.deepStrictEqual([runs, yield* counter.get], [23, 0])
   })
 
-  law("no more than `concurrency` of them are tried at a time", function* () {
+  law("at most `concurrency` waiting steps are retried at a time", function* () {
     let [trying, most] = [0, 0]
     const slow = Effect.acquireUseRelease(
       Effect.sync(() => (most = Math.max(most, ++trying))),
@@ -324,7 +325,7 @@ describe("steps that wait for data", () => {
     assert.strictEqual(most, 2)
   })
 
-  law("one that has committed in time wins, although the next run comes after the limit", function* () {
+  law("a step that commits before a timer wins the race, even if the replay comes later", function* () {
     const other = Deferred.makeUnsafe<void>()
     const limit = Effect.as(sleep("limit", 1_200), "limit")
     const app = yield* scenario((key) => (key === "a" ? race(limit, takes) : Deferred.await(other)), { concurrency: 1 })
@@ -337,7 +338,7 @@ describe("steps that wait for data", () => {
   })
 
   for (const first of ["signal", "interrupt", "limit", "pause"] as const)
-    law(`one writes nothing after a ${first}, although no worker has run since`, function* () {
+    law(`a waiting step writes nothing after a ${first}, even before the next replay`, function* () {
       const other = Deferred.makeUnsafe<void>()
       let tries = 0
       const counted = transactional(
@@ -359,7 +360,7 @@ describe("steps that wait for data", () => {
       assert.strictEqual(yield* counter.get, 1)
     })
 
-  law("one that fails when its data has changed fails the execution", function* () {
+  law("a step that fails after its wait fails the execution, and writes nothing", function* () {
     const app = yield* scenario(() =>
       transactional("pay", Effect.all([whenPositive, counter.add(5), Effect.fail("no")]))
     )
@@ -434,7 +435,7 @@ describe("races", () => {
     assert.strictEqual(yield* app.result, "rejected")
   })
 
-  law("a child that has ended in time wins, although its branch awaits it later", function* () {
+  law("a child that ends before a timer wins, even if the replay awaits it later", function* () {
     const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
     const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
     const app = yield* scenario(() => race(sleep("limit", 1_200), later))
@@ -459,7 +460,7 @@ describe("races", () => {
     assert.deepStrictEqual([yield* app.result, yield* counter.get], ["limit", 1])
   })
 
-  law("a signal that comes while the run suspends is not lost", function* () {
+  law("a signal that arrives while the execution is suspending is not lost", function* () {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const unwind = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
     const app = yield* scenario(() =>
@@ -505,13 +506,13 @@ describe("steps", () => {
     assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*ended with a defect.*no basket/s)
   })
 
-  law("a defect that stops an execution is stored with its step and its stack", function* () {
+  law("a defect that halts an execution is stored with its step and its stack", function* () {
     const app = yield* scenario(() => buggy, { halts: true })
     yield* Effect.all([app.work, app.start, app.reaches("failed")])
     assert.match(JSON.stringify(yield* executions.queue("Law").failures(app.id)), /step \\"buggy.*readsTheBasket/)
   })
 
-  law("a transactional step whose run has lost its job commits nothing", function* () {
+  law("a transactional step commits nothing if the execution's job is cancelled meanwhile", function* () {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const waits = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
     const app = yield* scenario(() => transactional("add", Effect.andThen(waits, counter.add(1))))
@@ -522,7 +523,7 @@ describe("steps", () => {
     assert.strictEqual(yield* counter.get, 1)
   })
 
-  law("an interrupt stops a running execution before its next step, and an unsafe one immediately", function* () {
+  law("`interrupt` waits for the running step, and `interruptUnsafe` does not", function* () {
     const log: Array<string> = []
     const mayEnd = Deferred.makeUnsafe<void>()
     const slow = step("slow", Effect.andThen(counter.add(1), Deferred.await(mayEnd)))
@@ -558,7 +559,7 @@ describe("steps", () => {
     assert.strictEqual(yield* app.result, 49)
   })
 
-  law("the end of an execution is measured", function* () {
+  law("an execution that ends records the metric weft_workflow_millis", function* () {
     const app = yield* scenario(() => Effect.fail("no"), { workflow: "Measured" })
     yield* Effect.all([app.work, Effect.flip(app.result)])
     const isMeasured = ({ attributes, id }: Metric.Metric.Snapshot) =>

@@ -1,4 +1,8 @@
-/** Tests what remains of a workflow execution when it expires, is removed, or starts again. */
+/**
+ * Tests what remains of a workflow execution when its retention ends, or it is removed or restarted. The tests write
+ * the maps of `Executions.ts` directly: `journal` (the event history), `results`, `inbox` (pending signals and
+ * interrupts), and `ended` (the executions by their end time).
+ */
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -17,7 +21,7 @@ const { ended, journal, results } = executions
 const start = ["Order", "a", "start", ""] as const
 const keepMillis = 1_000
 
-it("a late expiry keeps the journal of a new execution with the same id", () =>
+it("a delayed expiry commit does not delete the journal of a new execution with the same id", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const fast = yield* openProcess(remote(server))
@@ -40,7 +44,7 @@ it("a late expiry keeps the journal of a new execution with the same id", () =>
     assert.deepStrictEqual(yield* fast.run(journal.values()), [{ at: 3, value: "new" }])
   }).pipe(Effect.scoped, (test) => new Sim().run(test)))
 
-it("a process that has found no ended execution for long still deletes that of another process", () =>
+it("a process that was idle for hours still expires an execution that another process has ended", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const [idle, other] = [yield* openProcess(remote(server)), yield* openProcess(remote(server))]
@@ -77,7 +81,7 @@ it.live("in each workflow, only executions that are old enough expire", () =>
   }).pipe(inMemory)
 )
 
-it.live("a half-deleted execution keeps its result and its parents, but can't start again", () =>
+it.live("a partly expired execution keeps its result and its parents, but loses its start entry", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(end, executions.setParents(ref, [parent], parent))
     yield* journal.setMany(names(499).map((name) => [[...ref, "clock", name], entry]))
@@ -87,7 +91,7 @@ it.live("a half-deleted execution keeps its result and its parents, but can't st
   }).pipe(inMemory)
 )
 
-it.live("a removal leaves no signal for the next execution, however many there are", () =>
+it.live("`removeExecution` deletes all pending signals, however many there are", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(end, inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry])))
     yield* removeExecution(executions, ref)
@@ -95,7 +99,7 @@ it.live("a removal leaves no signal for the next execution, however many there a
   }).pipe(inMemory)
 )
 
-it.live("a child that starts again does not expire, and has its late signals, but no interrupt", () =>
+it.live("a restarted child does not expire, keeps signals sent after its end, and drops its interrupt", () =>
   Effect.gen(function* () {
     const send = (name: string) => Tx.transact(executions.signal(ref, name, null, 60_000))
     yield* Effect.all([end, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])

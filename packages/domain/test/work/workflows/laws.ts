@@ -1,7 +1,9 @@
 /**
- * Helpers for tests of workflows. `law` registers a test that runs in simulated time on a remote store. It gets a `log`
- * and these tools: `note` logs, `does` is a step that logs its name, `slow` is a step of 5 seconds, and `undone` adds a
- * compensation that logs.
+ * Helpers for tests of workflows. `law` registers one test, which runs in simulated time on a remote store. The test
+ * gets the array `log` and the tools of `toolsOf`. `scenario` and `step` are in `support/workflows/support.ts`. In
+ * Temporal's terms, a step is an activity, a sleep is a timer, and an interrupt is a cancellation. The journal is the
+ * event history, and a run is one replay by a worker. A stalled execution is retried, as after a failed workflow task.
+ * A halted execution has the state `failed`, and waits until an operator resumes or interrupts it.
  */
 import { it as test } from "@effect/vitest"
 import { Clock, Effect, Logger, Scope } from "effect"
@@ -14,11 +16,13 @@ import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { logged, type scenario, step } from "../../support/workflows/support.ts"
 
+/** A part of a workflow's body. Tests simulate a deploy by assigning other code to a variable of this type. */
 export type Code = Effect.Effect<unknown, unknown, any>
 
 export const all = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { discard: true })
 export const inParallel = (...parts: ReadonlyArray<Code>) =>
   Effect.all(parts, { concurrency: "unbounded", discard: true })
+/** `wait3s` is not durable. A test uses it to let the workers do all that they can. */
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
 export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
@@ -26,6 +30,7 @@ export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
+/** Starts the execution of another scenario as a child workflow, and waits for its result. */
 export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
 
 /** Does what `weft workflow resume --step` does. */
@@ -37,14 +42,18 @@ const toolsOf = (log: Array<string>, server: Parameters<typeof openProcess>[0]) 
   return {
     log,
     note,
+    // A step that logs its name.
     does: (name: string) => logged(log, name),
+    // A step that logs "NAME begins", and its name 5 seconds later.
     slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
+    // Gives `self` a compensation: a step that logs `name`.
     undone: (self: Code, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
     /** Runs an effect in another process of the same store. */
     elsewhere: <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>) =>
       Effect.flatMap(Effect.all([openProcess(server), Effect.scope]), ([{ run }, scope]) =>
         run(Scope.provide(self, scope))
       ),
+    // The reads and commits of the test's own process.
     counts: { calls: 0 }
   }
 }

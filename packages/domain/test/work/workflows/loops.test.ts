@@ -1,7 +1,8 @@
 /**
- * Tests workflows with long journals, whose replay is expensive. During a short sleep, such a run does not suspend, but
- * lends its worker slot to other jobs (`LentSlots.ts`). Neither these runs nor new executions may starve. The helpers
- * are in `laws.ts`.
+ * Tests workflows with long journals (event histories), whose replay is expensive. A run is an execution in a worker's
+ * memory. During a short sleep, a run with a long journal does not suspend, but lends its slot of the worker's
+ * `concurrency` to other jobs (`LentSlots.ts`). Neither these runs nor new executions may starve. The helpers are in
+ * `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Option, Schedule, Stream } from "effect"
@@ -37,7 +38,7 @@ for (const [what, loop] of Object.entries({
     assert.isAtMost(log.length, 31)
   })
 
-law("a long journal suspends for a sleep of more than a minute", function* () {
+law("a run with a long journal still suspends for a sleep of more than a minute", function* () {
   const app = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
   yield* Effect.all([app.work, app.start, aWhile])
   assert.strictEqual((yield* app.job)?.state, "delayed")
@@ -52,7 +53,7 @@ law("a run that has lent its slot gets a signal and an interrupt immediately", f
   assert.isBelow(yield* millisOf(all(app.interrupt, Effect.exit(app.result)) as Effect.Effect<void>), 1_000)
 })
 
-law("a run stores its sleep and its waits before it lends its slot", function* () {
+law("a run records its timer and the awaited signal before it lends its slot", function* () {
   const app = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
   yield* Effect.all([app.work, app.start, aWhile])
   assert.isDefined(yield* executions.entry(["Law", app.id], "clock", "DurableClock/limit"))
@@ -66,7 +67,7 @@ law("a repeated step name fails the execution, although a parallel loop keeps ru
   assert.strictEqual(yield* app.state, "failed")
 })
 
-law("runs that have lent their slots delay neither a new one nor a stop, and keep their times", function* () {
+law("sleeping runs delay neither a new execution nor a shutdown, and keep their timers", function* () {
   const nap = all(longJournal, sleep("nap", 30_000))
   const app = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
   const { stop } = yield* app.work
@@ -80,7 +81,7 @@ law("runs that have lent their slots delay neither a new one nor a stop, and kee
 const blocks = step("blocks", Effect.never)
 
 for (const cause of ["its time", "a signal", "an interrupt"])
-  law(`a run that ${cause} wakes in a full worker continues in another`, function* ({ does, log }) {
+  law(`a sleeping run woken by ${cause} moves to another worker if no slot is free`, function* ({ does, log }) {
     const waits = Effect.raceFirst(signal("go"), sleep("nap", cause === "its time" ? 7_000 : 60_000))
     const code = all(longJournal, Effect.ensuring(waits, does("next")))
     const app = yield* scenario((key) => (key === "a" ? code : blocks), { concurrency: 1 })
@@ -90,7 +91,7 @@ for (const cause of ["its time", "a signal", "an interrupt"])
     assert.deepStrictEqual([yield* app.state, log], ["ended", ["next"]])
   })
 
-law("an idle worker whose slots have gone back to lenders hands over its wake-up", function* ({ does, log }) {
+law("a new execution goes to another worker if a woken run has taken its slot back", function* ({ does, log }) {
   const fills = all(longJournal, sleep("nap", 5_000), blocks)
   const app = yield* scenario(
     (key) => (key === "a" ? does("next") : key === "0" ? fills : all(longJournal, sleep("nap", 60_000))),
@@ -112,7 +113,7 @@ law("an idle worker whose slots have gone back to lenders hands over its wake-up
 })
 
 for (const [what, busy] of Object.entries({ "a step": blocks, "a timer in memory": Effect.sleep("1 minute") }))
-  law(`list, get and poll show each sleep of a run, until a signal leads to ${what}`, function* () {
+  law(`list, get and poll show what a run in memory waits for, but no wait during ${what}`, function* () {
     const app = yield* scenario(() =>
       all(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)
     )
@@ -143,7 +144,7 @@ law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker"
   )
 })
 
-law("loops and a batch share the slots, and never exceed them", function* () {
+law("polling loops and a backlog of new executions share `concurrency` fairly", function* () {
   let [busy, most] = [0, 0]
   const done = { loop: 0, batch: 0 }
   const work = (kind: keyof typeof done) =>
@@ -168,7 +169,7 @@ for (const [what, limits] of Object.entries({
   maxActive: { maxActive: 5 },
   "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
 }))
-  law(`under ${what}, a long journal suspends`, function* ({ log, note }) {
+  law(`under ${what}, a run with a long journal suspends to sleep`, function* ({ log, note }) {
     const app = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
     yield* Effect.all([app.work, app.start, aWhile])
     assert.strictEqual((yield* app.job)?.state, "delayed")
@@ -176,7 +177,7 @@ for (const [what, limits] of Object.entries({
     assert.deepStrictEqual(log, ["run", "run"])
   })
 
-law("a pause suspends a run that has lent its slot, until the queue is resumed", function* ({ does, log }) {
+law("pausing the job queue suspends a sleeping run until the queue is resumed", function* ({ does, log }) {
   const app = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
   yield* Effect.all([app.work, app.start, aWhile, queue.pause, aWhile])
   assert.strictEqual((yield* app.job)?.state, "delayed")
@@ -185,7 +186,7 @@ law("a pause suspends a run that has lent its slot, until the queue is resumed",
   yield* Effect.all([queue.resume, app.result])
 })
 
-law("a pause holds back a run that waits for a slot, and loses no wake-up", function* ({ does, log }) {
+law("a signalled run that awaits a slot continues only after a pause ends", function* ({ does, log }) {
   const waits = all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
   const app = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
   yield* Effect.all([app.work, app.start, aWhile, startMany(app, 1), aWhile, app.send("go"), aWhile, queue.pause])
@@ -201,7 +202,7 @@ for (const [where, options] of Object.entries({
 })) {
   const slow = Effect.sleep(1_000)
 
-  law(`with ${where}, neither a sleep nor a signal waits for a batch`, function* () {
+  law(`with ${where}, a backlog of new executions delays no timer or signal`, function* () {
     const waits = all(sleep("nap", 2_000), signal("go"))
     const app = yield* scenario((key) => (key === "a" ? waits : step("one", slow)), options)
     yield* Effect.all([app.start, startMany(app, 40), app.work, Effect.sleep("6 seconds")])
@@ -209,7 +210,7 @@ for (const [where, options] of Object.entries({
     assert.isBelow(yield* millisOf(Effect.andThen(app.send("go"), app.result)), 2_500)
   })
 
-  law(`with ${where}, endless wake-ups don't starve a new execution`, function* () {
+  law(`with ${where}, polling loops don't starve a new execution`, function* () {
     const app = yield* scenario((key) => (key === "a" ? Effect.void : polls(slow, 1_100)), options)
     yield* Effect.all([startMany(app, 10), app.work, Effect.sleep("12 seconds")])
     assert.isAbove((yield* queue.counts).waiting, 2)

@@ -1,4 +1,7 @@
-/** Tests `list`, `resume` and `remove` of `WeftWorkflow`. The helpers are in `laws.ts`. */
+/**
+ * Tests `list`, `resume` and `remove` of `WeftWorkflow`. `resume` retries a step (an activity) of a failed execution.
+ * The option `halts` sets `SuspendOnFailure`, and `app.work` starts a worker. The helpers are in `laws.ts`.
+ */
 import { assert } from "@effect/vitest"
 import { Cause, Effect, Option, Stream } from "effect"
 import { Activity } from "effect/workflow"
@@ -29,7 +32,7 @@ law("`list` returns all executions in a state, and only those of its engine", fu
   assert.deepStrictEqual(yield* inspect.recentErrors(inspect.of(executions, "Law")), { count: 1, among: 1 })
 })
 
-law("a removal frees the key of an ended execution, and joins a transaction", function* ({ log }) {
+law("`remove` frees the key of an ended execution, and joins a transaction", function* ({ log }) {
   const pay = step(
     "pay",
     Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key))
@@ -57,7 +60,7 @@ law("a caller whose execution is removed meanwhile does not wait forever", funct
   }
 })
 
-law("a refused resume shows a shell command, and fixed code resumes without `--step`", function* ({ does, log }) {
+law("a refused `resume` suggests `--step`, which fixed code does not need", function* ({ does, log }) {
   let rest: Code = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))
   const app = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })

@@ -1,7 +1,8 @@
 /**
- * Tests workflow code that Weft detects as wrong, such as a write outside a step or a repeated step name. The execution
- * must stop with an error. It then continues if the code follows the error's advice, or is compensated after an
- * interrupt. The helpers are in `laws.ts`.
+ * Tests workflow code that Weft detects as wrong, such as a write outside a step or a repeated step name. A step is an
+ * activity. The execution must halt with an error, in the state `failed`. It then continues if the code follows the
+ * error's advice, or is compensated after an interrupt. `does(name)` is a step that logs, and `undone(step, name)`
+ * gives a step a compensation (`laws.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Logger, Schedule, Schema } from "effect"
@@ -42,7 +43,7 @@ const onlyInSteps: Record<string, Code> = {
   "a latch": all(latch.countDown(), adds)
 }
 for (const [what, part] of Object.entries(onlyInSteps))
-  law(`${what} stops the execution, until it is in a step`, function* () {
+  law(`${what} outside a step halts the execution, and works once moved into a step`, function* () {
     let code = part
     const app = yield* scenario(() => all(counter.get, code))
     yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
@@ -77,7 +78,7 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
   "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
-  law(`${what} stops the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {
+  law(`${what} halts the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {
     const app = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
     yield* Effect.all([app.work, app.start, aWhile])
     assert.match((yield* app.job)!.failure!, message)
@@ -99,7 +100,10 @@ const contexts: Record<string, (part: Code) => Code> = {
     )
 }
 
-/** Returns what a mistake leads to. A step may write and lock, and a transaction stores no names. */
+/**
+ * Returns the expected outcome of a mistake in a context. A step may write and take locks, and a transactional step
+ * does not check the names of its nested steps.
+ */
 const expectedOf = (what: string, where: string, message: RegExp): RegExp => {
   if (!where.endsWith("step") || what === "a compensation inside a step") return message
   if (what === "a rate limiter" || /sleep|time limit/.test(what)) return /^Success/
@@ -109,7 +113,7 @@ const expectedOf = (what: string, where: string, message: RegExp): RegExp => {
 
 for (const [where, inContext] of Object.entries(contexts)) {
   for (const [what, [part, message]] of Object.entries(mistakes))
-    law(`${what} in ${where} ends the same way after a replay`, function* () {
+    law(`${what} in ${where} has the same outcome in the first run and in a replay`, function* () {
       const app = yield* scenario(() => inContext(part))
       yield* app.work
       for (const run of [Effect.asVoid(app.start), Effect.ignoreCause(app.resume)]) {
@@ -121,7 +125,7 @@ for (const [where, inContext] of Object.entries(contexts)) {
 
   if (where !== "the function")
     for (const [what, part] of Object.entries(onlyInSteps))
-      law(`${what} in ${where} counts once, or is refused`, function* () {
+      law(`${what} in ${where} takes effect once, or is refused`, function* () {
         const app = yield* scenario(() => all(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
         yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
         const end = (yield* app.job)?.failure ?? String(yield* Effect.exit(app.result))
@@ -132,7 +136,7 @@ for (const [where, inContext] of Object.entries(contexts)) {
       })
 }
 
-law("a loop that is fixed as its error says charges no iteration twice", function* ({ log, note }) {
+law("after a loop's step gets unique names, a resume repeats no iteration", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"
   const app = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
   yield* Effect.all([app.work, app.start, aWhile])
@@ -152,7 +156,7 @@ const insideRetry: Record<string, (index: string, work: Code) => Code> = {
   "a retry": (index, work) => Activity.retry(step(`work${index}`, work), { schedule: Schedule.spaced(200), times: 1 })
 }
 for (const [what, inner] of Object.entries(insideRetry))
-  law(`the error's advice fixes ${what} inside a retry`, function* () {
+  law(`${what} inside Activity.retry repeats a name, until the name has the attempt`, function* () {
     let [isFixed, calls] = [false, 0]
     const failures = what === "a retry" ? 3 : 2
     const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))
@@ -166,7 +170,7 @@ for (const [what, inner] of Object.entries(insideRetry))
   })
 
 law(
-  "an unknown id is a defect for a caller, but not in a workflow, whose replay may come after the expiry",
+  "interrupting an unknown execution is a defect for a client, but not in a workflow, where it may have expired",
   function* () {
     const other = yield* scenario(() => nothing, { workflow: "Other" })
     const app = yield* scenario(() => other.workflow.interrupt("a"))
@@ -176,7 +180,7 @@ law(
   }
 )
 
-law("the log says once that a failed execution waits, and has no advice for jobs", function* ({ log }) {
+law("a failed execution logs only one line, which says to resume or interrupt it", function* ({ log }) {
   const app = yield* scenario(() => fails, { halts: true })
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
   yield* Effect.all([Effect.provide(app.work, logger), app.start, aWhile])

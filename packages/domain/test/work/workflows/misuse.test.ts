@@ -100,7 +100,7 @@ for (const [what, schemas, message] of [
     assert.strictEqual(yield* asTimePasses(app.result), "done")
   })
 
-law("a caller with suspendedRetrySchedule gets the result before its next retry", function* () {
+law("with suspendedRetrySchedule, a caller gets the result without waiting for a retry", function* () {
   const app = yield* scenario(() => signal("paid"))
   const hourly = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.spaced("1 hour") })
   const fewRetries = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
@@ -111,7 +111,7 @@ law("a caller with suspendedRetrySchedule gets the result before its next retry"
   assert.strictEqual(yield* Fiber.join(caller), "paid")
 })
 
-law("a caller that has missed both the result and its expiry fails instead of hanging", function* () {
+law("a waiting caller fails instead of hanging if the result expires before it is read", function* () {
   const app = yield* scenario(() => Effect.void)
   const { waiters } = (yield* Store).engine
   const caller = yield* Effect.forkChild(defectOf(app.result))

@@ -1,6 +1,7 @@
 /**
- * Tests when a workflow may use the name of a signal, sleep or step twice. An execution that is refused must continue
- * after the rewrite that its error suggests. The helpers are in `laws.ts`.
+ * Tests when a workflow may use the name of a signal, sleep (timer) or step (activity) twice. A replay finds results by
+ * name, so a repeated name usually halts the execution. After the rewrite that the error suggests, `resume` must
+ * continue it. The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Schema } from "effect"
@@ -33,7 +34,7 @@ const contexts: Record<string, (wait: Code, i: number) => Code> = {
 }
 for (const [where, inContext] of Object.entries(contexts)) {
   for (const suspends of [false, true])
-    law(`a loop gets a signal once in ${where}${suspends ? ", also after a replay" : ""}`, function* ({ does, log }) {
+    law(`a loop can't receive a signal twice in ${where}${suspends ? ", with a replay" : ""}`, function* ({ does, log }) {
       let nameOf = (_: number) => "payment"
       const iteration = (i: number) =>
         all(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
@@ -47,14 +48,14 @@ for (const [where, inContext] of Object.entries(contexts)) {
       assert.deepStrictEqual(log, ["book 0", "book 1"])
     })
 
-  law(`parallel branches each get a signal in ${where}, one long after the other`, function* () {
+  law(`two parallel branches receive the same signal in ${where}, one much later`, function* () {
     const late = all(sleep("nap", 5_000), inContext(signal("go"), 1))
     const app = yield* scenario(() => all(inParallel(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
     yield* Effect.all([app.work, app.start, app.send("go"), app.result])
   })
 }
 
-law("a loop may wait for one signal until it has come", function* ({ log, note }) {
+law("a loop may race the same signal against timers until it arrives", function* ({ log, note }) {
   const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
   const app = yield* scenario(() =>
     all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
@@ -67,7 +68,7 @@ for (const [seconds, expected] of [
   [8, "b"],
   [12, "late"]
 ] as const)
-  law(`two races share one deadline of 10 seconds, and the second signal comes after ${seconds}`, function* ({ does }) {
+  law(`two races share a 10 s timer, which decides about a signal at ${seconds} s`, function* ({ does }) {
     const limit = Effect.as(sleep("limit", 10_000), "late")
     const first = all(Effect.raceFirst(signal("a"), limit), does("ask b"))
     const app = yield* scenario(() => Effect.andThen(first, Effect.raceFirst(signal("b"), limit)))

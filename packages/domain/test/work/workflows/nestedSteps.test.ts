@@ -1,6 +1,7 @@
 /**
- * Tests steps inside other steps and races. A nested step keeps its own transaction and Schemas, and its name still
- * counts as used. The helpers are in `laws.ts`.
+ * Tests steps (activities) inside other steps and races. A nested step keeps its own transaction and Schemas. Its name
+ * must stay unique in the execution, also when a replay skips the step around it. A step waits for data by `Tx.check`.
+ * The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Cause, Effect, Schema } from "effect"
@@ -19,6 +20,7 @@ const balances = Effect.all([wallet.get, invoiced.get])
 
 /** Only its annotation makes this step a transaction. */
 const atomic = (name: string, code: Code) => step(name, code).annotate(ClusterSchema.WithTransaction, true)
+/** Adds a fallback, which writes an invoice if `pay` fails. */
 const orInvoice = (pay: Code) => Effect.catchCause(pay, () => atomic("invoice", invoiced.add(30)))
 const namedRace = (name: string, code: Code) =>
   DurableDeferred.raceAll({ name, success: Schema.Any, error: Schema.Any, effects: [code] })
@@ -42,7 +44,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
       assert.deepStrictEqual(yield* balances, [0, 30])
     })
 
-  law(`in ${where}, a step has its own scope and Schemas`, function* ({ log, note }) {
+  law(`in ${where}, a nested step has its own scope and Schemas`, function* ({ log, note }) {
     const [Id, value] = [Schema.Struct({ id: Schema.Int }), { id: 1, extra: 2 }]
     const load = Activity.make({
       name: "load",
@@ -59,7 +61,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     assert.deepStrictEqual(log, ["closed", '{"id":1}', '{"id":1}'])
   })
 
-  law(`in ${where}, an outage in a step does not run its fallback`, function* () {
+  law(`in ${where}, a store outage in a nested step is retried, and runs no fallback`, function* () {
     let outages = 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const debit = Effect.suspend(() => (outages-- > 0 ? Effect.fail(away) : wallet.add(-30)))
@@ -87,7 +89,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     assert.deepStrictEqual(yield* balances, [-30, 0])
   })
 
-  law(`in ${where}, steps wait for data, and change one key concurrently`, function* () {
+  law(`in ${where}, two parallel steps wait for funds, and both debit one counter`, function* () {
     const debit = Effect.flatMap(wallet.addAndGet(-30), (left) => Tx.check(left >= 0))
     const app = yield* scenario(() => outer("pay", inParallel(atomic("a", debit), atomic("b", debit))))
     yield* Effect.all([app.work, app.start, aWhile, wallet.add(70), app.result])
@@ -99,7 +101,7 @@ for (const [what, work] of Object.entries({
   "a step": atomic("debit", wallet.add(-30)),
   "a child": workflowNamed("Child").execute({ key: "a" }, { discard: true, detached: true })
 }))
-  law(`a transactional step that has waited for data can't compensate ${what}`, function* ({ log, undone }) {
+  law(`withCompensation of ${what} inside a transactional step is refused after a wait`, function* ({ log, undone }) {
     const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
     let code: Code = atomic("pay", all(funded, orInvoice(undone(work, "refund"))))
     const app = yield* scenario(() => all(code, Effect.fail("no")))
@@ -111,14 +113,14 @@ for (const [what, work] of Object.entries({
     assert.deepStrictEqual(log, ["refund"])
   })
 
-law("a race in a transactional step never gets an earlier winner", function* () {
+law("races with the same name in transactional steps each get their own winner", function* () {
   const bill = (i: number) => Effect.tap(atomic(`bill ${i}`, race(Effect.succeed(i))), sleep(`nap ${i}`, 1_500))
   const app = yield* scenario(() => Effect.all([bill(1), bill(2), race(Effect.succeed(3))]))
   yield* app.work
   assert.deepStrictEqual(yield* app.result, [1, 2, 3])
 })
 
-law("a race in a transaction needs a step around it", function* () {
+law("a race in Tx.transact is a defect, unless the transaction is in a step", function* () {
   const read = Tx.transact(race(wallet.get))
   const app = yield* scenario(() =>
     Effect.all([Effect.catchDefect(read, (error) => Effect.succeed(String(error))), step("read", read)])
@@ -141,7 +143,7 @@ const waits: Record<string, (name: string) => Code> = {
 }
 for (const [where, wrap] of Object.entries(wrappers))
   for (const [kind, wait] of Object.entries(waits))
-    law(`the name of a ${kind} in ${where} stays used after a replay`, function* ({ does, log }) {
+    law(`reusing the name of a ${kind} in ${where} is refused after a replay`, function* ({ does, log }) {
       let second = "charge"
       const month = (i: number, name: string) =>
         all(wrap(`month ${i}`, all(wait(name), does(`book ${i}`))), sleep(`nap ${i}`, 1_500))
@@ -154,14 +156,14 @@ for (const [where, wrap] of Object.entries(wrappers))
       assert.deepStrictEqual(log, ["book 1", "book 2"])
     })
 
-law("a name stays used while the step around it is suspended", function* ({ does, log }) {
+law("reusing a nested step's name is refused while its outer step is suspended", function* ({ does, log }) {
   const later = all(sleep("nap", 1_500), does("charge"), does("ship"))
   const app = yield* scenario(() => inParallel(step("bill", all(does("charge"), signal("go"))), later))
   yield* Effect.all([app.work, app.start, aWhile])
   assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
 })
 
-law("a deadline that has lost a race may end inside another branch's race", function* () {
+law("a timer that has lost one race can still fire in another branch's race", function* () {
   const limit = sleep("limit", 4_000)
   const first = Effect.raceFirst(limit, sleep("a", 1_500))
   const app = yield* scenario(() =>

@@ -24,14 +24,14 @@ it.live.each(values)("%s stays the same as a payload, an error and a result", ([
   )
 })
 
-it.effect("undefined stays the same after a deploy has allowed null", () =>
+it.effect("a stored undefined decodes as undefined after its Schema also allows null", () =>
   Effect.gen(function* () {
     const json = yield* jsonCodec(Schema.UndefinedOr(Schema.String)).encode(undefined)
     assert.isUndefined(yield* jsonCodec(Schema.NullishOr(Schema.String)).decode(json))
   })
 )
 
-it.effect("a failure that is already stored stalls nothing, although it looks like an outage", () =>
+it.effect("`stalls` treats a connection error as an outage, unless it is a stored outcome", () =>
   Effect.gen(function* () {
     const schemas = { successSchema: Schema.Void, errorSchema: Schema.Never }
     const cause = Cause.die(new Error("Connection terminated unexpectedly"))

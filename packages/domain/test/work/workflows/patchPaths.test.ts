@@ -1,7 +1,9 @@
 /**
- * Tests `WeftWorkflow.patched`, which says whether an execution runs newly deployed code: after a worker's stop, after
- * a resume, and with a wrong `before`. A resume bypasses a patch if the retried step now succeeds, so that the fallback
- * with the patch is not reached. An operator waives a patch by `resume --step`. The helpers are in `laws.ts`.
+ * Tests `WeftWorkflow.patched` (like Temporal's) after a worker's shutdown, after a resume, and with a wrong `before`.
+ * `before` names the old work that follows the patch, and `patched` returns `false` if that has started. Once it has
+ * returned `true`, code without the patch stalls at that work: its job is retried, as after a non-determinism error. A
+ * resume bypasses a patch if the retried step (activity) now succeeds, so that the fallback with the patch is not
+ * reached. An operator waives a patch by `resume --step`. `does(name)` is a step that logs (`laws.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
@@ -14,7 +16,7 @@ import { all, asChild, aWhile, inParallel, type Code, law, resumeWith } from "./
 const ifPatched = (name: string, before: Next, next: Code, old: Code = Effect.void) =>
   Effect.flatMap(patched(name, { before }), (isNew) => (isNew ? next : old))
 
-/** Starts an execution on the first release. `deploy` replaces the worker by one that has never run anything. */
+/** Starts an execution with the code `first`. `deploy` replaces the worker by a fresh one with other code. */
 const startRelease = Effect.fnUntraced(function* (first: Code, options?: Parameters<typeof scenario>[1]) {
   let code = first
   const app = yield* scenario(() => code, options)
@@ -33,19 +35,19 @@ for (const [what, grace, around] of [
   ["after its grace period", 1_000, (self: Code) => self],
   ["although it began in the grace period", 1_000, (self: Code) => step("outer", Effect.delay(self, 3_500))]
 ] as const)
-  law(`no patch replaces a step that a stop has interrupted ${what}`, function* ({ does, log, slow }) {
+  law(`patched is false if a shutdown has cut off the old step ${what}`, function* ({ does, log, slow }) {
     const app = yield* startRelease(around(slow("A")), { grace })
     yield* all(app.deploy(around(ifPatched("B", { step: "A" }, does("B"), slow("A")))), app.result)
     assert.deepStrictEqual(log, ["A begins", "A begins", "A"])
   })
 
-law("a step in flight is stored when the grace period begins", function* ({ slow }) {
+law("a worker records its running step as soon as its shutdown begins", function* ({ slow }) {
   const app = yield* startRelease(slow("A"), { grace: 1_000 })
   yield* all(Effect.forkChild(app.deploy(Effect.void)), Effect.sleep(200))
   assert.isDefined(yield* executions.entry(["Law", app.id], "awaited", "step A/1"))
 })
 
-law("a short sleep counts as begun if a stop has interrupted the next step", function* ({ does, log, slow }) {
+law("patched is false before a short sleep, if a shutdown cut off the next step", function* ({ does, log, slow }) {
   const old = all(sleep("nap", 10), slow("A"))
   const app = yield* startRelease(all(signal("go"), old))
   yield* all(
@@ -57,11 +59,13 @@ law("a short sleep counts as begun if a stop has interrupted the next step", fun
   assert.notInclude(log, "B")
 })
 
+/** A step that fails `times` times, and then succeeds. */
 const declined = (name: string, times = 1) =>
   step(
     name,
     Effect.suspend(() => (times-- > 0 ? Effect.fail(`${name} is declined`) : Effect.void))
   )
+/** Adds a fallback for `card`. The fallback has the patch "wallet", whose new step fails once. */
 const orWallet = (card: Code) => Effect.catch(card, () => ifPatched("wallet", { step: "ship" }, declined("wallet")))
 const halts = { halts: true }
 
@@ -70,7 +74,7 @@ for (const [what, pay] of Object.entries<() => Code>({
   "a retry": () => orWallet(Activity.retry(declined("card", 2), { times: 1, schedule: Schedule.spaced(1_500) })),
   "a timer": () => Effect.delay(orWallet(declined("card")), 100)
 }))
-  law(`each new worker continues when a resume bypasses the patch after ${what}`, function* ({ does, log }) {
+  law(`patched code continues if a resume bypasses the patch after ${what}`, function* ({ does, log }) {
     const code = all(pay(), signal("go"), does("ship"))
     const app = yield* startRelease(code, halts)
     yield* all(app.deploy(code), resumeWith(app, "card"), aWhile, app.deploy(code), app.send("go"), aWhile)
@@ -78,7 +82,7 @@ for (const [what, pay] of Object.entries<() => Code>({
   })
 
 for (const [where, around] of Object.entries({ function: (self: Code) => self, race }))
-  law(`a bypassed patch in a ${where} stalls an old worker, but not a new one`, function* ({ does, log }) {
+  law(`a bypassed patch in a ${where} stalls old code, but not patched code`, function* ({ does, log }) {
     const card = declined("card")
     const code = around(all(orWallet(card), does("ship")))
     const app = yield* startRelease(code, halts)
@@ -89,7 +93,7 @@ for (const [where, around] of Object.entries({ function: (self: Code) => self, r
     assert.deepStrictEqual(log, ["ship"])
   })
 
-law("a child that starts again may bypass its patch", function* ({ does, log }) {
+law("a restarted child completes, although it no longer reaches its patch", function* ({ does, log }) {
   const card = Effect.tapError(declined("card"), () => patched("alert", { before: { step: "ship" } }))
   const child = yield* scenario(() => all(card, does("ship")), { workflow: "Child" })
   const { stop } = yield* child.work
@@ -98,7 +102,7 @@ law("a child that starts again may bypass its patch", function* ({ does, log }) 
   assert.deepStrictEqual(log, ["ship"])
 })
 
-law("if a worker can't tell whether it has the patch, `resume --step` continues", function* ({ does, log }) {
+law("a bypassed patch inside a step stalls until `resume --step` waives it", function* ({ does, log }) {
   const code = step("outer", all(orWallet(declined("card")), does("ship")))
   const app = yield* startRelease(code, halts)
   yield* all(app.deploy(code), resumeWith(app, "card"), aWhile)
@@ -107,7 +111,7 @@ law("if a worker can't tell whether it has the patch, `resume --step` continues"
   assert.deepStrictEqual(log, ["ship"])
 })
 
-law("a resume that is sent twice waives no patch", function* ({ does, log }) {
+law("repeating a `resume --step` does not waive a patch by accident", function* ({ does, log }) {
   const [hint, old] = [Effect.ignore(declined("hint")), all(declined("pay 1"), does("pay 2"))]
   const app = yield* startRelease(all(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old), halts)
   yield* all(app.deploy(all(hint, old)), resumeWith(app, "pay 1"), aWhile, Effect.ignore(resumeWith(app, "pay 1")))
@@ -115,7 +119,7 @@ law("a resume that is sent twice waives no patch", function* ({ does, log }) {
   assert.deepStrictEqual(log, [])
 })
 
-law("a repeated step may bypass a patch in the fallback of its own code", function* ({ does, log }) {
+law("a retried step completes, although it bypasses a patch inside itself", function* ({ does, log }) {
   let card: Code = Effect.fail("declined")
   const app = yield* startRelease(step("order", all(orWallet(Effect.suspend(() => card)), does("ship"))), halts)
   card = Effect.void
@@ -124,7 +128,7 @@ law("a repeated step may bypass a patch in the fallback of its own code", functi
 })
 
 for (const what of ["comes before the failure", "is on the new path, too"])
-  law(`no command waives a patch that ${what}`, function* ({ does, log }) {
+  law(`resume --step can't waive a patch that ${what}`, function* ({ does, log }) {
     const isBefore = what.includes("before")
     const first = isBefore ? Effect.void : Effect.ignore(declined("hint"))
     const old = all(declined("card"), signal("go"), does("ship"))
@@ -137,7 +141,7 @@ for (const what of ["comes before the failure", "is on the new path, too"])
   })
 
 for (const what of ["step", "interrupt", "detached child"] as const)
-  law(`the replay of an old failure skips a new ${what}`, function* ({ does, log }) {
+  law(`a replay of the old failure, to find the patch, starts no new ${what}`, function* ({ does, log }) {
     const other = yield* scenario((key) => (key === "a" ? signal("never") : does("child")), { workflow: "Other" })
     const handler: Code = {
       step: does("alert"),
@@ -152,7 +156,7 @@ for (const what of ["step", "interrupt", "detached child"] as const)
   })
 
 for (const suspends of [false, true])
-  law(`a typo in 'before' runs one wrong step${suspends ? ", and suspends" : ""}`, function* ({ does, log, undone }) {
+  law(`a typo in 'before' halts after one new step${suspends ? ", which suspends" : ""}`, function* ({ does, log, undone }) {
     const month = (i: number, prefix?: string) => {
       const fee = inParallel(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
       const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
@@ -176,7 +180,7 @@ for (const suspends of [false, true])
 
 for (const what of ["begins a step", "suspends", "fails"] as const)
   law(
-    `a wrong 'before' stops an execution before it ${what}, and an interrupt ends it`,
+    `a wrong 'before' halts the execution before it ${what}, and an interrupt compensates it`,
     function* ({ does, log, undone }) {
       const old = all(undone(does("book"), "cancel"), signal("go"))
       const app = yield* startRelease(old)
@@ -199,13 +203,13 @@ for (const [what, code] of Object.entries<Code>({
   "was moved after the step in `before`": all(patched("fee", { before: { step: "ship" } }), ship, book),
   "is the patched step itself": ifPatched("book", { step: "ship" }, book)
 }))
-  law(`a finished step may follow a new patch if it ${what}`, function* () {
+  law(`a new patch is not reported as misplaced if the finished step ${what}`, function* () {
     const app = yield* startRelease(all(book, signal("go")))
     yield* all(app.deploy(all(code, sleep("replay", 1_500))), app.resume, aWhile)
     assert.strictEqual(yield* app.state, "ended")
   })
 
-law("a finalizer step that ran after a failure may follow a patch that the resume takes", function* () {
+law("a patch reached after a resume is not misplaced, although a finalizer step has run", function* () {
   const code = Effect.ensuring(all(declined("card"), replaced), Effect.orDie(book))
   const app = yield* startRelease(all(code, sleep("replay", 1_500)), halts)
   yield* all(resumeWith(app, "card"), aWhile)

@@ -1,7 +1,9 @@
 /**
- * Tests `WeftWorkflow.patched` with several patches, nested work and unusual names. It returns false, so the new step
- * is skipped, if work named in `before` counts as begun. Once it has returned true, old code without the patch must
- * stall before that work. The helpers are in `laws.ts`.
+ * Tests `WeftWorkflow.patched` with several patches, nested work and unusual names. As in Temporal, `patched` guards a
+ * step (an activity) that a deploy adds. Its option `before` names the work that follows the new step. If that work has
+ * started, `patched` returns false, and the new step is skipped. Otherwise `patched` returns true, and the patch is
+ * taken. After a rollback, old code that lacks a taken patch must stall before that work: its run fails and is retried,
+ * as after a nondeterminism error in Temporal. The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
@@ -14,7 +16,10 @@ import { all, aWhile, type Code, fails, law } from "./laws.ts"
 const patchedStep = (log: Array<string>, name: string, before: Next): Code =>
   Effect.asVoid(Effect.when(logged(log, name), patched(name, { before })))
 
-/** Runs each release until it waits. The signal "go N" comes with release N, from 0. Returns the failure, or the state. */
+/**
+ * Runs one execution with each version of the code in turn, until it waits. Version 0 starts it, and version N comes
+ * with the signal "go N". Returns the execution's failure message, or else its state.
+ */
 const runReleases = Effect.fnUntraced(function* (...codes: ReadonlyArray<Code>) {
   let current = 0
   const app = yield* scenario(() => codes[current]!)
@@ -29,18 +34,18 @@ const [go1, go2] = [signal("go 1"), signal("go 2")]
 const beforePay = (name: string) => patched(name, { before: { step: "pay" } })
 
 for (const [what, earlier] of [
-  ["names other work", patched("other", { before: { step: "other" } })],
-  ["is in a step that has ended", step("outer", beforePay("inner"))],
+  ["guards another step", patched("other", { before: { step: "other" } })],
+  ["is inside a completed step", step("outer", beforePay("inner"))],
   ["has become a plain step", all(beforePay("plain"), step("plain", Effect.void))]
 ] as const)
-  law(`old code stalls at a patch, although an earlier patch ${what}`, function* ({ does, log }) {
+  law(`old code stalls on a missing patch, even if an earlier patch ${what}`, function* ({ does, log }) {
     const plain = what.includes("plain") ? step("plain", Effect.void) : Effect.void
     const failure = yield* runReleases(all(earlier, beforePay("verdict"), go1), all(plain, go1, does("pay")))
     assert.include(failure, 'without the patch "verdict"')
     assert.deepStrictEqual(log, [])
   })
 
-law("a patch in a step stalls old code at a more deeply nested step", function* ({ does }) {
+law("old code that lacks a patch taken inside a step stalls, even in a deeper nested step", function* ({ does }) {
   const old = all(go1, step("inner", does("pay")))
   assert.include(
     yield* runReleases(step("outer", all(beforePay("check"), old)), step("outer", old)),
@@ -48,7 +53,7 @@ law("a patch in a step stalls old code at a more deeply nested step", function* 
   )
 })
 
-law("a patch in an inner step that has ended does not stall the outer one", function* ({ does }) {
+law("a replay that skips a completed inner step does not stall on the patch inside it", function* ({ does }) {
   const code = step("outer", all(step("inner", beforePay("check")), go1, does("pay")))
   assert.strictEqual(yield* runReleases(code, code), "ended")
 })
@@ -59,7 +64,7 @@ const inCompensation = (undo: Code) =>
     fails
   )
 
-law("a patch in a compensation stalls old code in that compensation", function* ({ does, log }) {
+law("old code that lacks a patch taken inside a compensation stalls in that compensation", function* ({ does, log }) {
   const old = all(go1, does("pay"))
   assert.include(
     yield* runReleases(inCompensation(all(beforePay("check"), old)), inCompensation(old)),
@@ -68,7 +73,7 @@ law("a patch in a compensation stalls old code in that compensation", function* 
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch is skipped if its step, sleep or race has begun in a compensation", function* ({ does, log }) {
+law("in a compensation, `patched` is false if the next step, sleep or race has started", function* ({ does, log }) {
   const old = all(does("pay"), sleep("nap", 10), Activity.raceAll("offers", [step("offer", Effect.void)]), go1)
   const next = all(
     ...[{ step: "pay" }, { sleep: "nap" }, { race: "offers" }].map((next, i) => patchedStep(log, `${i}`, next)),
@@ -78,7 +83,7 @@ law("a patch is skipped if its step, sleep or race has begun in a compensation",
   assert.deepStrictEqual(log, ["pay"])
 })
 
-law("a patch before a signal is skipped, also if the signal arrived before the wait", function* ({ log }) {
+law("`patched` is false before a signal that arrived early and was then consumed", function* ({ log }) {
   let code = all(signal("early"), go1)
   const app = yield* scenario(() => code)
   yield* Effect.all([app.start, app.send("early"), app.work, aWhile])
@@ -87,7 +92,7 @@ law("a patch before a signal is skipped, also if the signal arrived before the w
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch is skipped if any step in its `before` has begun", function* ({ does, log }) {
+law("`patched` is false if any one of the steps in `before` has started", function* ({ does, log }) {
   const old = all(does("pay"), go1)
   yield* runReleases(old, all(patchedStep(log, "a", { step: ["other", "pay"] }), old))
   assert.deepStrictEqual(log, ["pay"])
@@ -97,18 +102,18 @@ for (const [what, isTaken] of [
   ["taken", true],
   ["skipped", false]
 ] as const)
-  law(`a patch is skipped if it precedes a step whose own patch was ${what}`, function* ({ log }) {
+  law(`patched() is false before the step of an older patch that was already ${what}`, function* ({ log }) {
     const first = all(patched("a", { before: isTaken ? { step: "pay" } : { signal: "go 1" } }), go1, go2)
     yield* runReleases(go1, first, all(patchedStep(log, "b", { step: ["other", "a"] }), first))
     assert.deepStrictEqual(log, [])
   })
 
-law("a replay with another `before` does not change where old code stalls", function* ({ does }) {
+law("old code stalls at the step that `before` first named, even if a deploy changes `before`", function* ({ does }) {
   const [old, other] = [all(go1, go2, does("pay")), patched("check", { before: { step: "other" } })]
   assert.include(yield* runReleases(all(beforePay("check"), old), all(other, old), old), "without the patch")
 })
 
-law("a patch that was wrongly taken is reported, even if `patched` was called twice", function* ({ log }) {
+law("a patch taken before a skipped patch that it names is an error, even if checked twice", function* ({ log }) {
   const b = patched("b", { before: { step: "a" } })
   assert.include(
     yield* runReleases(go1, all(b, b, patchedStep(log, "a", { signal: "go 1" }), go1)),
@@ -116,7 +121,7 @@ law("a patch that was wrongly taken is reported, even if `patched` was called tw
   )
 })
 
-law("`before` finds children by key in several workflows, also with slashes in names and keys", function* ({ log }) {
+law("`before` matches child workflows by key, even with slashes in their names and keys", function* ({ log }) {
   const [mail, bill] = [
     yield* scenario(() => Effect.void, { workflow: "shop/Mail" }),
     yield* scenario(() => Effect.void, { workflow: "Bill" })
@@ -128,27 +133,27 @@ law("`before` finds children by key in several workflows, also with slashes in n
   assert.deepStrictEqual(log, [])
 })
 
-law("`before` is refused if any of its entries is the key of an earlier child", function* () {
+law("`patched` fails if any key in `before` is ambiguous, because an earlier child has it too", function* () {
   const child = yield* scenario(() => Effect.void, { workflow: "Child" })
   yield* child.work
   const code = all(child.workflow.execute({ key: "A17" }), patched("check", { before: { step: "pay", child: "A17" } }))
   assert.include(yield* runReleases(code), '"NAME/A17"')
 })
 
-law("a patch is skipped if its child still runs, although nothing waits for it", function* ({ log }) {
+law("`patched` is false if the child in `before` was started without being awaited", function* ({ log }) {
   const child = yield* scenario(() => Effect.void, { workflow: "Child" })
   const old = all(transactional("starts", child.workflow.execute({ key: "a" }, { discard: true })), go1, go2)
   yield* runReleases(old, all(patchedStep(log, "a", { child: "a" }), old))
   assert.deepStrictEqual(log, [])
 })
 
-law("old code stalls at a short sleep inside a step, if a patch names it", function* ({ does, log }) {
+law("old code stalls at a short sleep inside a step, if a taken patch names that sleep", function* ({ does, log }) {
   const old = all(go1, step("outer", all(sleep("nap", 10), does("pay"))))
   assert.include(yield* runReleases(all(patched("check", { before: { sleep: "nap" } }), old), old), "without the patch")
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch is skipped if a stop has interrupted its step after a signal", function* ({ log }) {
+law("`patched` is false if the step in `before` got a signal and its worker then shut down", function* ({ log }) {
   let code: Code = step("outer", all(signal("inner"), Effect.never))
   const app = yield* scenario(() => code)
   yield* Effect.all([app.start, app.send("inner")])
@@ -159,7 +164,7 @@ law("a patch is skipped if a stop has interrupted its step after a signal", func
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch is skipped if its step has failed, also after a resume", function* ({ log }) {
+law("`patched` is false if the step in `before` has failed, even after a resume restarts it", function* ({ log }) {
   let code: Code = fails
   const app = yield* scenario(() => code, { halts: true })
   const { stop } = yield* app.work

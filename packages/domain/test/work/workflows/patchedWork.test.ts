@@ -1,7 +1,9 @@
 /**
- * Tests `WeftWorkflow.patched` with children and queued items, which `before` names by their keys, and after a
- * rollback. A patch is taken once it has returned true. Old code without it must then stall before the work in
- * `before`. The helpers are in `laws.ts`.
+ * Tests `WeftWorkflow.patched` after a rollback, and with child workflows and `DurableQueue` items. As in Temporal,
+ * `patched` guards a step (an activity) that a deploy adds. Its option `before` names the work that follows the new
+ * step, children and items by their keys. If that work has not started, `patched` returns true: the patch is taken. Old
+ * code that lacks a taken patch must stall before that work: its run fails and is retried, as after a nondeterminism
+ * error in Temporal. The helpers, such as `does` (a step that logs its name), are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Layer, Schema } from "effect"
@@ -36,7 +38,7 @@ const others = Effect.fnUntraced(function* (log: Array<string>, name = "Invoice"
 
 for (const kind of ["child", "item"] as const) {
   for (const prefix of ["", "Invoice/"])
-    law(`a step before the ${kind} ${prefix}KEY runs only in later iterations`, function* ({ log, does }) {
+    law(`a patch added to a loop before ${kind} ${prefix}KEY skips started iterations`, function* ({ log, does }) {
       const bill = (yield* others([]))[kind]
       let isNew = false
       const month = (i: number) => {
@@ -50,7 +52,7 @@ for (const kind of ["child", "item"] as const) {
       assert.deepStrictEqual(log, ["mail 3"])
     })
 
-  law(`a key that an earlier ${kind} shares is refused, and NAME/KEY is accepted`, function* ({ log, does }) {
+  law(`patched() rejects an ambiguous ${kind} key, and accepts it as NAME/KEY`, function* ({ log, does }) {
     const [pay, ship] = [(yield* others(log, "Payment"))[kind], (yield* others(log, "Shipping"))[kind]]
     let name = "A17"
     const check = Effect.suspend(() => Effect.when(does("check"), patched("check", { before: { [kind]: name } })))
@@ -65,7 +67,7 @@ for (const kind of ["child", "item"] as const) {
 
 type Others = Effect.Success<ReturnType<typeof others>>
 
-/** Each of these logs "pay". */
+/** Each kind of work that can follow a patch, with the `before` that names it. Each logs "pay" when it runs. */
 const payouts: Record<string, readonly [Next, (pay: Code, others: Others) => Code]> = {
   "a step": [{ step: "pay" }, (pay) => pay],
   "a step inside a step": [{ step: "pay" }, (pay) => step("outer", pay)],
@@ -75,14 +77,14 @@ const payouts: Record<string, readonly [Next, (pay: Code, others: Others) => Cod
   "a race": [{ race: "race" }, (pay) => race(pay)],
   "a child": [{ child: "pay" }, (_, { child }) => child("pay")],
   "a detached child": [{ child: "pay" }, (_, { detached }) => detached("pay")],
-  "a child of a transaction": [{ child: "pay" }, (_, { detached }) => transactional("starts", detached("pay"))],
+  "a child started in a transaction": [{ child: "pay" }, (_, { detached }) => transactional("starts", detached("pay"))],
   "an item": [{ item: "pay" }, (_, { item }) => item("pay")]
 }
 
 const approval = (before: Next) => Effect.when(signal("verdict"), patched("verdict", { before }))
 
 for (const [what, [before, payout]] of Object.entries(payouts))
-  law(`after a rollback, old code does not begin ${what} that follows a taken patch`, function* ({ log, does }) {
+  law(`after a rollback, old code stalls before ${what} that a taken patch guards`, function* ({ log, does }) {
     const old = payout(does("pay"), yield* others(log))
     let code = all(approval(before), old)
     const app = yield* scenario(() => code)
@@ -96,7 +98,7 @@ for (const [what, [before, payout]] of Object.entries(payouts))
     assert.deepStrictEqual(log, ["pay"])
   })
 
-law("an old worker leaves the execution to a new one, whose new step fails it", function* ({ log, does, elsewhere }) {
+law("an old worker stalls on a taken patch, and a new worker takes over", function* ({ log, does, elsewhere }) {
   const refusal = Effect.when(all(signal("verdict"), fails), patched("verdict", { before: { step: "pay" } }))
   const [old, next] = [yield* scenario(() => does("pay")), yield* scenario(() => all(refusal, does("pay")))]
   const { stop } = yield* next.work
@@ -105,7 +107,7 @@ law("an old worker leaves the execution to a new one, whose new step fails it", 
   assert.deepStrictEqual([log, yield* next.state], [[], "ended"])
 })
 
-law("after a stop in a replacement step, old code does not run the replaced step", function* ({ log, does, slow }) {
+law("if a worker stops in new step B, old code does not run step A that B replaces", function* ({ log, does, slow }) {
   const charge = Effect.flatMap(patched("B", { before: { step: "A" } }), (isNew) => (isNew ? slow("B") : does("A")))
   const [old, next] = [yield* scenario(() => does("A")), yield* scenario(() => charge)]
   const { stop } = yield* next.work
@@ -115,7 +117,10 @@ law("after a stop in a replacement step, old code does not run the replaced step
   assert.deepStrictEqual(log, ["B begins", "B begins", "B"])
 })
 
-/** Runs `first` until it waits, and then `second` with the signal "go". Returns the state of the execution. */
+/**
+ * Runs the code `first` until it waits, deploys `second`, and sends the signal "go" or an interrupt. Returns the state
+ * of the execution.
+ */
 const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, outcome: "go" | "interrupt" = "go") {
   let code = first
   const app = yield* scenario(() => code)
@@ -128,13 +133,13 @@ const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, outc
 const mail = (log: Array<string>, before: Next) =>
   Effect.asVoid(Effect.when(logged(log, "mail"), patched("mail", { before })))
 
-law("old code continues if what follows the patch has begun", function* ({ log, does }) {
+law("after a rollback, old code continues if the step in `before` has already started", function* ({ log, does }) {
   const old = all(does("pay"), signal("go"), does("ship"))
   assert.strictEqual(yield* afterDeploy(all(mail(log, { step: "pay" }), old), old), "ended")
   assert.deepStrictEqual(log, ["mail", "pay", "ship"])
 })
 
-law("a skipped patch does not stall old code", function* ({ log, does }) {
+law("after a rollback, old code continues if `patched` had returned false", function* ({ log, does }) {
   const old = all(does("book"), signal("go"), signal("end"), does("pay"))
   let code = old
   const app = yield* scenario(() => code)
@@ -146,20 +151,20 @@ law("a skipped patch does not stall old code", function* ({ log, does }) {
   assert.deepStrictEqual(log, ["book", "pay"])
 })
 
-law("code that calls `patched` needs no step with the patch's name", function* ({ does }) {
+law("a patch whose name matches no step does not stall the code that calls `patched`", function* ({ does }) {
   const code = all(patched("second version", { before: { step: "pay" } }), signal("go"), does("pay"))
   assert.strictEqual(yield* afterDeploy(code, code), "ended")
 })
 
 for (const kind of ["step", "child", "item"] as const)
-  law(`the patch can be removed, if the new ${kind} keeps its name`, function* ({ log, does }) {
+  law(`a deploy can drop patched() if it keeps the new ${kind} under the patch's name`, function* ({ log, does }) {
     const added = { ...(yield* others(log)), step: does }[kind]("mail")
     const rest = all(added, signal("go"), does("pay"))
     assert.strictEqual(yield* afterDeploy(all(patched("mail", { before: { step: "pay" } }), rest), rest), "ended")
     assert.deepStrictEqual(log, ["mail", "pay"])
   })
 
-law("a release that has only the later of two patches stalls at the earlier", function* ({ log, does }) {
+law("code that has only the second of two taken patches stalls before its new step", function* ({ log, does }) {
   const first = all(mail(log, { step: "pay" }), does("pay"))
   const check = patched("check", { before: { step: ["mail", "pay"] } })
   yield* afterDeploy(all(check, patched("mail", { before: { step: "pay" } }), signal("go")), first)
@@ -170,18 +175,18 @@ for (const [what, around] of [
   ["step", (self: Code) => step("outer", self)],
   ["race", race]
 ] as const) {
-  law(`a patch inside a ${what} that has ended does not stall the code that has it`, function* ({ log, does }) {
+  law(`a replay that skips a completed ${what} does not stall on the patch inside it`, function* ({ log, does }) {
     const code = all(around(mail(log, { step: "pay" })), signal("go"), does("pay"))
     assert.strictEqual(yield* afterDeploy(code, code), "ended")
   })
 
-  law(`a patch inside a ${what} stalls old code there`, function* ({ log, does }) {
+  law(`old code stalls inside a ${what} if it lacks a patch that was taken there`, function* ({ log, does }) {
     yield* afterDeploy(around(all(mail(log, { step: "pay" }), signal("go"))), around(all(signal("go"), does("pay"))))
     assert.deepStrictEqual(log, ["mail"])
   })
 }
 
-law("old code can end an interrupted execution", function* ({ log, does, undone }) {
+law("old code can compensate an interrupted execution that has taken a patch", function* ({ log, does, undone }) {
   const [book, pay] = [undone(does("book"), "cancel"), does("pay")]
   assert.strictEqual(
     yield* afterDeploy(all(book, approval({ step: "pay" }), pay), all(book, pay), "interrupt"),
@@ -190,7 +195,7 @@ law("old code can end an interrupted execution", function* ({ log, does, undone 
   assert.deepStrictEqual(log, ["book", "cancel"])
 })
 
-law("an interrupt does not let a step of old code pass the patch", function* ({ log, does, undone }) {
+law("even after an interrupt, old code starts no step that a taken patch guards", function* ({ log, does, undone }) {
   const [book, pay] = [undone(does("book"), "cancel"), does("pay")]
   const slowly = step("outer", all(aWhile, pay))
   const next = all(book, patched("check", { before: { step: "pay" } }), step("outer", Effect.never))
@@ -200,14 +205,14 @@ law("an interrupt does not let a step of old code pass the patch", function* ({ 
   assert.deepStrictEqual(log, ["book"])
 })
 
-law("old code can finish the compensation that a failed new step has begun", function* ({ log, does }) {
+law("after a patched step has failed, old code can finish the compensations", function* ({ log, does }) {
   const book = Workflow.withCompensation(does("book"), () => Effect.orDie(all(signal("go"), does("cancel"))))
   const refusal = Effect.when(fails, patched("fails", { before: { step: "pay" } }))
   assert.strictEqual(yield* afterDeploy(all(book, refusal, does("pay")), all(book, does("pay"))), "ended")
   assert.deepStrictEqual(log, ["book", "cancel"])
 })
 
-law("an item in another store counts as begun once the workflow waits for it", function* ({ log }) {
+law("`patched` is false if the workflow already awaits the next item, in an external queue", function* ({ log }) {
   const queue = DurableQueue.make({ name: "Far", payload: {}, idempotencyKey: () => "bill" })
   const far = Layer.provide(PersistedQueue.layer, PersistedQueue.layerStoreMemory)
   const old = Effect.race(Effect.provide(DurableQueue.process(queue, {}), far), signal("go"))
@@ -215,21 +220,22 @@ law("an item in another store counts as begun once the workflow waits for it", f
   assert.deepStrictEqual(log, [])
 })
 
-law("a patch in a compensation that is done does not stall the next compensation", function* ({ does }) {
+law("a patch taken in a completed compensation does not stall the next compensation", function* ({ does }) {
   const book = (name: string, first: Code) =>
     Workflow.withCompensation(does(name), () => Effect.orDie(all(first, sleep("nap", 10))))
   const code = all(book("hotel", signal("go")), book("flight", patched("new", { before: { sleep: "nap" } })), fails)
   assert.strictEqual(yield* afterDeploy(code, code), "ended")
 })
 
-law("old code does the work that a taken patch does not name", function* ({ log, does }) {
+law("after a rollback, old code still runs the steps that are not in a patch's `before`", function* ({ log, does }) {
   const old = all(signal("go"), does("pack"), does("pay"))
   yield* afterDeploy(all(patched("check", { before: { step: "pay" } }), old), old)
   assert.deepStrictEqual(log, ["pack"])
 })
 
-// After a child, the check hashes a key. The run may commit meanwhile, and a stored sleep would count as begun.
-law("old code stores nothing of the sleep at which it stalls", function* ({ log, does }) {
+// After a child, the check for missing patches hashes a key, which is asynchronous. If the run stored the sleep
+// meanwhile, the sleep would count as started, and old code would continue.
+law("old code stalls at a sleep that a taken patch guards, even right after a child", function* ({ log, does }) {
   const [first, rest] = [(yield* others([])).child("first"), all(sleep("nap", 10), does("pay"))]
   yield* afterDeploy(all(first, patched("check", { before: { sleep: "nap" } }), signal("go")), all(first, rest))
   assert.deepStrictEqual(log, [])

@@ -1,7 +1,9 @@
 /**
- * Tests child workflows that start again with the same key and a changed payload. Such a child must never reuse the
- * step results or signals of its old payload, so its parent is refused: it fails with advice. `anew` removes and
- * restarts the parent, and `keep` resumes it with `keepPayload`. The other helpers are in `laws.ts`.
+ * Tests child workflows that start again with the same idempotency key and a changed payload (input). Such a child must
+ * never reuse the step results or signals of its old payload. If it has results, the start is refused: the parent halts
+ * with an error until an operator resumes it. `anew` removes and restarts the parent, `keep` resumes it with
+ * `keepPayload`, which reuses the child's old payload, and `isRefused` asserts the refusal. The other helpers are in
+ * `laws.ts`.
  */
 import { assert, it as test } from "@effect/vitest"
 import { Context, DateTime, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
@@ -66,13 +68,13 @@ const taxed = (log: Array<string>) => {
 }
 
 const starts: Record<string, (cents: number) => Code> = {
-  "waits for": salary,
-  "has a step with": (cents) => step("outer", salary(cents)),
-  "only starts": (cents) => all(begin(cents), sleep("rest", 2_000)),
-  "has a transaction with": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
+  "awaited directly": salary,
+  "awaited in a step": (cents) => step("outer", salary(cents)),
+  "not awaited": (cents) => all(begin(cents), sleep("rest", 2_000)),
+  "started in a transaction": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
 }
 for (const [how, start] of Object.entries(starts))
-  law(`a new parent that ${how} a changed child fails until the child is removed`, function* ({ does, log, undone }) {
+  law(`a changed payload halts the parent until its child (${how}) is removed`, function* ({ does, log, undone }) {
     let code = start(100_000)
     const app = yield* startPayroll(() => code, taxed(log))
     code = all(
@@ -85,7 +87,7 @@ for (const [how, start] of Object.entries(starts))
   })
 
 for (const [how, start] of Object.entries(starts))
-  law(`a new parent that ${how} a changed child continues with keepPayload`, function* ({ log }) {
+  law(`keepPayload resumes a parent whose child (${how}) has a changed payload`, function* ({ log }) {
     let cents = 100
     const app = yield* startPayroll(() => start(cents), taxed(log))
     cents = 200
@@ -93,7 +95,7 @@ for (const [how, start] of Object.entries(starts))
     assert.deepStrictEqual(log, ["pay 80"])
   })
 
-law("a refused parent finishes its running step, and can be interrupted", function* ({ log, slow, undone }) {
+law("a parent whose child is refused finishes its step, and can be interrupted", function* ({ log, slow, undone }) {
   let code: Code = salary(100)
   const app = yield* startPayroll(() => code, taxed(log))
   code = inParallel(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
@@ -102,7 +104,7 @@ law("a refused parent finishes its running step, and can be interrupted", functi
 })
 
 for (const advice of ["the old payload", "a removal"])
-  law(`a resume with a changed payload is refused, and succeeds with ${advice}`, function* ({ log }) {
+  law(`a resume that changes a child's payload is refused, but works with ${advice}`, function* ({ log }) {
     let cents = 100
     const app = yield* startPayroll(() => salary(cents), taxed(log), true)
     assert.include((yield* Effect.flip(app.removeChild)).message, "has not ended")
@@ -114,7 +116,7 @@ for (const advice of ["the old payload", "a removal"])
     assert.deepStrictEqual(log, [`pay ${cents * 0.8}`])
   })
 
-law("a stopped child with a finished step refuses a detached start with a new payload", function* ({ does }) {
+law("an interrupted child with a completed step refuses a detached start with a new payload", function* ({ does }) {
   const app = yield* startPayroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), begin(2, true)),
     () => all(does("tax"), approval)
@@ -125,7 +127,7 @@ law("a stopped child with a finished step refuses a detached start with a new pa
 for (const by of ["its parent", "itself"])
   for (const second of [100, 90_000])
     law(
-      `a child undone by ${by} keeps its signal only for the same payload: 100, ${second}`,
+      `a child compensated by ${by} keeps its signal only if restarted with the same payload: 100, then ${second}`,
       function* ({ does, log, undone }) {
         let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
         const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
@@ -143,7 +145,7 @@ for (const by of ["its parent", "itself"])
       }
     )
 
-law("a stopped child that has only waited accepts a new payload, and drops old signals", function* ({ does, log }) {
+law("an interrupted child that ran no step accepts a new payload, and drops old signals", function* ({ does, log }) {
   const app = yield* startPayroll(
     () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
     (cents) => all(sleep("nap", 10), approval, does(`pay ${cents}`))
@@ -154,7 +156,7 @@ law("a stopped child that has only waited accepts a new payload, and drops old s
   assert.deepStrictEqual(log, ["pay 2"])
 })
 
-law("a compensated child drops its results, even if aborted before its next run", function* ({ log, note, undone }) {
+law("a compensated child reruns its steps, even if its restart was first aborted", function* ({ log, note, undone }) {
   let code = all(undone(salary(100), "refund"), Effect.fail("no"))
   const app = yield* startPayroll(
     () => code,
@@ -200,7 +202,7 @@ law("keepPayload applies to only one resume", function* () {
   yield* all(app.resume, aWhile, app.isRefused)
 })
 
-law("keepPayload covers only payloads that differ in the reported fields", function* ({ does, log }) {
+law("keepPayload accepts only children that differ in the fields that the error listed", function* ({ does, log }) {
   const requestedAt = Schema.DateTimeUtc.pipe(Schema.withConstructorDefault(DateTime.now))
   const payload = { key: Schema.String, cents: Schema.Int, requestedAt }
   const Ship = Workflow.make("Ship", { payload, error: Schema.Any, idempotencyKey: ({ key }) => key })
@@ -222,7 +224,7 @@ law("keepPayload covers only payloads that differ in the reported fields", funct
   assert.sameMembers(log, ["charge x", "charge y", "charge z", "x 1", "y 1"])
 })
 
-law("a refusal that lists many steps is shortened without losing its advice", function* ({ does }) {
+law("the error about a changed payload truncates a long list of steps, and keeps its advice", function* ({ does }) {
   const reserve = Effect.forEach(["the stock", "the truck", "the driver"], (what) => does(`reserve ${what}`))
   let cents = 100
   const app = yield* startPayroll(
@@ -255,7 +257,7 @@ class Money {
 const asMoney = SchemaTransformation.transform({ decode: (n: number) => new Money(n), encode: (money) => money.cents })
 const MoneyFromInt = Schema.Int.pipe(Schema.decodeTo(Schema.instanceOf(Money), asMoney))
 
-law("one field of a payload may contain both encrypted data and a class", function* () {
+law("payloads are compared correctly if one field contains both encrypted data and a class", function* () {
   const schema = Schema.Struct({ lines: Schema.Array(Schema.Struct({ iban: Encrypted, money: MoneyFromInt })) })
   const { differenceFrom } = yield* withVault(Payload.make(schema, { lines: [{ iban: 7, money: new Money(1) }] }))
   const line = { iban: "7 old", money: 1 }

@@ -1,6 +1,8 @@
 /**
- * Tests `progress.ts`. A child workflow accepts a changed payload only if each step that may have taken effect was
- * compensated. Otherwise its parent is refused, with a message that names the step. The helpers are in `laws.ts`.
+ * Tests `progress.ts`, which decides whether a step (an activity) may have taken effect. A child workflow can restart
+ * with the same key and a new payload only if each such step was compensated. Otherwise it refuses the payload, and its
+ * parent fails with a message that names the step. A stalled step is being retried after an outage. The helpers are in
+ * `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Exit, Layer, Schema, Scope } from "effect"
@@ -66,7 +68,7 @@ law("a child refuses a new payload after a deadline has interrupted its step", f
   assert.strictEqual(yield* app.correct, 'the step "pay"')
 })
 
-law("a child refuses a new payload after a stop has interrupted a step that no replay reaches", function* () {
+law("a child refuses a new payload if a shutdown interrupted a step that new code never reaches", function* () {
   let code: Code = pay
   const app = yield* startParentAndChild(Effect.suspend(() => code))
   code = Effect.die("a bug")
@@ -81,7 +83,7 @@ law("a child refuses a new payload after an outage has stalled its step", functi
 })
 
 for (const [what, wait] of Object.entries<Code>({ "a short sleep": sleep("nap", 10), "a timer": Effect.sleep(1_500) }))
-  law(`a child refuses a new payload if an unstored step may have followed ${what}`, function* () {
+  law(`a child refuses a new payload if a step may have run unrecorded after ${what}`, function* () {
     const app = yield* startParentAndChild(all(wait, step("pay", outage)))
     yield* all(runs.pause, aWhile, aWhile, app.interrupt, runs.resume)
     assert.strictEqual(yield* app.correct, unknown)
@@ -94,13 +96,13 @@ law("a child refuses a new payload if new code no longer reaches its stalled ste
   assert.strictEqual(yield* app.correct, unknown)
 })
 
-law("a child refuses a new payload after an abort during a step that was not stored", function* () {
+law("a child refuses a new payload after it was aborted during a step that is not in its journal", function* () {
   const app = yield* startParentAndChild(pay)
   yield* app.abortChild
   assert.strictEqual(yield* app.correct, unknown)
 })
 
-law("a child refuses a new payload after a failed step whose failure a resume has cleared", function* ({ undone }) {
+law("a child refuses a new payload after a step failed, even if a resume cleared the failure", function* ({ undone }) {
   const app = yield* startParentAndChild(undone(fails, "refund"))
   yield* all(runs.pause, app.anew, app.interrupt, runs.resume)
   assert.strictEqual(yield* app.correct, 'the step "fails"')
@@ -116,7 +118,7 @@ for (const how of ["interrupt", "abortChild"] as const)
   for (const [what, first] of Object.entries<Code>({
     "waits for a signal": all(signal("go"), pay),
     "waits for data": all(inStock, pay),
-    "has halted before its first step": all(Effect.fail("invalid"), pay)
+    "has failed before its first step": all(Effect.fail("invalid"), pay)
   }))
     law(`a child that ${what} accepts a new payload after ${how}`, function* ({ does, log }) {
       const app = yield* startParentAndChild(first, { halts: true, second: does("pay 2") })
@@ -124,7 +126,7 @@ for (const how of ["interrupt", "abortChild"] as const)
       assert.deepStrictEqual([yield* app.correct, log], [undefined, ["pay 2"]])
     })
 
-law("a child that is stopped between two compensable steps accepts a new payload", function* ({ undone }) {
+law("a child accepts a new payload after an interrupt between two compensable steps", function* ({ undone }) {
   const app = yield* startParentAndChild(all(undone(pay, "refund"), undone(step("ship", Effect.void), "recall")))
   yield* app.interrupt
   assert.isUndefined(yield* app.correct)

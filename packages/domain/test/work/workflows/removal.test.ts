@@ -1,6 +1,7 @@
 /**
- * Tests `WeftWorkflow.remove`, which frees the key of one execution. Its children keep their keys and their finished
- * steps, unless they were compensated. `anew` removes the root and runs it again. The other helpers are in `laws.ts`.
+ * Tests `WeftWorkflow.remove`, which deletes one ended execution, so that its idempotency key can start a new one. Its
+ * children keep their keys and their finished steps, unless they were compensated. `anew` removes the root and runs it
+ * again. The other helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
@@ -21,7 +22,7 @@ const startWorkflows = Effect.fnUntraced(function* (bodies: Record<string, () =>
   return { ...app, remove, anew: all(remove("a"), Effect.exit(app.result)) }
 })
 
-law("after a removal, children and their children repeat only what has failed", function* ({ does, log }) {
+law("after a parent is removed and restarted, its descendants rerun only failed steps", function* ({ does, log }) {
   let account: Code = Effect.fail("no account")
   const app = yield* startWorkflows({
     a: () => all(child("ada"), child("team")),
@@ -35,7 +36,7 @@ law("after a removal, children and their children repeat only what has failed", 
   assert.deepStrictEqual(log, ["ada", "fee", "bob", "cyd"])
 })
 
-law("a child runs again if the removed parent has compensated it, and only then", function* ({ does, log }) {
+law("after a parent is removed and restarted, a child reruns only if it was compensated", function* ({ does, log }) {
   let rest: Code = Effect.void
   const app = yield* startWorkflows({
     a: () =>
@@ -58,7 +59,7 @@ for (const keys of [
   ["team", "a"],
   ["a", "team"]
 ])
-  law(`a compensated child's children run again after removing ${keys.join(", ")}`, function* ({ does, log }) {
+  law(`a compensated child's own child reruns after removing ${keys.join(", ")}`, function* ({ does, log }) {
     let rest: Code = fails
     const app = yield* startWorkflows({
       a: () =>
@@ -75,7 +76,7 @@ for (const keys of [
     assert.deepStrictEqual(log, ["pay", "refund", "pay"])
   })
 
-law("an interrupted removal still records which child was compensated", function* ({ does, log }) {
+law("a compensated child reruns even if the parent's first removal stopped halfway", function* ({ does, log }) {
   const app = yield* startWorkflows({
     a: () =>
       all(
@@ -110,7 +111,7 @@ law("a child can be removed only after all its ancestors have ended", function* 
   assert.deepStrictEqual(log, ["pay", "pay"])
 })
 
-law("a failed grandchild that was removed starts anew, and its parent repeats nothing", function* ({ does, log }) {
+law("a removed grandchild restarts from scratch, and its parent reruns no step", function* ({ does, log }) {
   let account: Code = Effect.fail("no account")
   const app = yield* startWorkflows({
     a: () => child("team"),
@@ -123,7 +124,7 @@ law("a failed grandchild that was removed starts anew, and its parent repeats no
   assert.deepStrictEqual(log, ["fee", "check", "check"])
 })
 
-law("the removal of a parent leaves a child that another parent owns", function* ({ does }) {
+law("removing one of a child's two parents leaves the child with the parent that owns it", function* ({ does }) {
   const app = yield* startWorkflows({ a: () => child("ada"), b: () => child("ada"), ada: () => does("pay") })
   const parents = executions.parents(["Law", yield* Law.executionId({ key: "ada" })])
   yield* all(app.result, app.call(child("b")), app.remove("b"))

@@ -1,7 +1,8 @@
 /**
- * Tests `resume` and `interrupt` of workflows. A resume reruns only the steps that failed or were compensated. If it
- * can't tell which, the operator must name them with `--step`. An interrupt ends any execution. `halts` sets
- * `SuspendOnFailure`. The helpers are in `laws.ts`.
+ * Tests `resume` and `interrupt` of workflows. A resume continues a failed execution, and reruns only the steps
+ * (activities) that failed or were compensated. If it can't tell which, the operator must name them with
+ * `weft workflow resume --step`. An interrupt cancels an execution, and runs its compensations. `halts` sets
+ * `SuspendOnFailure`: a failure then waits for a resume instead of compensating. The helpers are in `laws.ts`.
  */
 import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
@@ -23,7 +24,7 @@ const startParentAndChild = Effect.fnUntraced(function* (body: () => Code, optio
   return { child, parent }
 })
 
-describe("the resume of a parent", () => {
+describe("resuming the parent of a failed child", () => {
   law("resets a signal that the child has sent to itself", function* ({ log, undone }) {
     const booking = DurableDeferred.make("booking", { success: Schema.Any, error: Schema.Any })
     let bookings = 0
@@ -79,7 +80,7 @@ describe("the resume of a parent", () => {
     }
   )
 
-  law("requires --step if a compensation that wraps no step has run", function* ({ does, log, undone }) {
+  law("requires --step if a compensation has run that belongs to no step", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship")
     const { child, parent } = yield* startParentAndChild(() =>
       all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
@@ -102,7 +103,7 @@ describe("the resume of a parent", () => {
     yield* Effect.all([resumeWith(child, "charge"), app.result])
   })
 
-  law("does not start a child that has expired", function* ({ does, log }) {
+  law("fails if the child has expired, and does not rerun it", function* ({ does, log }) {
     const { parent } = yield* startParentAndChild(() => all(does("charge"), fails), { keep: 5_000 })
     yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, aWhile])
     assert.match((yield* parent.job)!.failure!, /has expired/)
@@ -162,7 +163,7 @@ describe("a resume", () => {
       assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
     })
 
-  law("reruns a failed step if only a sleep has followed it", function* ({ log }) {
+  law("reruns a failed step without --step if only a sleep has run since the failure", function* ({ log }) {
     const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
     const app = yield* scenario(() => charge, { halts: true })
     yield* Effect.all([app.work, app.start, aWhile, app.resume, app.result])
@@ -180,7 +181,7 @@ describe("a resume", () => {
   })
 
   for (const where of ["function", "step", "child"] as const)
-    law(`requires --step if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
+    law(`requires --step if another step has run since the failure, in a ${where}`, function* ({ does, log }) {
       const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
       const child = yield* scenario(() => body, { workflow: "Child" })
       const app = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
@@ -216,7 +217,7 @@ describe("an interrupt", () => {
   for (const [what, code] of Object.entries(errors))
     for (const where of ["a step", "a step with a compensation", "a finalizer"] as const)
       law(
-        `waits only if a transient error stalls work that must finish: ${what} in ${where}`,
+        `waits only for a compensable step or finalizer with a transient error: ${what} in ${where}`,
         function* ({ does, log, undone }) {
           const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
           const parts = {

@@ -20,7 +20,7 @@ const waits = [
 ] as const
 
 for (const [what, total, wait] of waits)
-  law(`${total} executions that ${what} delay neither a new one nor a stop`, function* () {
+  law(`${total} executions that ${what} delay neither a new execution nor a shutdown`, function* () {
     const app = yield* scenario((key) => (key === "a" ? Effect.void : wait), { concurrency, grace: undefined })
     const { stop } = yield* app.work
     const start = (_: unknown, i: number) => app.call(app.workflow.execute({ key: `${i}` }, { discard: true }))
@@ -31,7 +31,7 @@ for (const [what, total, wait] of waits)
     assert.isBelow(yield* millisOf(stop), 1_000)
   })
 
-law("a user's InMemoryThreshold keeps a sleep in its worker", function* () {
+law("a sleep below the user's InMemoryThreshold stays in memory, and does not suspend the execution", function* () {
   const app = yield* scenario(() => sleep("nap", 30_000))
   yield* Effect.provideService(app.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
   yield* Effect.all([app.start, aWhile])
@@ -46,10 +46,10 @@ const receipt = step(
 const pauses: Record<string, Code> = {
   "polls each 5 s": all(sleep("poll 1", 5_000), sleep("poll 2", 5_000), sleep("poll 3", 5_000)),
   "retries another step": Activity.retry(receipt, { schedule: Schedule.exponential("1 second") }),
-  "uses one name for all its pauses": all(sleep("pause", 600), sleep("pause", 600)),
-  "pauses for 600 ms": sleep("pause", 600),
-  "pauses for a minute": sleep("pause", 60_000),
-  "pauses in two branches of an inner step": step("inner", inParallel(sleep("left", 5_000), sleep("right", 9_000)))
+  "sleeps twice under one name": all(sleep("pause", 600), sleep("pause", 600)),
+  "sleeps for 600 ms": sleep("pause", 600),
+  "sleeps for a minute": sleep("pause", 60_000),
+  "sleeps in two branches of an inner step": step("inner", inParallel(sleep("left", 5_000), sleep("right", 9_000)))
 }
 for (const [what, pause] of Object.entries(pauses))
   law(`a step that ${what} runs once`, function* ({ log, note }) {
@@ -58,7 +58,7 @@ for (const [what, pause] of Object.entries(pauses))
     assert.deepStrictEqual(log, ["transfer"])
   })
 
-law("two steps may share a helper that pauses, also across a replay", function* () {
+law("several steps can use the same sleep name, and each sleeps in full, even across a replay", function* () {
   const poll = (name: string) => step(name, sleep("pause", 5_000))
   const app = yield* scenario(() => all(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
   yield* app.work

@@ -1,7 +1,8 @@
 /**
- * Tests durable sleeps inside workflow steps. A sleep of up to an hour does not rerun a non-transactional step while
- * its worker lives. A step with a compensation finishes, however long it sleeps. A worker is full if all its slots are
- * busy. The helpers are in `laws.ts`.
+ * Tests durable sleeps (timers) inside workflow steps (activities). A sleep of up to an hour does not rerun a
+ * non-transactional step while its worker lives. A step with a compensation finishes before it is compensated, however
+ * long it sleeps. An interrupt cancels the execution. A worker is full if all its concurrency slots are busy. The
+ * helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
 import { Effect, Exit, Logger, Option, Schedule } from "effect"
@@ -61,7 +62,7 @@ for (const [what, limits] of Object.entries({
   maxActive: { maxActive: 5 },
   "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
 }))
-  law(`with ${what}, a sleeping step lends its slot, and waits for one in its own worker`, function* ({ log, note }) {
+  law(`with ${what}, a sleeping step frees its slot, and continues in the same worker`, function* ({ log, note }) {
     const app = yield* inFullWorker(step("pay", all(note("transfer"), nap, note("done"))), limits)
     yield* Effect.sleep(90_000)
     assert.deepStrictEqual(log, ["transfer"])
@@ -71,7 +72,7 @@ for (const [what, limits] of Object.entries({
 
 for (const seconds of [10, 70])
   law(
-    `an interrupt after ${seconds} s reaches a sleeping step in a full worker`,
+    `an interrupt after ${seconds} s cancels a sleeping step promptly, even if its worker is full`,
     function* ({ does, log, note, undone }) {
       const pay = step("pay", all(note("transfer"), nap, sleep("long", hour)))
       const app = yield* inFullWorker(all(undone(does("book"), "cancel"), pay), { maxActive: 5 })
@@ -80,7 +81,7 @@ for (const seconds of [10, 70])
     }
   )
 
-law("an interrupt in a full worker repeats no sleeping step that must finish", function* ({ does, log, note }) {
+law("an interrupt in a full worker does not rerun an uninterruptible sleeping step", function* ({ does, log, note }) {
   const pay = Effect.uninterruptible(step("pay", all(note("transfer"), nap)))
   const app = yield* inFullWorker(inParallel(pay, Effect.ensuring(signal("go"), does("cleanup"))))
   yield* Effect.all([app.interrupt, Effect.exit(app.result)])
@@ -124,7 +125,7 @@ const outcomes: Record<string, (room: Code) => Code> = {
 }
 for (const [what, around] of Object.entries(outcomes))
   for (const millis of [61_000, hour + 1])
-    law(`${what} waits for a step with a compensation that sleeps for ${millis} ms`, function* ({ log, note, undone }) {
+    law(`after ${what}, a compensable step finishes its sleep of ${millis} ms`, function* ({ log, note, undone }) {
       const book = step("book", all(note("book"), step("poll", sleep("nap", millis)), note("booked")))
       const app = yield* scenario(() => around(undone(book, "cancel")))
       yield* all(app.work, app.start, aWhile, what === "an interrupt" ? app.interrupt : Effect.void, aWhile)
@@ -168,6 +169,10 @@ for (const [what, around] of Object.entries(outcomes))
 
 const slowly = step("book", Effect.sleep(50_000))
 const limited = Effect.raceFirst(signal("go"), sleep("limit", hour))
+/**
+ * Cases in which the last step has a compensation. An interrupt that is in time compensates that step. If it is too
+ * late, the execution succeeds.
+ */
 const lastSteps: Record<string, readonly [book: Code, around: (room: Code) => Code, isUndone: boolean]> = {
   sleeps: [step("book", nap), (room) => room, true],
   "gets a signal": [step("book", limited), (room) => room, true],
@@ -195,9 +200,9 @@ for (const how of ["interruptUnsafe", "force"])
 for (const [what, wait] of Object.entries<Code>({
   "waits for a signal": signal("never"),
   "suspends itself": WorkflowInstance.use(Workflow.suspend),
-  "is refused a sleep": Lock.write("/a").withLock(nap)
+  "illegally sleeps under a lock": Lock.write("/a").withLock(nap)
 }))
-  law(`a step with a compensation that ${what} delays no interrupt, and is reported`, function* (tools) {
+  law(`an interrupt stops a compensable step that ${what}, and reports it as not undone`, function* (tools) {
     const { does, log, undone } = tools
     const app = yield* scenario(() => all(undone(does("charge"), "refund"), undone(step("book", wait), "cancel")))
     yield* all(app.work, app.start, aWhile, app.interrupt, aWhile)
@@ -205,14 +210,14 @@ for (const [what, wait] of Object.entries<Code>({
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-law("one interrupt ends an execution that repeats a step name while a step sleeps", function* ({ does, log, undone }) {
+law("an interrupt ends an execution with a duplicate step name and a sleeping step", function* ({ does, log, undone }) {
   const app = yield* scenario(() => inParallel(undone(step("book", nap), "cancel"), all(does("twice"), does("twice"))))
   yield* all(app.work, app.start, aWhile, app.interrupt)
   yield* Effect.sleep(70_000)
   assert.deepStrictEqual([yield* app.state, log], ["ended", ["twice", "cancel"]])
 })
 
-law("a step that an interrupt waits for does not restart its stopped child", function* ({ does, log, undone }) {
+law("a step that finishes after an interrupt does not restart its cancelled child", function* ({ does, log, undone }) {
   const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("never")), { workflow: "Child" })
   const book = step("book", Effect.raceFirst(asChild(child), nap))
   const app = yield* scenario(() => all(undone(book, "cancel"), signal("never")))

@@ -25,10 +25,11 @@ for (const [what, bodyOf] of Object.entries({
       fails
     )
 }))
-  law(`a worker that stops while it stores the failure of a ${what} does not resume it`, function* ({ log, note }) {
+  law(`a failed ${what} is not rerun if its worker stops while storing the failure`, function* ({ log, note }) {
     const app = yield* scenario(() => bodyOf(note("call")), { halts: what === "step" })
     const halt = ["Law", app.id, "halt", ""] as const
-    // The replies to this worker are slow. So it stops between the commit of the halt and the death of the job.
+    // The replies to this worker are slow. So it stops after the failure (`halt`) is committed, but before the job is
+    // marked dead.
     const { backend } = (yield* Store).engine
     const commit: typeof backend.commit = (requests) => Effect.tap(backend.commit(requests), Effect.sleep(500))
     const slow = yield* openProcess({ ...backend, commit })
@@ -44,7 +45,7 @@ for (const [what, bodyOf] of Object.entries({
     assert.lengthOf(log, 3)
   })
 
-law("a replay does not interrupt a new execution with the key of an old one", function* () {
+law("a replay does not resend an interrupt to a new execution that reuses the target's key", function* () {
   const other = yield* scenario(() => signal("go"), { workflow: "Other" })
   const stops = other.workflow.interrupt(other.id)
   const app = yield* scenario(() => all(race(stops), stops, signal("first"), signal("second"), stops))
@@ -55,7 +56,7 @@ law("a replay does not interrupt a new execution with the key of an old one", fu
   assert.strictEqual(yield* other.state, "ended")
 })
 
-law("a replay of an interrupt does not repeat a failed compensation", function* ({ log, note }) {
+law("replaying a sent interrupt does not rerun the target's failed compensation", function* ({ log, note }) {
   const refund = () => Effect.orDie(step("refund", thenFail(note("refund"))))
   const other = yield* scenario(() => all(Workflow.withCompensation(Effect.void, refund), signal("go")), {
     workflow: "Other"
@@ -65,7 +66,7 @@ law("a replay of an interrupt does not repeat a failed compensation", function* 
   assert.deepStrictEqual([yield* other.state, log], ["failed", ["refund"]])
 })
 
-law("a replay does not signal a new execution with the key of an old one", function* ({ does, log }) {
+law("a replay does not resend a signal to a new execution that reuses the target's key", function* ({ does, log }) {
   const other = yield* scenario(() => all(DurableDeferred.await(approval), does("pay")), { workflow: "Other" })
   const token = DurableDeferred.tokenFromExecutionId(approval, { workflow: other.workflow, executionId: other.id })
   const app = yield* scenario(() => all(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go")))

@@ -71,7 +71,7 @@ for (const seconds of [8, 60])
     assert.strictEqual(yield* ended.get, 18)
   })
 
-law("the worker of a DurableQueue stops immediately if it is idle, also after an item", function* () {
+law("the worker of a DurableQueue stops immediately if it is idle after handling an item", function* () {
   const call = Effect.provideContext(yield* Layer.build(services))
   const app = yield* scenario(() => oneItem)
   const worker = yield* Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), () => Effect.void)))
@@ -79,7 +79,7 @@ law("the worker of a DurableQueue stops immediately if it is idle, also after an
   assert.isBelow(yield* millisToStop(worker), 100)
 })
 
-law("an item interrupted by a shutdown finishes before it is compensated", function* ({ log, note, undone }) {
+law("a queue item interrupted by a shutdown is rerun before it is compensated", function* ({ log, note, undone }) {
   const call = Effect.provideContext(yield* Layer.build(services))
   const app = yield* scenario(() => undone(oneItem, "undo"))
   const handler = () => Effect.andThen(note("begins"), Effect.delay(note("ends"), "20 seconds"))

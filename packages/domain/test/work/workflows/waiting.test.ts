@@ -64,7 +64,8 @@ for (const [what, count, body] of kinds)
         })
         yield* allWait(first + keys.length)
       }
-      // The last probes may still be starting, and a heartbeat may fall into either period.
+      // The last probes (waiting transactions, see `DataWaits.ts`) may still be starting, and a heartbeat may fall into
+      // either period.
       yield* callsInTwoMinutes
       assert.isAtMost(yield* callsInTwoMinutes, ofOne * 1.1)
       assert.strictEqual(counts.runs, count)

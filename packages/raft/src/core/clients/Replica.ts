@@ -5,7 +5,7 @@
  *
  * Guarantees:
  * - A command of a session takes effect at most once, however often it is in the log.
- * - Every copy gets the same result, until the session ends or the client confirms the result.
+ * - Every retry of a command gets the same result, until the session ends or the client confirms the result.
  * - A command that fails changes nothing and does not stop the log.
  */
 import { isBytes } from "../encoding/isBytes.ts"
@@ -264,7 +264,7 @@ export class Replica {
     return { index, bytes: joinBytes([...chunks]) }
   }
 
-  /** The same in chunks, which are taken from the state machine as they are read. */
+  /** Like `snapshot`, but returns chunks, which are taken from the state machine as they are read. */
   snapshotChunks(): { readonly index: Index; readonly chunks: Iterable<Uint8Array> } {
     const index = this.fragments[0] === undefined ? this.appliedIndex : this.fragments[0].index - 1
     const state = this.machine.snapshot()
@@ -283,7 +283,7 @@ export class Replica {
     restore.finish()
   }
 
-  /** The same chunk by chunk. The bytes may be cut anywhere. Nothing changes before `finish`. */
+  /** Like `restore`, but chunk by chunk. The bytes may be cut anywhere. Nothing changes before `finish`. */
   restoreChunks(index: Index): ChunkRestore {
     const sections = new SectionReader()
     const table = new Map<number, Session>()

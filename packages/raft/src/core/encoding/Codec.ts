@@ -222,7 +222,7 @@ const readBody = (reader: Reader, _tag: Message["_tag"], header: Header): Messag
 }
 
 /**
- * Reads the messages between a leader and its followers. The two most frequent ones are built without `...head`,
+ * Reads the messages between a leader and its followers. The two most frequent ones are built without `...header`,
  * because a spread is slow.
  */
 const readReplication = (reader: Reader, _tag: ReplicationTag, header: Header): Message => {

@@ -24,7 +24,7 @@ export interface SnapshotTransfer {
   requestedOffset: number
   /** Chunks that the driver is reading. */
   chunksBeingRead: number
-  /** Clock of the last progress, in ticks. */
+  /** The time of the last progress, in ticks. */
   progressAt: number
   /** Retries since the last progress. Each waits twice as long, because the link may only be slow. */
   retries: number

@@ -146,7 +146,8 @@ export const removeInstalledHoles = (s: State, index: Index, keepLog: boolean): 
  */
 export const giveUpLog = (s: State): void => {
   s.recoverTo = s.log.lastIndex
-  // With an earlier term here, the next heartbeat lowers `recoverTo` if the leader's log is shorter (`updateRecovery`).
+  // Using the previous term lets the next heartbeat lower `recoverTo` if the leader's log is shorter
+  // (`updateRecovery`).
   s.recoverTerm = s.term - 1
   s.isHardStateDirty = true
   s.events.push({ _tag: "LogLost", recoverTo: s.recoverTo })

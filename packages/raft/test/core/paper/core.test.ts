@@ -1,6 +1,7 @@
 /**
- * Parts of the core on their own: quorums (compared with a different way of counting), configurations, the log, the
- * codec. Random cases depend on the printed seed: `SEED=n npx vitest run packages/raft/test/core/paper/core.test.ts`.
+ * Unit tests of the Raft core: quorums (compared with brute force), configurations, the log and the codec. A half is
+ * one voter set of a joint configuration. Random cases depend on the printed seed: `SEED=n npx vitest run
+ * packages/raft/test/core/paper/core.test.ts`.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { MalformedBytes, Reader, Writer } from "../../../src/core/encoding/Bytes.ts"
@@ -56,7 +57,7 @@ describe(`quorums (seed ${seed})`, () => {
     }
   })
 
-  it("a vote is won if a majority of each half granted, lost if in some half no majority can any more", () => {
+  it("an election is won with a majority of each half, and lost once some half can't reach a majority", () => {
     const roll = dice(2)
     for (let run = 0; run < 400; run++) {
       const voterSets = Array.from({ length: 1 + roll(2) }, () => names.slice(0, 1 + roll(7)))
@@ -107,7 +108,7 @@ describe(`quorums (seed ${seed})`, () => {
 })
 
 describe("configurations", () => {
-  it("have one normal form and one form in bytes", () => {
+  it("are normalized, so equal configurations encode to equal bytes", () => {
     const one = normalConfiguration({ voters: ["b", "a", "b"], learners: ["c", "a"], addresses: { z: "1", b: "2" } })
     assert.deepStrictEqual(one, {
       voters: ["a", "b"],
@@ -311,7 +312,7 @@ describe(`codec (seed ${seed})`, () => {
     assert.deepStrictEqual([chunks.includes(entries[1]!.data), chunks.includes(entries[2]!.data)], [true, true])
   })
 
-  it("messages with the same entries, and many in a row, have the right bytes in chunks", () => {
+  it("encodeMessageChunks agrees with encodeMessage for many consecutive messages that share entries", () => {
     const roll = dice(8)
     const [first, second] = [messages(roll), messages(roll)]
     const sent = Array.from({ length: 2000 }, () => (roll(2) === 0 ? first : second)[roll(first.length)]!)

@@ -1,6 +1,7 @@
 /**
  * Repair of corrupted logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. A hole is a range of corrupted
- * entries. Once filled, it stays open until the entry after it confirms that both belong to the same log.
+ * entries. After its entries are refetched, it counts as unrepaired until the next intact entry confirms that they
+ * belong to the same log. In `kinds`, 0 is a corrupted entry, and any other number a term. `works` are the disk writes.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { encodeConfiguration, normalConfiguration } from "../../../src/core/membership/Configurations.ts"
@@ -43,7 +44,7 @@ describe("corruption, with a leader", () => {
     assert.isTrue(a.events.some(({ _tag }) => _tag === "CorruptionRepaired"))
   })
 
-  it("entry by entry: nothing is acknowledged or written before an append reaches past the hole", () => {
+  it("if single entries fill a hole, nothing is acknowledged or written until an append reaches past it", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const entries = log(1, 2, 2, 2, 2)
     const works = a.works.length
@@ -87,7 +88,7 @@ describe("corruption, with a leader", () => {
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 5], []])
   })
 
-  it("a conflict between two holes leaves the first", () => {
+  it("a conflict between two holes keeps the repaired first hole, and truncates the second", () => {
     const a = corrupted(
       [1, 2, 2, 2, 2, 2],
       [
@@ -99,7 +100,7 @@ describe("corruption, with a leader", () => {
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 5], []])
   })
 
-  it("two holes, the second one still open: the first is closed, the second is reported", () => {
+  it("an append that covers only the first of two holes repairs it, and the reply reports the second", () => {
     const a = corrupted(
       [1, 2, 2, 2, 2, 2],
       [
@@ -149,7 +150,7 @@ describe("corruption, without a leader", () => {
     commit
   })
 
-  it("asks every member, from the entry before the hole to the one after it, once an election timeout", () => {
+  it("once per election timeout, a node asks all members for its hole and the two adjacent entries", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     a.tick(9)
     assert.deepStrictEqual(
@@ -167,7 +168,7 @@ describe("corruption, without a leader", () => {
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 2, 2], []])
   })
 
-  it("repairs the end of a long hole first, then the rest", () => {
+  it("a node repairs the end of a long hole first, then the rest", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 4 }])
     a.receive(found(log(1, 2, 2, 2, 2).slice(3)))
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 0, 0, 2, 2], [{ from: 2, to: 3 }]])
@@ -210,7 +211,7 @@ describe("corruption, without a leader", () => {
     assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 2], []])
   })
 
-  it("sends the intact entries it has, the end of the range first, within the limits of an append", () => {
+  it("a peer answers EntriesWanted with the last intact entries of the range, within the limits of an append", () => {
     const wanted = (a: Server, fromIndex: number, toIndex: number) => {
       const [reply] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 9, fromIndex, toIndex })
       return reply?._tag === "EntriesFound" ? reply.entries.map(({ index }) => index) : undefined
@@ -232,7 +233,7 @@ describe("corruption, without a leader", () => {
     assert.strictEqual(holed.raft.term, 2, "EntriesWanted changes no term")
   })
 
-  it("reports once that no peer can help, and keeps asking", () => {
+  it("if no peer can help, a node reports CorruptionOnMajority once, and keeps asking", () => {
     const a = corrupted([1, 2, 2, 2], [{ from: 2, to: 2 }])
     a.tick(80)
     assert.strictEqual(a.events.filter(({ _tag }) => _tag === "CorruptionOnMajority").length, 1)
@@ -259,7 +260,7 @@ describe("corruption found while the node runs", () => {
     ])
   })
 
-  it("is dropped if a snapshot covers it, and not written while one is being made", () => {
+  it("is not rewritten if a snapshot covers it, or while a snapshot is being made", () => {
     const a = new Server({ log: [1, 2, 2, 2, 2], commit: 4, limits: { snapshotEntries: 3 } })
     assert.deepStrictEqual(a.snapshots, [4])
     const works = a.works.length
@@ -272,7 +273,7 @@ describe("corruption found while the node runs", () => {
     assert.lengthOf(a.works, works + 1)
   })
 
-  it("is written again once a hole from before the start is closed", () => {
+  it("is rewritten only after a hole that was found at startup is repaired", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 3, to: 3 }])
     const works = a.works.length
     a.step(scrub(4, 5), scrub(2, 2))
@@ -324,7 +325,7 @@ describe("corruption and snapshots", () => {
     assert.deepStrictEqual([a.raft.firstIndex, kinds(a), a.raft.snapshot().corrupted], [5, [2], []])
   })
 
-  it("a snapshot that ends inside the hole replaces the log, and the node casts no vote before it has a leader's log", () => {
+  it("a snapshot that ends inside the hole replaces the log, and the node casts no vote until it has caught up", () => {
     for (const index of [2, 3]) {
       const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
       assert.isFalse(install(a, index, 2))
@@ -344,7 +345,7 @@ describe("corruption and snapshots", () => {
     assert.strictEqual(a.raft.recoverTo, 0)
   })
 
-  it("a response to a corrupted node never crosses the end of the sender's own hole, where two logs may meet", () => {
+  it("EntriesFound never spans the end of the sender's own unconfirmed hole, where two histories may meet", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const entries = log(1, 2, 2, 2, 2)
     a.receive(append(2, 1, 1, entries.slice(1, 3)))

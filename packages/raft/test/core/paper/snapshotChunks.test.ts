@@ -1,4 +1,7 @@
-/** Snapshots with several chunks in flight: the window, losses, full transports and slow disks. */
+/**
+ * Tests how the Raft core transfers a snapshot with several chunks in flight: the send window, lost chunks, full send
+ * buffers and slow disks.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import type { SnapshotChunk } from "../../../src/core/Types.ts"
@@ -117,7 +120,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [30, 40, 50])
   })
 
-  it("continues after a full transport with the peer's next response", () => {
+  it("pauses when the send buffer is full, and resumes at the peer's next response", () => {
     const { a, offsets, read } = makeLeader()
     for (const message of read().slice(1)) a.step({ _tag: "Dropped", message })
     assert.deepStrictEqual(offsets(), [])
@@ -177,7 +180,7 @@ describe("a node that receives a snapshot", () => {
     assert.deepStrictEqual(take(a), ["installed"])
   })
 
-  it("begins again with the chunks of a later leader, although its disk still works on earlier ones", () => {
+  it("restarts at offset 0 for a new leader, even while its disk still writes the old leader's chunks", () => {
     const a = new Server()
     a.step({ _tag: "Receive", message: chunk(0) })
     a.take()

@@ -37,7 +37,7 @@ describe("a disk write that completes late", () => {
     assert.deepStrictEqual([a.raft.lastIndex, a.raft.durableIndex], [3, 3])
   })
 
-  it("of an earlier term does not make a sole voter leader of the next", () => {
+  it("does not elect a sole voter if the write is from an earlier term", () => {
     const a = new Server({ voters: ["a"] })
     a.disk = "hold"
     a.step({ _tag: "Campaign" })
@@ -123,7 +123,7 @@ describe("limits in bytes", () => {
     assert.deepStrictEqual([first(1000), first(100), first(0)], [3, 5, 7])
   })
 
-  it("a large state is saved less often, and the leader keeps more of the log", () => {
+  it("a large state gets snapshots less often, and the leader keeps more of the log", () => {
     const a = new Server({ limits: { snapshotEntries: 2, keepEntries: 0 } }).leadCommitted("b", "c")
     a.step({ _tag: "SnapshotMade", index: 2, bytes: 2000 })
     for (let at = 0; at < 15; at++) a.propose().ack("b", a.raft.lastIndex)
@@ -145,7 +145,7 @@ describe("limits in bytes", () => {
     assert.strictEqual(a.raft.firstIndex, 5)
   })
 
-  it("a full transport gets no more appends until the peer responds", () => {
+  it("after a peer's send buffer was full, the leader sends no appends until the peer responds", () => {
     const a = new Server().leadCommitted("b", "c")
     let sent = 0
     for (let at = 0; at < 20; at++) {

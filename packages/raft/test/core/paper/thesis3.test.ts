@@ -92,7 +92,7 @@ describe("thesis 3.10: leadership transfer", () => {
     assert.strictEqual(a.raft.role, "follower")
   })
 
-  it("given up after about an election timeout: the leader resumes", () => {
+  it("the transfer is aborted after about an election timeout, and the leader accepts requests again", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     transfer(a, "b")
     for (let i = 0; i < 10; i++) a.tick().heartbeatReply("b", 0).heartbeatReply("c", 0)
@@ -112,7 +112,7 @@ describe("thesis 9.6: pre-vote", () => {
     assert.deepStrictEqual([a.raft.term, a.raft.role], [2, "candidate"])
   })
 
-  it("it changes nothing at the servers asked: neither term nor vote nor timeout", () => {
+  it("a pre-vote changes neither term nor vote nor timeout of its receiver", () => {
     const a = new Server({ log: [1] })
     a.tick(5)
     const works = a.works.length
@@ -121,7 +121,7 @@ describe("thesis 9.6: pre-vote", () => {
     assert.deepInclude(a.receive(preVote(2, 1, 1, "c"))[0], { granted: true }, "not a vote: given to both")
   })
 
-  it("refused while a leader is heard, by followers and by the leader", () => {
+  it("followers and the leader refuse a pre-vote while the leader is alive", () => {
     const a = new Server({ log: [1] })
     a.receive(heartbeat(2))
     assert.deepInclude(a.receive(preVote(3, 9, 2, "c"))[0], { granted: false })
@@ -164,7 +164,7 @@ describe("thesis 10.2.1: writing to the leader's disk in parallel", () => {
     assert.strictEqual(a.raft.commit, 3)
   })
 
-  it("its own entry counts when it is durable", () => {
+  it("the leader's own copy counts toward the majority once it is durable", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     a.disk = "hold"
     a.propose()

@@ -39,7 +39,7 @@ describe("thesis 4.1: a configuration takes effect when it is appended", () => {
     assert.isBelow(a.raft.commit, a.raft.configuration.index)
   })
 
-  it("at a follower too", () => {
+  it("at a follower, before it is committed", () => {
     const a = new Server({ log: [1] })
     a.receive(append(2, 1, 1, [configured(2, 2, ["a", "b"], ["a", "b", "c"])]))
     assert.strictEqual(inForce(a), "ab&abc")
@@ -102,7 +102,7 @@ describe("thesis 4.2: availability", () => {
     assert.deepStrictEqual(a.take(), [])
   })
 
-  it("4.2.1: a node that once joined never begins a cluster of its own, nor does a member whose disk is used", () => {
+  it("4.2.1: a node bootstraps a cluster only with an empty disk, never after it has joined or had a term", () => {
     const bootstrap = normalConfiguration({ voters: ["a"] })
     const joining = { term: 0, vote: undefined, commit: 0, recoverTo: RECOVER_UNKNOWN }
     const a = new Raft({ id: "a", seed: 1, bootstrap }, { ...emptyRestored, hardState: joining })
@@ -227,7 +227,7 @@ describe("thesis 4.3: joint consensus", () => {
     assert.deepStrictEqual([inForce(a), a.raft.configuration.index], ["ab", 4])
   })
 
-  it("arbitrary changes: the whole cluster is replaced in one", () => {
+  it("one change can replace all voters", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     change(a, ["a", "b", "c"], ["d", "e", "f"])
     a.ack("b", 3)

@@ -228,7 +228,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 })
 
 describe("thesis 5.1.3: when to snapshot", () => {
-  it("by count and by bytes of what was applied since the last one", () => {
+  it("a snapshot is due after snapshotEntries entries or snapshotBytes bytes were applied", () => {
     const wanted = (limits: object, size: number) => {
       const a = new Server({ log: [1], limits }).leadCommitted("b", "c")
       let asked = 0

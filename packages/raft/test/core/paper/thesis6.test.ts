@@ -104,7 +104,7 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     assert.deepStrictEqual(machine.words, ["b", "a", "c"])
   })
 
-  it("expiry is agreed by the log: by count, the least recently used first", () => {
+  it("beyond maxSessions, the least recently used session expires", () => {
     const { entry, run, replica } = make({ limits: { maxSessions: 2 } })
     entry("openSession")
     entry("openSession")
@@ -115,7 +115,7 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     assert.deepInclude(run("y", 1, 2), { _tag: "Result" })
   })
 
-  it("expiry is agreed by the log: by an entry that names an age", () => {
+  it("an expireSessions entry expires the sessions that were last used before its index", () => {
     const { entry, run } = make()
     entry("openSession")
     entry("openSession")
@@ -282,7 +282,7 @@ describe("thesis 6.4.1: reads by lease", () => {
     assert.isFalse(a.raft.hasLease)
   })
 
-  it("a late response renews it only from the time when its heartbeat was sent", () => {
+  it("a late response renews the lease only from the time when its heartbeat was sent", () => {
     const a = leased()
     a.wait(9)
     a.heartbeatReply("b", 0, 16)

@@ -12,9 +12,11 @@ import type { Past } from "./Past.ts"
 /** Each `Read` gives `undefined` if the command that asks has no permission for that data. */
 export interface CheckContext {
   readonly nowMillis: number
+  /** The statistics that processes have reported in the last two weeks. */
   readonly past: Past
   /** The last day, in finer steps than `past` has. */
   readonly day: Read<InspectHistory.History | undefined>
+  /** The job queues whose workers have died. */
   readonly lostWorkers: Read<LostWorkers | undefined>
   readonly processNames: Read<NameOf | undefined>
   /** Names the processes that have leased the items with these keys. Not cached. */

@@ -14,11 +14,13 @@ export const recentMillis = 300_000
 export const hourMillis = 3_600_000
 export const dayMillis = 24 * hourMillis
 
-/** All that was reported about one name, or about one entry in the breakdown of a collection. */
+/**
+ * The time series of one subject: a transaction, a lock, a collection, or one entry in the breakdown of a collection.
+ */
 export interface Track {
   /** The sum of all its reports of the last two weeks. */
   readonly total: Stats
-  /** The days on which it was called, the oldest first. */
+  /** One sum for each day on which the subject had calls, the oldest first. */
   readonly days: ReadonlyArray<Stats>
   /** Its reports within `recentMillis`, the oldest first. */
   readonly recent: ReadonlyArray<Stats>
@@ -50,6 +52,7 @@ export class Past {
     return this.byName.get(idOf({ kind, name })) ?? []
   }
 
+  // Returns one track. `job` selects an entry in the breakdown of a collection.
   of(kind: Kind, name: string, job = ""): Track | undefined {
     return this.breakdown(kind, name).find(({ total }) => total.job === job)
   }
@@ -75,10 +78,10 @@ export const gapsOf = ({ days }: Track): ReadonlyArray<number> =>
   )
 
 /**
- * Returns the longest of these waits that has recurred, or 0. An outage must not make the next one look usual. So a
- * wait must have occurred at least three times, and at least once per three days of the track. `chances` lowers that
- * count for a track with few calls. Waits that last days can't occur that often, so two of at least half a week each
- * are enough.
+ * Returns the longest of these waits that has recurred, or 0. A single outage must not raise the baseline. So a
+ * wait must have occurred at least three times, and at least once per three days of the track. `maxOccurrences` caps
+ * that count for a track with few calls. Waits that last days can't occur that often, so two waits of at least half a
+ * week each are enough.
  */
 const recurring = ({ days }: Track, waits: ReadonlyArray<number>, chances = Infinity): number => {
   const times = Math.min(chances, Math.max(3, Math.ceil(days.length / 3)))
@@ -92,7 +95,7 @@ const isWeekApart = (earlier: Stats, later: Stats): boolean => dayOf(later) - da
 
 /**
  * Returns the longest wait of over a day that has recurred a week later, or 0. The two weeks of reports have only two
- * weekends, which is too few for `recurring`.
+ * weekends, which is too few for `longestRecurring`.
  */
 const weekendWait = ({ days }: Track): number => {
   const waits = days.flatMap((day) =>
@@ -126,7 +129,7 @@ const promptMillis = 60_000
 /**
  * Like `usualWait`, for the items of queues and tuple spaces, whose waits are not reported. If the consumer is prompt
  * on at least half of its days, items usually don't wait at all. Otherwise it seems to run only now and then, and the
- * usual wait is the pause between its takes that has recurred.
+ * usual wait is the longest recurring pause between its takes.
  */
 export const usualItemWait = (offers: Track | undefined, takes: Track | undefined): number => {
   if (offers === undefined || takes === undefined) return 0

@@ -1,6 +1,6 @@
 /**
- * Reports the unfinished builds of a map's indexes and totals as problems, with their progress. `../status.ts` calls it
- * for each map.
+ * Reports the unfinished builds (backfills) of a map's indexes and totals as problems, with their progress.
+ * `../status.ts` calls it for each map.
  */
 import * as Effect from "effect/Effect"
 import { InspectMaps } from "@weft/domain/internal"

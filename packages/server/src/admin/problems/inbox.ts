@@ -44,7 +44,10 @@ const tooMany = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueue
   detail: `Jobs for other unknown queues may be missing from this list. ${see}`
 })
 
-/** `queues` has the job queues of the store, and `inboxes` the first names for which SQL has added jobs. */
+/**
+ * Returns the problems of all inboxes. `queues` has the job queues of the store. `inboxes` lists the queue names for
+ * which SQL has added jobs, up to `InspectInbox.maxQueues`.
+ */
 export const inboxProblems = Effect.fnUntraced(function* (
   context: CheckContext,
   viewer: Viewer,
@@ -54,8 +57,8 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const known = new Set(queues.map(({ name }) => name))
   const listed = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.undefined)
   const isTruncated = listed !== undefined && listed.length >= InspectInbox.maxQueues
-  // A client with a user's token may ask only for the queues that it can name. A queue that the survey has found idle
-  // (`calm`) has no rows in the inbox.
+  // A client with a user's token may ask only for the queues that it can name. A queue that `InspectSurvey` has found
+  // idle (its `calm` is set) has no rows in the inbox.
   const unlisted = listed === undefined || isTruncated ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))

@@ -36,6 +36,7 @@ const manyUnreadable = 4
  */
 const manyTuples = 10
 
+/** Reports a collection whose values workers have repeatedly failed to decode. `noun` names a value in the message. */
 export const unreadable = (
   { nowMillis, past }: CheckContext,
   collection: string,
@@ -49,9 +50,9 @@ export const unreadable = (
 }
 
 /**
- * Estimates the age of an item in milliseconds. An item has the version of its commit, but no time. A report of offers
- * has both. So the item is at least as old as the earliest such report whose version is not below the item's. With `kind`
- * "take", it estimates the age of a lease in the same way.
+ * Estimates the age of an item in milliseconds. An item has the version of its commit, but no time. The statistics that
+ * processes report about their offers have both. So the item is at least as old as the earliest such report whose
+ * version is not below the item's version. With `kind` "take", it estimates the age of a lease in the same way.
  */
 const ageOf = Effect.fnUntraced(function* (
   { day, nowMillis, past }: CheckContext,
@@ -70,7 +71,7 @@ const ageOf = Effect.fnUntraced(function* (
   const recent = tracks.flatMap((track) => track.recent)
   const millis = ageBy([...recent, ...tracks.flatMap((track) => track.days)])
   // If a recent report is from before the item, the estimate is good. Otherwise the item may be older than the recent
-  // reports, so read those of the last day, which are finer than one sum for each day.
+  // reports, so read the reports of the last day, which have a finer resolution than the daily sums.
   if (tracks.length === 0 || recent.some(({ course }) => course && course.version < item.version)) return millis
   const steps = (yield* day)?.steps.flat() ?? []
   return Math.max(millis, ageBy(steps.filter((step) => step.kind === kind && step.name === collection)))

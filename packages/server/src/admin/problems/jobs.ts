@@ -45,16 +45,16 @@ const manyFailures = 5
 const manyCrashes = 3
 
 /**
- * A job that is at least an hour old is overdue if its handlers have postponed it this many times. For a younger job,
- * it takes ten times as many.
+ * A job that is at least an hour old is overdue if its handlers have postponed it this many times. A younger job needs
+ * ten times as many postponements.
  */
 const manyPostponements = 10
 
 const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
 
 /**
- * Formats the number of jobs with one name, as in "at least 3 dead jobs". `own` are those with that name in `sample`,
- * and `sample` may have only some of the `total` jobs in that state.
+ * Formats the number of jobs with one name, as in "at least 3 dead jobs". `sample` has some or all of the `total` jobs
+ * in a state, and `matching` has the sampled jobs with that name.
  */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
   if (own.length === sample.length && own[0]!.metadata.name === undefined)
@@ -68,8 +68,8 @@ const whyFailed = (queue: string, job: InspectJobs.Job) =>
   )
 
 /**
- * Finds the failures of the jobs with one name. It looks at the stored jobs first, because they tell more than the
- * reports do. The reports count only if the stored jobs show no problem.
+ * Finds the failures of the jobs with one name. It looks at the stored jobs first, because they have more detail than
+ * the statistics that processes report. These reports count only if the stored jobs show no problem.
  */
 const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
   const [dead, failing] = [named(sample.dead, name), named(sample.failing, name)]
@@ -135,8 +135,8 @@ const checkPostponed = (
 }
 
 /**
- * Explains why no job runs although some are late. If all of these are blocked, their groups are the probable cause.
- * Otherwise a worker would have taken one, so a worker is missing or a limit holds it back.
+ * Explains why no job runs although some are late. If all late jobs are blocked, their groups are the probable cause.
+ * Otherwise some job is ready, so either no worker is running or a limit of the queue applies.
  */
 const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string => {
   if (past.breakdown("maxBusy", name).some((track) => isOngoing(track, nowMillis)))
@@ -151,7 +151,7 @@ const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused ||
 export const usualWaitIn = ({ nowMillis, past }: CheckContext, queue: string): number =>
   Math.max(0, ...past.breakdown("queue", queue).map((track) => usualWait(track, nowMillis)))
 
-/** What is wrong with a queue as a whole, and with its workers. */
+/** Finds the problems of a queue as a whole, and of its workers. */
 export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
   const { nowMillis, past, queue, sample } = facts
   const { counts, isPaused, name, oldestAgeMillis } = queue
@@ -196,7 +196,10 @@ const runOf = ({ sample }: JobFacts, schedule: string) =>
     ({ id, metadata }) => metadata.scheduled !== undefined && id.slice(0, id.lastIndexOf("@")) === schedule
   )
 
-/** A schedule is overdue if no worker adds its job, or if it skips times for longer than its jobs usually take. */
+/**
+ * A schedule is overdue if no worker adds its job, or if it has been skipping its scheduled times for longer than its
+ * jobs usually take.
+ */
 const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata }: InspectJobs.Job) {
   const { nowMillis, past, queue } = facts
   const { last = metadata.added, skipped = 0 } = metadata.schedule ?? {}
@@ -220,7 +223,10 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
   })
 })
 
-/** Reports the oldest job in the queue's outbox if it is late. A job that can't be relayed stays there forever. */
+/**
+ * Reports the oldest job in the queue's outbox, which has the jobs sent to other partitions, if that job is late. A job
+ * that can't be relayed stays there forever.
+ */
 const ofOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
   const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
   const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)

@@ -40,7 +40,8 @@ export const lockProblems = (
   const requests = all.filter(({ mode, tree }) => tree !== electionTree && mode !== "IS" && mode !== "IX")
   const holders = requests.filter(({ state }) => state === "holds")
   const waiters = requests.filter(({ state }) => state === "waits")
-  // The store does not know when a lock was granted. So ages and usual times both count from the request.
+  // The store does not know when a lock was granted. So the age of a lock and its usual duration are both measured from
+  // the request.
   const ageOf = ({ since = nowMillis }: Request) => nowMillis - since
   const usualOf = ({ path, tree }: Request) => usualRun(past.of("lock", lockName(tree, path)))
   const isOld = (request: Request) => isLate(ageOf(request)) && isLate(ageOf(request), usualOf(request))

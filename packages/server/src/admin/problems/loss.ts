@@ -7,7 +7,10 @@ import type { CheckContext } from "./CheckContext.ts"
 import { dayMillis } from "./Past.ts"
 import { problemsAbout } from "./questions.ts"
 
-/** Returns the last loss of commits. No later success can end this problem, so it is listed for a day. */
+/**
+ * Returns a problem for the last time that the store lost commits. Nothing can resolve this problem, so it is listed
+ * for a day.
+ */
 export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: CheckContext) {
   const loss = yield* lastLostCommits((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []

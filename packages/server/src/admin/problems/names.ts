@@ -1,6 +1,6 @@
 /**
- * Warns if a store has very many collections or dropped names, as when an application makes a collection for each
- * entity.
+ * Warns if a store has very many collections, or very many tombstones of dropped collections (dropped names), as when
+ * an application makes a collection for each entity.
  */
 import * as Effect from "effect/Effect"
 import { InspectCollections } from "@weft/domain/internal"
@@ -14,7 +14,7 @@ const useOneMap = "Instead of a collection per entity, use one map with the enti
 
 const warning = (message: string, detail: string): Finding => ({ kind: "failing", level: "warning", message, detail })
 
-/** `living` is the number of the store's collections. Reads one cell. */
+/** Returns the warnings for a store with `collectionCount` collections. Reads one cell. */
 export const nameProblems = (living: number) =>
   Effect.map(InspectCollections.droppedNames, (dropped) =>
     problemsAbout(

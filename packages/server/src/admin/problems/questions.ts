@@ -1,13 +1,13 @@
 /**
- * The rules by which `weft problems` judges a transaction, a queue, a lock or anything else that has a name. There are
- * two questions: does it fail, and is it overdue? The other files of this folder gather the facts, each for its
- * subject. Pure.
+ * The alert rules of `weft problems`. They ask two questions about each subject, such as a transaction, a queue or a
+ * lock: does it fail, and is it overdue? The other files of this folder gather the facts, each for its subject. Pure.
  *
- * The facts are mostly a `Track`: what the reports of all processes say about the calls with that name. A *fault* is a
- * call that has failed.
+ * The facts are mostly a `Track` (`Past.ts`): the statistics that all processes have reported about the calls of one
+ * subject. A *fault* is a call that has failed.
  *
- * The same rules must suit what runs each millisecond and what runs once a day. So a subject counts as failing until
- * later calls have succeeded, however long that takes. And it is overdue only by comparison with its own usual times.
+ * The same rules must suit work that runs each millisecond and work that runs once a day. So a subject counts as
+ * failing until later calls have succeeded, however long that takes. And it is overdue only by comparison with its own
+ * usual times.
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
@@ -109,8 +109,8 @@ export const checkFailing = (
 }
 
 /**
- * Judges an event that has no successful counterpart, such as a crash. It is a problem if it has happened at least
- * `least` times within the last `recentMillis`.
+ * Checks an event that has no successful counterpart, such as a crash. It is a problem if it has happened at least
+ * `minCount` times within the last `recentMillis`.
  */
 export const checkRecurring = (
   track: Track | undefined,
@@ -155,8 +155,8 @@ export const isOngoing = ({ total }: Track, nowMillis: number): boolean =>
   nowMillis - (total.course?.lastMillis ?? -Infinity) < minOverdueMillis
 
 /**
- * Reports a call that has run for too long. It is still reported after it has stopped, because somebody may have killed
- * its process for hanging. The problem ends when a later call has ended.
+ * Reports a call that has run for too long. The call is still reported after it has stopped, because an operator may
+ * have killed its process for hanging. The problem ends when a later call has ended.
  */
 export const checkHanging = (
   track: Track | undefined,
@@ -178,12 +178,16 @@ export const checkHanging = (
  */
 const slow = { calls: 5, millis: 1_000, times: 10 }
 
-/** How long the calls of the last minute took. `before` is what most earlier ones took, if that was far less. */
+/**
+ * How long the calls of the last minute took. `before` is the latency of most earlier calls, or `undefined` unless that
+ * was far lower.
+ */
 const latencyOf = ({ recent, total }: Track, nowMillis: number) => {
   const latest = sumOf(recent.filter(({ course }) => nowMillis - (course?.lastMillis ?? 0) <= minOverdueMillis))
   if (latest === undefined || latest.times.length === 0) return undefined
   const median = Histogram.percentile(latest.times, 0.5) ?? 0
-  // `total` includes the latest calls. If these are the slowest, this is the 75th percentile of the earlier ones.
+  // `total` includes the latest calls. If the latest calls are the slowest, this rank gives the 75th percentile of the
+  // earlier calls.
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
   return { job: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
 }

@@ -1,6 +1,6 @@
 /**
- * Finds the problems that only the reports of processes show: those of transactions, work under locks, keys, clocks and
- * servers. `questions.ts` has the rules.
+ * Finds the problems that only show in the statistics which processes report: failing or slow transactions, failing
+ * work under locks, hot keys, clock skew, and calls that servers refuse. `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
 import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
@@ -28,7 +28,7 @@ import {
 /** How many conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
 const least = { conflicts: 50, refusals: 10 }
 
-/** The most problems that are listed for each combination of subject, kind and level. */
+/** The maximum number of problems that are listed for each combination of subject, kind and level. */
 const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: CheckContext) {
@@ -73,8 +73,8 @@ const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray
     case "lock": {
       // It is normal for the leader of an election to lose its lock.
       if (name.startsWith(`${electionTree}/`)) return []
-      // If callers have tried the lock well after its last use, and have given up, the work is still being started. So
-      // it is not reported as work that has stopped running.
+      // Callers may have tried the lock long after its last use, and have given up (a skip). Then something still
+      // starts the work, so don't report that the work has stopped running.
       const isSkipped =
         (past.of("skip", name)?.total.course?.lastMillis ?? 0) > (course?.lastMillis ?? 0) + recentMillis
       return problemsAbout(
@@ -110,7 +110,8 @@ const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray
 }
 
 /**
- * Returns all problems of this file. Show them only to administrators, because they are not filtered by permissions.
+ * Returns all problems that the reports show. Show them only to administrators, because they are not filtered by
+ * permissions.
  */
 export const reportedProblems = Effect.fnUntraced(function* (context: CheckContext) {
   const found = context.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(context, track)))

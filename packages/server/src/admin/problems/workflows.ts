@@ -20,26 +20,29 @@ import {
 
 type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
 
-/** The backoffs before this attempt have taken about a minute. An earlier stall may be a short outage. */
+/**
+ * From this attempt on, a stalled execution is an error instead of a warning. Its backoffs have then taken about a
+ * minute. Before that, the cause may be a short outage.
+ */
 const lateAttempt = 9
 
 /** Nothing retries an execution that has ended. So this many defects in a row are an error, as for a transaction. */
 const manyDefects = tolerances.transaction.faults
 
 /**
- * People respond to signals, at very different speeds. Until `least` waits have ended, the usual time is unknown, and a
- * wait may take `firstMillis`: a long weekend.
+ * Limits for executions that wait for a signal. Signals often come from people, whose speeds vary widely. Until `least`
+ * such waits have ended, the usual time is unknown, and a wait may take up to `firstMillis`: a long weekend.
  */
 const signals = { least: 5, firstMillis: 3 * dayMillis }
 
-/** Reports an execution that waits without a time limit, and for far longer than others did. */
+/** Reports an execution that waits without a time limit, and for far longer than other executions did. */
 const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
   const track = past.of("signal", queue.name)
   const usual = (track?.total.calls ?? 0) < signals.least ? undefined : usualRun(track)
   const endless = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
   const [job] = endless.toSorted((a, b) => a.metadata.added - b.metadata.added)
   if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signals.firstMillis)) return undefined
-  // A child may sleep for a month. If it is stuck, that is reported for its own workflow.
+  // Ignore waits for child workflows, which may sleep for a month. A stuck child is reported under its own workflow.
   const waits = (yield* Workflows.waitsFor(found, job.id)).filter(({ kind }) => kind !== "child")
   if (waits.length === 0) return undefined
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")

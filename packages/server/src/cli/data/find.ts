@@ -30,8 +30,8 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
 })
 
 /**
- * Runs the steps of a search until it has found `most` entries, or the search has ended. Of the entries that can't be
- * read, it keeps only their number and the first one.
+ * Runs the steps of a search until it has found `maxMatches` entries, or the search has ended. Of the entries that
+ * can't be read, it keeps only their number and the first one.
  */
 const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, most: number) {
   const count = yield* progress("entries", yield* entry.handle.size)

@@ -26,7 +26,7 @@ export class ProgramFailed extends Schema.TaggedError<ProgramFailed>()("ProgramF
   override readonly [Runtime.errorReported] = false
 }
 
-/** The exit code of a program. If a signal has ended it, the one that a shell gives it. */
+/** The exit code of a program. If a signal has ended the program, 128 plus the signal's number, as in a shell. */
 const codeOf = (status: ExitStatus): number =>
   status._tag === "Exited" ? status.code : 128 + (signals[status.signal] ?? 0)
 
@@ -55,7 +55,7 @@ const run = Command.make(
       spawn(ChildProcess.make(file!, args, { stdin: "inherit", stdout: "inherit", stderr: "inherit" }))
     )
     const exitCode = yield* onStore(
-      // Only one process can open a Raft log, so a lock in a new one would exclude no other.
+      // Only one process can open a Raft log, so a lock in a newly created log would exclude no other process.
       { ...options, create: !options.store.startsWith("raft:") },
       lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
     ).pipe(

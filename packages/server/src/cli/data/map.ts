@@ -17,7 +17,9 @@ import { printRows, type Row, textOf } from "../output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
 
-/** The map that the option --create makes: one for strings and JSON, or that of the permissions of a server's users. */
+/**
+ * Returns the map that --create makes. It has string keys and JSON values, unless it is the map of user permissions.
+ */
 const newMap = (name: string) => {
   if (name === permissions.name) return { handle: permissions, key: Schema.String, value: Entry }
   const [key, value] = [Schema.String, Schema.Json]

@@ -30,7 +30,7 @@ const open = Effect.fnUntraced(function* (name: string) {
   const spaces = yield* allSpaces
   const found = spaces.find((space) => space.name === name)
   if (found?.value === undefined) return yield* noSpace(name)(spaces)
-  // The Schema of a space is one of tuples.
+  // The cast is right, because the Schema of a space always describes tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
   return { space: StoreTupleSpace.make(name, { tuple }), tuple, redact: found.redact }
 })

@@ -31,8 +31,8 @@ export type Filter = (json: unknown) => boolean
 const pageSize = 256
 
 /**
- * Reads pages until it has `limit` matches, or has seen all items. The first read gets `limit` as its size, and so
- * validates it.
+ * Reads pages until it has `limit` matches, or has seen all items. The first read uses `limit` as its page size, so an
+ * invalid `limit` fails there.
  */
 const search = Effect.fnUntraced(function* <A>(
   pageOf: (limit: number, last: A | undefined) => Read<ReadonlyArray<A>>,
@@ -72,7 +72,10 @@ export const undeliveredRows = Effect.fnUntraced(function* (
   }))
 })
 
-/** Returns the argument for a change of dead letters. A filter leaves unreadable values alone, since they may not match. */
+/**
+ * Selects the dead letters to retry or remove: a count without a filter, or else the stamps of the matches. A filter
+ * skips unreadable values, since they may not match.
+ */
 const selectDead = Effect.fnUntraced(function* (work: Letters, limit: number, filter: Filter | undefined) {
   if (filter === undefined) return limit
   const found = yield* searchDead(work, ({ value }) => Option.isSome(value) && filter(work.toJson(value.value)), limit)

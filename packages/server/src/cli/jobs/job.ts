@@ -119,7 +119,9 @@ const change = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Changes the start time or priority of a job that has not started"))
 
-/** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */
+/**
+ * A command for jobs with given ids. `missing` builds the error message for the ids to which the command did not apply.
+ */
 const commandForIds = (command: "retry" | "cancel" | "remove", description: string, missing: (ids: string) => string) =>
   Command.make(
     command,

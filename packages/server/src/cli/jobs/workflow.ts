@@ -163,8 +163,8 @@ const change = Effect.fnUntraced(function* (
   request?: Parameters<typeof changeExecution>[3]
 ) {
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
-  // Read the failures of all executions first. Otherwise a long command could resume a failure that occurred after its
-  // start.
+  // Read the failures of all executions first. Otherwise a long command could resume an execution that has failed again
+  // since the command began.
   const seen = yield* Effect.forEach(new Set(executions), (text) => findExecution(workflow, text))
   for (const { failureId, found, text } of seen) {
     const changed = found ? changeExecution(workflow, found, action, { ...request, failureId }) : Effect.succeed(false)

@@ -8,28 +8,34 @@
  */
 
 export interface Accuracy {
-  /** A `quotient` is exact in PostgreSQL, and a double here. A `double` is a double in both. All else is `exact`. */
+  /**
+   * A `quotient` is exact in PostgreSQL, but a double in DuckDB. A `double` is a double in both. All else is `exact`.
+   */
   readonly kind: "exact" | "double" | "quotient"
-  /** Whether its double is the nearest to PostgreSQL's number, so that it can be compared with any other such number. */
+  /**
+   * Whether DuckDB's double is the correctly rounded value of PostgreSQL's result. Two such values can be compared
+   * safely.
+   */
   readonly isNearest: boolean
-  /** Whether rows with equal numbers have equal doubles, so that it can be grouped and sorted. */
+  /** Whether rows with equal exact values have equal doubles, so that a query can group and sort by the expression. */
   readonly keepsTies: boolean
-  /** Whether it can be compared with zero. */
+  /** Whether the double has the sign of the exact value, so that it can be compared with zero. */
   readonly keepsSign: boolean
   /**
-   * Whether, although not `isNearest`, it is exact whenever its true value is a whole number or a binary fraction, such
-   * as 2.75.
+   * Whether the double, although not `isNearest`, is exact whenever the true value is a whole number or a binary
+   * fraction, such as 2.75.
    */
   readonly keepsWholes: boolean
   readonly isWhole: boolean
-  /** About how many digits it has before the point, by the literals and the stored decimals that it comes from. */
+  /** An estimate of the digits before the decimal point, from the literals and stored decimals in the expression. */
   readonly wholeDigits: number
-  /** Whether it is the same in all rows in which it is not NULL. */
+  /** Whether the value is the same in all rows in which it is not NULL. */
   readonly isConstant: boolean
+  /** The value, if the expression is a literal. `null` for NULL. */
   readonly literal?: number | null | undefined
 }
 
-/** The digits that each double keeps. */
+/** The significant decimal digits that a double always preserves. */
 export const doubleDigits = 15
 
 /**
@@ -66,6 +72,9 @@ const isBinary = ({ isNearest, isWhole, literal }: Accuracy): boolean =>
 
 const isExactIfWhole = (number: Accuracy): boolean => number.isNearest || number.keepsWholes
 
+/**
+ * Whether an inexact `number` still compares correctly with `other`, because that is zero, NULL or exact as a double.
+ */
 const isExactAt = (number: Accuracy, other: Accuracy): boolean =>
   (number.keepsSign && isZeroOrNull(other)) || (isExactIfWhole(number) && isBinary(other))
 
@@ -73,7 +82,8 @@ export const areComparable = (a: Accuracy, b: Accuracy): boolean =>
   ![a, b].some(isQuotient) || areNearest([a, b]) || isExactAt(a, b) || isExactAt(b, a)
 
 /**
- * Returns the accuracy of an operation's result. If that is a quotient, it has only the qualities that `kept` names.
+ * Returns the accuracy of an operation's result. If the result is a quotient, it has only the guarantees that `kept`
+ * sets.
  */
 export const resultOf = (operands: ReadonlyArray<Accuracy>, kept: Partial<Accuracy> = {}): Accuracy => {
   const result: Accuracy = {
@@ -127,7 +137,7 @@ export const arithmetic = (operator: "+" | "-" | "*" | "/" | "%", a: Accuracy, b
 export const sum = (each: Accuracy): Accuracy =>
   resultOf([each], { isWhole: each.isWhole, isNearest: each.isWhole && each.isNearest })
 
-/** `scale` is that of the argument's type. */
+/** Returns the accuracy of `avg`. `scale` is the number of digits after the point in the argument's type. */
 export const average = (each: Accuracy, scale: number): Accuracy =>
   resultOf([each], {
     kind: "quotient",

@@ -27,7 +27,7 @@ export type SqlType =
 
 export interface Field {
   readonly name: string
-  /** The field of the application. `undefined` for the value itself. */
+  /** The name of the field in the application's Schema. `undefined` if this field holds the whole value. */
   readonly source: string | undefined
   readonly type: SqlType
   /** If the source has several types, the kinds of values that this field takes. */
@@ -61,7 +61,7 @@ export const withDistinctNames = <F extends Field>(fields: ReadonlyArray<F>): Re
   return fields.map((field, i) => ({ ...field, name: names[i]! }))
 }
 
-/** Returns the fields for the values of these members: one, unless they have several types. */
+/** Returns the SQL fields for a value with these members: a single field, or one for each kind if they differ. */
 export const fieldsFor = (
   name: string,
   source: string | undefined,
@@ -111,8 +111,8 @@ export const bigintDigits = 18
 export const maxDigits = 38
 
 /**
- * The digits before the point that a decimal gets at least, as many as a `BIGINT` has. The rest of `maxDigits` stays
- * free, so that DuckDB finds a common type for two decimals with different fractions.
+ * The minimum number of digits before the point in a `DECIMAL`: as many as a `BIGINT` has. The rest of `maxDigits`
+ * stays free, so that DuckDB finds a common type for two decimals with different fractions.
  */
 const minWholeDigits = 19
 
@@ -138,7 +138,10 @@ export const sqlOf = (type: SqlType, nameOf = written, bytes = "BLOB"): string =
   return `DECIMAL(${Math.min(maxDigits, Math.max(minWholeDigits, type.whole) + type.scale)}, ${type.scale})`
 }
 
-/** Returns a type for people. It names what the copy leaves out, and claims no digits before they are counted. */
+/**
+ * Formats a type for display. Unlike `sqlOf`, it shows hidden fields, and omits a decimal's digits until these are
+ * counted.
+ */
 export const describeType = (type: SqlType): string => {
   if (type.is === "hidden") return "(Redacted: needs --reveal)"
   if ("fields" in type)

@@ -82,7 +82,7 @@ export class Table {
     const fields = [...new Set(inUse.flatMap((members) => fieldsOf(members) ?? []))]
     const columnOf = (field: Field): Column => {
       const path = field.source === undefined ? [] : [field.source]
-      // Only `redactor` finds each secret, and it works on JSON.
+      // A column with a secret must be read from JSON, because only `redactor` finds all secrets, and it works on JSON.
       const hasSecret = !this.reveal && this.schemas.some(({ value }) => value && hasSecretAt(value, path))
       return { ...field, from: path.length > 0 ? "field" : "value", isDirect: field.isDirect && !hasSecret }
     }

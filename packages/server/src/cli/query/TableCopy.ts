@@ -14,7 +14,7 @@ import { bigintDigits, type Digits, type Field, isShown, kindOf, maxDigits, sqlO
 import type { Column, Table } from "./Table.ts"
 
 /**
- * - `long`: a number in a column that needs more digits than `DECIMAL` has.
+ * - `long`: a number whose column needs more digits than `DECIMAL` has.
  * - `unfit`: a value that lacks the type of its column, such as a date in the application's own format.
  * - `hidden`: a `Redacted` value within a column.
  */
@@ -27,6 +27,9 @@ const kinds: Partial<Record<SqlType["is"], string>> = { integer: "number", real:
 
 const isNested = (type: SqlType): boolean => "of" in type || "fields" in type
 
+/**
+ * Returns the value if it belongs in this field, and NULL if it belongs in a sibling field for another kind of value.
+ */
 const ownOf = ({ kinds }: Field, value: Plain): Plain =>
   kinds === undefined || value === hidden || kinds.includes(kindOf(value)) ? value : null
 
@@ -43,7 +46,7 @@ export class TableCopy {
   readonly columns: ReadonlyArray<Column>
   /** How many entries each Schema has, by its number. */
   readonly entries = new Map<number, number>()
-  /** How many odd values each column has, at any depth. */
+  /** How many irregular values of each kind (`Oddity`) each column has, at any depth. */
   readonly oddities: ReadonlyMap<Column, Map<Oddity, number>>
   /** An estimate of the bytes in the largest vector (`rowsInVector` rows), which DuckDB must hold in memory. */
   vectorBytes = 0
@@ -61,7 +64,7 @@ export class TableCopy {
     this.oddities = new Map(this.columns.map((column) => [column, new Map()]))
   }
 
-  /** All methods throw the errors of DuckDB. */
+  /** Creates the table that stores the rows. Like all methods, it throws the errors of DuckDB. */
   async begin(): Promise<void> {
     const { connection } = this.database
     const declared = this.columns.map(
@@ -86,8 +89,8 @@ export class TableCopy {
   }
 
   /**
-   * Flushes by bytes. DuckDB's appender would buffer 200,000 rows, however large, and flushing after each page costs 5
-   * % of a query's time.
+   * Flushes after `maxUnflushedBytes`. DuckDB's appender would buffer 200,000 rows, however large, and flushing after
+   * each page costs 5 % of a query's time.
    */
   flushIfFull(): void {
     if (this.unflushedBytes < maxUnflushedBytes) return

@@ -82,7 +82,7 @@ export class ValueReader {
   private readonly arrays: ReadonlyArray<Tagged>
   private readonly textType: Member["type"] | undefined
   private readonly areNumbersDates: boolean
-  /** The struct, if each object here is of this struct. */
+  /** Set if the only non-null member is a struct, so that an object needs no matching against a union. */
   private readonly onlyStruct: ReadonlyArray<Member> | undefined
   /** The readers of the fields and elements of this value. Each is made when it is first needed. */
   private readonly below = new Map<string, ValueReader>()
@@ -104,7 +104,7 @@ export class ValueReader {
     this.onlyStruct = others.length === 1 && fieldsOf(others) !== undefined ? others : undefined
   }
 
-  /** With `only`, the result for a struct lacks its other fields. */
+  /** Converts a value. For a struct, `only` lists the fields to convert. */
   read(value: unknown, only?: ReadonlyArray<string>): Plain {
     if (typeof value === "number") return this.areNumbersDates ? new Date(value) : value
     if (typeof value === "string") return ofText(this.textType, value)
@@ -181,7 +181,9 @@ export class ValueReader {
     return this.readFields(object, structs, matching.map((struct) => this.structs.indexOf(struct)).join(), only)
   }
 
-  /** `choice` identifies this subset `structs` of the reader's structs. It is part of the cache keys in `below`. */
+  /**
+   * `choice` identifies this subset `structs` of the reader's structs. It is part of the cache keys in `childReaders`.
+   */
   private readFields(
     object: Schema.JsonObject,
     structs: ReadonlyArray<Member>,

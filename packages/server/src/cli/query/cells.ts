@@ -1,18 +1,18 @@
 /**
- * The values in the SQL tables and results of `weft query`, and their text. A cell here is one of a SQL table, not of
- * the store. Pure.
+ * The values in the SQL tables and results of `weft query`, and their text. Here, a cell is a cell of a SQL table, not
+ * of the store. Pure.
  */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Option from "effect/Option"
 import { maskText } from "@weft/domain/core/values/Secrets"
 
-/** A value of a result. */
+/** A value in the result of a query. */
 export type Cell = null | bigint | boolean | number | string | Uint8Array | BigDecimal.BigDecimal
 
 /** Stands for a `Redacted` value. */
 export const hidden = Symbol.for("@weft/server/query/hidden")
 
-/** A value of the store. A `Map` has the fields of an object. */
+/** A stored value, converted for copying into DuckDB. An object is a `Map` of its fields. */
 export type Plain = Cell | Date | typeof hidden | ReadonlyArray<Plain> | ReadonlyMap<string, Plain>
 
 export const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64")
@@ -42,7 +42,7 @@ export const jsonText = (plain: Plain, onHidden: () => void): string => {
   }
   if (typeof plain === "bigint") return String(plain)
   if (typeof plain === "string") return JSON.stringify(plain.toWellFormed())
-  // As DuckDB writes a time.
+  // Format a time as DuckDB does.
   if (plain instanceof Date) return JSON.stringify(plain).replace(/\+?([^"T]*)T(.*?)(\.000)?Z/, "$1 $2+00")
   if (Array.isArray(plain)) return `[${plain.map((part) => jsonText(part, onHidden))}]`
   if (!(plain instanceof Map)) return JSON.stringify(jsonOf(plain as Cell))

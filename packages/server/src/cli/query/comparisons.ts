@@ -23,7 +23,7 @@ const isOverAll = ({ end, orders, partitions, type }: Node): boolean =>
   type === "WINDOW_AGGREGATE" && partitions.length + orders.length === 0 && end === "CURRENT_ROW_RANGE"
 
 class PlanWalk {
-  /** The first thing that the query must not do with a quotient. */
+  /** The first unsafe use of a quotient that was found, such as "compare" or "group by". */
   refused: string | undefined
   private readonly syntax: ReadonlyArray<Node>
   private readonly tables: ReadonlyArray<Table>
@@ -32,7 +32,7 @@ class PlanWalk {
   private readonly ctes = new Map<number, Columns>()
   /**
    * The outer column of each parameter of a correlated subquery. DuckDB groups by these parameters, and joins them with
-   * their columns again. That is right for any double.
+   * their columns again. That grouping and that join are safe even for an inexact double.
    */
   private readonly outer = new Map<Accuracy, Accuracy>()
 
@@ -196,7 +196,10 @@ class PlanWalk {
   }
 }
 
-/** Returns a refusal if the rows of a query may depend on the last bits of a quotient. `tables` must be copied. */
+/**
+ * Returns a refusal if the rows of a query may depend on the last bits of a quotient. Call it after `tables` are copied
+ * into DuckDB.
+ */
 export const comparedQuotientIn = (syntax: Node, plan: Node, tables: ReadonlyArray<Table>): string | undefined => {
   const walk = new PlanWalk(nodesOf(syntax), tables)
   for (const root of plan["plans"] ?? []) walk.columnsOf(root)

@@ -62,7 +62,10 @@ const adderOf = (copy: TableCopy, stored: ReadonlyArray<Entries.StoredSchema>, p
   }
 }
 
-/** A query holds the rows that it works on several times: as they are stored, cast, and in its result. */
+/**
+ * For the memory limit: how many copies of a vector of rows DuckDB holds, such as the stored rows, their casts, and the
+ * result.
+ */
 const copiesOfVector = 6
 
 /** Copies the entries of tables, at one version of each store. Needs memory for about a thousand entries. */

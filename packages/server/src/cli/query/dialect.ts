@@ -26,7 +26,7 @@ const roundingMacro = (name: string): string => {
 }
 
 /**
- * PostgreSQL's rules, where a setting or a macro can give them.
+ * The settings and macros that make DuckDB follow PostgreSQL's rules.
  *
  * `extract` calls `date_part`, which gives integers, so `integer_division` would make 2 of `7 / 3`. Adding a decimal
  * zero turns an integer into a decimal, as in PostgreSQL, and leaves the double of `epoch` as it is.
@@ -71,7 +71,10 @@ const orderedBy = (node: Node): ReadonlyArray<Node | undefined> => {
 const hasJson = (expression: Node | undefined): boolean =>
   nodesOf(expression?.["return_type"]).some(({ alias }) => alias === "JSON")
 
-/** Whether an expression is a literal of JSON with several parts, which has many spellings. */
+/**
+ * Whether an expression is a literal JSON object, or an array with several elements. The text of equal values may
+ * differ.
+ */
 const isCompoundJson = (expression: Node): boolean =>
   calledBy(expression) === "__cast" &&
   hasJson(expression) &&

@@ -54,7 +54,7 @@ const options = {
 /** Disables file access. Must run before DuckDB sees a query, because it reads files already when it prepares one. */
 export const seal = "SET enable_external_access = false"
 
-/** Opens an empty database until the scope closes. What exceeds its memory goes to a private folder. */
+/** Opens an empty database until the scope closes. Beyond its memory limit, it spills to a private folder. */
 export const open = Effect.gen(function* () {
   const driver = yield* Effect.promise(importDriver)
   if (typeof driver === "string")

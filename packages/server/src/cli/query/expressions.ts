@@ -18,7 +18,7 @@ import {
 import { isAskedFor, isExact, isRounding, scaleOf, typeOf } from "./rounding.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
-/** The position of an expression in its plan. */
+/** The context of an expression in its plan: the query's syntax nodes, and the accuracy of each input column. */
 export interface Scope {
   readonly syntax: ReadonlyArray<Node>
   readonly column: (reference: Node) => Accuracy
@@ -27,7 +27,7 @@ export interface Scope {
   readonly refuse: (action: "compare" | "group by" | "sort by") => void
 }
 
-/** Functions that return their first argument or a part of it, at most with another sign. */
+/** Functions that return their first argument or a part of it, unchanged except perhaps for the sign. */
 const takesFirst =
   /^(abs|@|min|max|first|last|(any|first|last|nth)_value|mode|quantile_disc|list|array_agg|flatten|(min|max)_by)$|^arg_?(min|max)|_(extract(_at|_value)?|element|slice|sort|reverse|filter|distinct)$/
 
@@ -75,8 +75,8 @@ export const groupBy = (keys: ReadonlyArray<Accuracy>, scope: Scope): void => {
 }
 
 /**
- * Rows that tie in the last key may come in any order. So that key may be inexact and split ties, unless ties affect
- * the result, as for `rank`.
+ * Checks the keys of a sort. Rows that tie in the last key may come in any order. So that key may be inexact and break
+ * ties, unless ties affect the result (`tiesMatter`), as for `rank`.
  */
 export const sortBy = (orders: ReadonlyArray<Node> | undefined, scope: Scope, countsTies = false): void => {
   const keys = (orders ?? []).map(({ expression }) => accuracyOf(expression, scope))
@@ -102,7 +102,7 @@ const checkClauses = (call: Node, operands: ReadonlyArray<Accuracy>, scope: Scop
 }
 
 const ofCase = ({ case_checks: checks, else_expr: otherwise }: Node, scope: Scope): Accuracy => {
-  // The other branch of a rounding macro has the same meaning.
+  // This CASE is a rounding macro of `dialect.ts`. Both branches mean the same, so look only at the ELSE branch.
   if (isRounding(otherwise)) return accuracyOf(otherwise, scope)
   for (const check of checks) accuracyOf(check.when_expr, scope)
   return oneOf(accuraciesOf([...checks.map((check: Node) => check["then_expr"]), otherwise], scope))
@@ -150,11 +150,13 @@ const ofCall = (call: Node, name: string, operands: ReadonlyArray<Accuracy>, sco
   if (!hasDouble(typeOf(call))) return ofType(typeOf(call))
   // Seconds are exact in PostgreSQL, and count as whole here.
   if (/^(epoch|date_part)$/.test(name)) return { ...exact, isWhole: true }
-  // A function such as `power` may be exact there, too, but not `random`.
+  // A function with arguments, such as `power`, may be exact in PostgreSQL. One without, such as `random`, is not.
   return operands.length > 0 ? resultOf(operands) : ofType(typeOf(call))
 }
 
-/** Returns the accuracies of the arguments. Each variable of a lambda may come from any of the others. */
+/**
+ * Returns the accuracies of the arguments. A variable of a lambda may get its value from any of the other arguments.
+ */
 const operandsOf = ({ children = [] }: Node, scope: Scope): ReadonlyArray<Accuracy> => {
   const isLambda = (child: Node) => child["lambda_expr"] !== undefined
   const plain = accuraciesOf(

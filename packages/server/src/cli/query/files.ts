@@ -19,7 +19,10 @@ const hasEnded = (pid: number): boolean => {
   }
 }
 
-/** Makes a folder that only its owner may read, until the scope closes. Removes those of killed commands. */
+/**
+ * Makes a folder that only its owner may read, until the scope closes. Also removes the folders that killed commands
+ * have left.
+ */
 export const privateFolder = (parent: string) => {
   const prefix = `weft-query-${hostname()}-`
   const make = async () => {

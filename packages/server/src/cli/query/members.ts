@@ -23,7 +23,7 @@ export type Type =
   | "nested"
   | "any"
 
-/** What a member inherits from the Schema around it. */
+/** What a `Member` inherits from the enclosing Schema. */
 export interface Context {
   readonly layouts: Layouts
   readonly reveal: boolean

@@ -12,6 +12,7 @@ import type { Column, Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
 import { type Node, nodesOf, planOf, subtreesOf, syntaxOf } from "./trees.ts"
 
+/** A table that the query uses. */
 export interface Use {
   readonly table: Table
   /** The columns that the query can see. The copy has no others. */
@@ -38,8 +39,9 @@ const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
 }
 
 /**
- * The copy lacks a hidden column, so most uses of it are errors. But a subquery would take the column of that name from
- * the outer query, `NATURAL JOIN` would not compare it, and `*` needs some column. Returns a refusal for these.
+ * The copy omits a `Redacted` column, so most uses of that column are errors. But a subquery would take the column of
+ * that name from the outer query, `NATURAL JOIN` would not compare it, and `*` needs some column. Returns a refusal in
+ * these three cases.
  */
 const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): string | undefined => {
   for (const select of nodes.filter((node) => node["type"] === "SELECT_NODE")) {
@@ -61,8 +63,8 @@ const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): 
 }
 
 /**
- * Returns the tables and columns that a query uses, or else why it is refused. `database` must be empty, and can reach
- * no file afterwards.
+ * Returns the tables and columns that a query uses, or else why it is refused. `database` must be empty. This function
+ * disables its file access.
  */
 export const plan = async (database: Database, catalog: Catalog, sql: string): Promise<ReadonlyArray<Use> | string> => {
   const { connection } = database

@@ -3,9 +3,9 @@
  * Pure.
  *
  * If two decimals have no common type of 38 digits, DuckDB cuts the fraction. That happens to sums and products, whose
- * types use all 38. DuckDB also casts a quoted number, the default of `lag`, and the rows of a recursive query to the
- * type of the other operand or of the first rows. Each of these is a cast in the plan. The digits of a column are known
- * only after the copy.
+ * types have all 38 digits. DuckDB also casts a quoted number, the default of `lag`, and the rows of a recursive query
+ * to the type of the other operand or of the first rows. Each of these is a cast in the plan. The digits of a column
+ * are known only after the copy.
  */
 import { folded } from "./names.ts"
 import { maxDigits } from "./SqlType.ts"
@@ -21,7 +21,10 @@ export const scaleOf = (type: Node): number =>
 
 export const isExact = (type: Node): boolean => type["id"] === "DECIMAL" || isInteger(type)
 
-/** Returns the digits after the point that a literal needs, such as 1 for `0.50`. `undefined` if only its type tells. */
+/**
+ * Returns the digits after the point that a literal needs, such as 1 for `0.50`. `undefined` if this can't be read from
+ * its value.
+ */
 const scaleOfLiteral = (expression: Node): number | undefined => {
   if (expression["type"] !== "VALUE_CONSTANT") return undefined
   const { is_null: isNull, type, value } = expression["value"]
@@ -44,7 +47,10 @@ const pairsOf = (from: Node, to: Node): ReadonlyArray<readonly [Node, Node]> => 
   })
 }
 
-/** Whether a type in the syntax names the digits of a type in the plan. `numeric` alone names none. */
+/**
+ * Whether a type that is written in the query specifies the given type of the plan, including its scale. A bare
+ * `numeric` specifies no scale, and so never matches.
+ */
 const namesType = (written: Node, type: Node): boolean => {
   const name: string = written["type_name"] ?? ""
   if (isInteger(type)) return /int|long|short|signed/i.test(name)
@@ -70,8 +76,8 @@ const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> =
 }
 
 /**
- * Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must match,
- * too.
+ * Whether a cast is explicit in the query. A cast that DuckDB adds has the location of its operand, so the type must
+ * match, too.
  */
 export const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
   // SUMMARIZE rounds its own figures, with casts that have no location.
@@ -104,7 +110,7 @@ const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefin
   return undefined
 }
 
-/** Whether DuckDB has turned an exact number into a double by itself. */
+/** Whether this is an implicit cast of an exact number to a double. */
 const isMadeDouble = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
   calledBy(expression) === "__cast" &&
   isExact(typeOf(expression["children"][0])) &&
@@ -134,7 +140,7 @@ const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined
 /** Whether a node is the view of a copied table. Its casts keep all digits, because `TableCopy` has counted them. */
 export const isView = (node: Node): boolean => node["children"]?.[0]?.function_data?.schema === "stored"
 
-/** Returns a refusal if the plan of a query rounds a number by itself. */
+/** Returns a refusal if the plan of a query rounds a number implicitly. */
 export const unaskedRoundingIn = (syntax: Node, plan: Node): string | undefined => {
   const [written, planned] = [nodesOf(syntax), nodesOf(plan)]
   const ofViews = new Set(planned.filter(isView).flatMap(nodesOf))

@@ -17,7 +17,10 @@ const invalid = (why: string, advice: string) => invalidInput(`${why}. The serve
 
 const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
 
-/** Whether a member is in the store that the command serves. Others are in named stores. */
+/**
+ * Whether a member (an offered collection, lock, tuple space or function) is in the served store, and not in a named
+ * one.
+ */
 export const isInServedStore = (handle: unknown): boolean => (memberOf(handle)!.store ?? Store).key === Store.key
 
 /**
@@ -30,7 +33,8 @@ const servicesOf = (
   members: ReadonlyArray<readonly [string, unknown]>
 ) =>
   Effect.gen(function* () {
-    // Without `fresh`, a `Store.layer()` in the module would be the store that is open already, and lack its settings.
+    // Without `fresh`, a `Store.layer()` in the module would reuse the store that is open already, and the module's
+    // settings would be ignored.
     const services = yield* Effect.catchCause(Layer.build(Layer.fresh(layer)), (cause) =>
       invalid(
         `The export \`layer\` of ${file} failed: ${String(Cause.squash(cause))}`,

@@ -1,4 +1,7 @@
-/** The commands `weft drop`, `reset` and `clear-reports`. They remove one collection, all, or the reports, permanently. */
+/**
+ * The commands `weft drop`, `reset` and `clear-reports`. They permanently remove one collection, all collections, or
+ * the statistics that processes have reported.
+ */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Command from "effect/cli/Command"

@@ -40,8 +40,8 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
 })
 
 /**
- * Returns the Layer of one location. Other users can see the arguments of a command, so an address without credentials
- * gets them from the configuration.
+ * Returns the Layer of one location. If its address has no credentials, they come from the configuration, because other
+ * users can see the arguments of a command.
  */
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
@@ -52,8 +52,8 @@ const open = Effect.fnUntraced(function* (target: Target) {
 })
 
 /**
- * Lifts the fence that `copyFrom` has put on its source store. Passing `copyName` keeps this from cancelling a real
- * move, whose copy nobody could delete afterwards.
+ * Lifts the fence that `copyFrom` (of partitions) has put on its source store. Passing `copyName` keeps this from
+ * cancelling a real move, which would leave that move's partial copy behind.
  */
 const reopen = Effect.fnUntraced(function* (target: Target, json: boolean) {
   yield* refuseUnusedTls([target.store], target)

@@ -3,15 +3,18 @@ import * as Context from "effect/Context"
 import type { CallId } from "../../protocol/calls/callId.ts"
 
 /**
- * 96 random bits in 16 characters of base64url. Up to 32 characters, an id is decoded several times as fast. Effect's
- * encoder would add half a kilobyte to a browser bundle.
+ * 96 random bits in 16 characters of base64url. An id of up to 32 characters is decoded several times as fast as a
+ * longer one. Effect's base64 encoder would add half a kilobyte to a browser bundle.
  */
 export const randomName = (): string =>
   btoa(String.fromCharCode(...globalThis.crypto.getRandomValues(new Uint8Array(12))))
     .replaceAll("+", "-")
     .replaceAll("/", "_")
 
-/** Makes the names that become keys of the store. Their order affects timing, so a simulation takes them from its seed. */
+/**
+ * Generates the random names that become keys of the store. Their sort order affects timing, so a simulation derives
+ * them from its seed.
+ */
 export const RandomNames = Context.Reference<() => string>("@weft/server/RandomNames", {
   defaultValue: () => randomName
 })

@@ -1,9 +1,9 @@
 /**
- * Keeps a write that takes several calls, such as `removeRange`, at its position in its client's order. Otherwise a
+ * Preserves the order of a client's writes when one write takes several calls, as `removeRange` does. Otherwise a
  * later write would get between two of its *steps*, and the next step could undo it.
  *
- * So from its first step to its end, the later writes of its pipeline wait here, in the order in which they began. They
- * reach the send queue only afterwards, so a long removal does not use up their `timeout`.
+ * So while such a multi-step write runs, the later writes of its pipeline wait here, in the order in which they began.
+ * They reach the send queue only afterwards, so a long removal does not use up their `timeout`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -17,7 +17,7 @@ import { noResponse } from "./retry.ts"
 
 /** The state of one multi-step write. */
 export interface Steps {
-  /** Set by its first step. Lets the later writes continue. */
+  /** Set by the write's first step. Call it when the write has ended, to let the later writes continue. */
   end?: (isInOutage: boolean) => void
 }
 
@@ -93,8 +93,8 @@ export class HeldWrites {
 
   /**
    * Resumes the waiting writes, up to the next multi-step one. Each reaches the send queue before `resume` returns. In
-   * an outage, those that have waited for their whole `timeout` fail. Otherwise each would wait for the time limits of
-   * all before it.
+   * an outage, the writes that have waited for their whole `timeout` fail. Otherwise each would have to wait until all
+   * earlier writes have timed out.
    */
   private advance(pipeline: string, isInOutage: boolean): void {
     const queue = this.queues.get(pipeline) ?? new Set()

@@ -12,8 +12,8 @@ const minBytes = 64 * 1024
 const maxBytes = 8 * 1024 * 1024
 
 /**
- * The target queueing delay: a probe's time minus that of the fastest probe. Below it, the window doubles. Above twice
- * as much, it halves.
+ * The target queueing delay: a probe's round-trip time minus the fastest one seen. Below it, the window doubles. Above
+ * twice as much, it halves.
  */
 const targetMillis = 100
 
@@ -22,7 +22,9 @@ const quietMillis = 1000
 
 export class SendWindow {
   private maxBytes = minBytes
-  /** Positions in the bytes sent so far: their end, where the last probe was sent, and how far they have arrived. */
+  /**
+   * Offsets in the stream of sent bytes: its end, the offset of the last probe, and how far the server has received it.
+   */
   private sent = 0
   private probed = 0
   private arrivedPosition = 0

@@ -1,5 +1,5 @@
 /**
- * Finds out whether this client and its server are compatible, as they may not be during a deploy.
+ * Finds out whether this client and its server have compatible Schemas. During a deploy, they may not.
  *
  * A *member* is one of the things that the server offers, such as a function or a query. Its *signature* describes the
  * Schemas with which the client has declared it (`protocol/calls/signatures.ts`). On each new connection, the client

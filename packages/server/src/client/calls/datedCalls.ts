@@ -8,7 +8,7 @@
  * pipeline.
  *
  * The time of a call is *frozen* once a copy may have taken effect. A mutation may wait for days before it is sent, so
- * it gets a new time for each copy until then.
+ * each of its copies gets a new time until the time is frozen.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -20,7 +20,7 @@ import { isClockSkew } from "../../protocol/protocolError.ts"
 export interface Dated {
   /** Returns the headers of the next copy. */
   readonly headers: () => Readonly<Record<string, string>>
-  /** Called when a copy is lost that may take effect. All further copies must have the same time. */
+  /** Called when a copy got no response, and so may still take effect. All further copies must have the same time. */
   readonly freeze: () => void
   /** Learns the server's time from a refusal. Returns whether another copy may follow. */
   readonly corrects: (error: unknown) => boolean
@@ -50,7 +50,7 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
       corrects: (error) => {
         if (!isClockSkew(error)) return false
         // A mutation whose time is still in the server's future can't have run, so it may get a new time. If an earlier
-        // copy arrives late, the order of the mutations' pipeline refuses it.
+        // copy arrives late, the server refuses it as out of order in the mutations' pipeline.
         if (isMutation && atMillis > error.serverMillis) isFrozen = false
         const now = clock.currentTimeMillisUnsafe()
         // A call may be refused because it really is old, and not because the clock is wrong. It must not get a new

@@ -32,7 +32,7 @@ export const isUnencodable = (defect: unknown): defect is UnencodablePayload => 
  * Idempotent.
  */
 export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, payload: unknown): unknown => {
-  // Only a `checkedPayload` has values of the application.
+  // Only a payload Schema made by `checkedPayload` has this encoder. Other payloads have no values of the application.
   const encode = requests.get(tag)?.payloadSchema.ast.annotations?.encodePayload
   if (encode === undefined || isEncoded(payload)) return payload
   try {

@@ -14,8 +14,8 @@ export type Resume<P, A> = (payload: P, last: A) => P
 export interface Resumption<P, A> {
   readonly resume: Resume<P, A>
   /**
-   * Whether the stream outlasts any outage once it has had an element. Otherwise it fails after the time limit of a call,
-   * and as soon as its only server refuses it. `false` suits the engine, which has retries of its own.
+   * Whether the stream retries through any outage once it has received an element. Otherwise it fails after the time
+   * limit of a call, and as soon as its only server refuses it. `false` suits the engine, which has retries of its own.
    */
   readonly keepsTrying: boolean
 }
@@ -30,7 +30,9 @@ interface Options {
   readonly onRetry: (why: string) => void
 }
 
-/** The stream fails with the cause of its last copy. */
+/**
+ * Returns a stream that is reopened after a lost connection. If it gives up, it fails with the cause of its last copy.
+ */
 export const resuming = <P, A, E>(
   open: (payload: P) => Stream.Stream<A, E>,
   payload: P,
@@ -40,7 +42,10 @@ export const resuming = <P, A, E>(
   Stream.suspend(() => {
     let next = payload
     let hasBegun = false
-    /** The time limit applies to one outage. The stream may have been open for hours before it. */
+    /**
+     * When the current outage began. The time limit applies to one outage. The stream may have been open for hours
+     * before it.
+     */
     let outageMillis: number | undefined
     const copy = Stream.mapArray(
       Stream.suspend(() => open(next)),

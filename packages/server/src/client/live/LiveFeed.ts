@@ -49,12 +49,13 @@ const resultAfter = (
 }
 
 /**
- * Whether the text is an error of the application. If the client can't read such an error, it still drops the last
- * result, because the error may say that the user has lost the permission to it.
+ * Whether the encoded result is an error of the application. If the client can't decode such an error, it still drops
+ * the last result, because the error may say that the user may no longer see that data.
  */
 const isApplicationError = (text: string): boolean =>
   !text.startsWith(valuePrefix) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
+/** One query of the feed. `id` names it in frames, and `shown` is its latest result. */
 export interface Entry {
   id: number
   readonly query: EncodedQuery
@@ -74,9 +75,10 @@ export interface Entry {
 }
 
 /**
- * Returns what a query shows once frames are no longer held back. Its result from a held-back frame may lack mutations
- * that have ended since, and showing it would undo them on the page. So if that result is marked as not current, the
- * client keeps the one `before`, on top of which it still shows the optimistic updates of these mutations.
+ * Returns the result that a query shows once frames are no longer held back. A result from a held-back frame may lack
+ * mutations that have ended since, and showing it would undo them in the UI. So if that result is marked as not
+ * current, the client keeps the earlier result (`before`). The UI still shows the optimistic updates of these mutations
+ * on top of that earlier result.
  */
 const withoutHeld = ({ heldExit, shown }: Entry, before: QueryResult | undefined): QueryResult | undefined =>
   shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
@@ -84,8 +86,8 @@ const withoutHeld = ({ heldExit, shown }: Entry, before: QueryResult | undefined
     : shown
 
 /**
- * A write of this client that waits until the snapshot includes its change (read-your-writes). A stream of results that
- * begins also uses one, to wait until the snapshot has all earlier commits.
+ * A write of this client that waits until the snapshot includes its change (read-your-writes). A new stream of results
+ * also uses a `PendingWrite`, to wait until the snapshot has all earlier commits.
  */
 export class PendingWrite {
   readonly number: number
@@ -95,8 +97,7 @@ export class PendingWrite {
   readonly arrived = Latch.makeUnsafe()
   hasResponse = false
   /**
-   * The name of the stream on which the server already knows to report this call, so that the client need not register
-   * it.
+   * The stream on which the server will report this write, because it was named in the write's header or in a `change`.
    */
   registeredOn: string | undefined
 
@@ -106,14 +107,15 @@ export class PendingWrite {
   }
 
   /**
-   * Called when the write has failed. A server reports only successful writes in its frames, because the client may
-   * retry the others. So the client must now ask it to report this one.
+   * Called when the write has failed. A server reports only successful writes unasked, because the client may retry the
+   * others. So the client must now register this write with a `change` call.
    */
   noteRefusal(): void {
     this.registeredOn = undefined
   }
 }
 
+/** What a feed needs of the `LiveQueries` that owns it. */
 export interface Owner extends Pick<Client, "ask" | "fork" | "listen" | "signatures"> {
   /** Makes a new snapshot, in which these calls have arrived. */
   readonly publish: (arrived: ReadonlyArray<PendingWrite>) => void
@@ -156,7 +158,7 @@ export class LiveFeed {
 
   /**
    * Whether the feed has queries of the application. The internal query of `SentMutations` does not count, because it
-   * is of no use without others.
+   * is only needed while there are other queries.
    */
   get hasQueries(): boolean {
     return this.entries.size > (this.entries.has(this.mutations.key) ? 1 : 0)
@@ -205,6 +207,7 @@ export class LiveFeed {
     }
   }
 
+  // Begins to track a write.
   begin(onArrival?: () => void): PendingWrite {
     const call = new PendingWrite(this.nextCall++, onArrival)
     this.calls.set(call.number, call)

@@ -1,6 +1,6 @@
 /**
  * Keeps the snapshot of a client's live queries, and gives it read-your-writes: each write waits until the snapshot
- * includes its change. The write has then arrived.
+ * includes its change. The code says that such a write has "arrived".
  *
  * A `LiveFeed` for each store receives the results from the server. This class joins them into the one `Snapshot` that
  * a browser client reads, with the state of the connection. `Remote.ts` sends each write through `write`, so a caller
@@ -216,9 +216,9 @@ export class LiveQueries implements LiveClient {
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
-    // A write may be refused because another user was faster. If the caller got the error immediately, the UI would
-    // show the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds
-    // for a mutation that has failed, and may have taken effect.
+    // A write may be refused because another user has changed the data first. If the caller got the error immediately,
+    // the UI would show the old state until that user's change arrives. So the failure waits for the snapshot, too. The
+    // same holds for a mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
       const mayHaveCommitted = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
       if (!isRejectedByData(error) && !mayHaveCommitted) return Effect.fail(error)

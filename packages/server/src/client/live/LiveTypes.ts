@@ -87,8 +87,8 @@ export interface LiveClient {
    * `onEnd` tells you when to drop the optimistic update. It runs once: when the first snapshot that includes the
    * mutation has become the current one, before the listeners are notified of it. If the call ends before that, or the
    * client has no queries, `onEnd` runs when the call ends, and the listeners are notified of a snapshot after that,
-   * too. A call that fails with its declared error or `NotUnique` ends only when the snapshot has the data that it has
-   * seen.
+   * too. A call that fails with its declared error or `NotUnique` ends only when the snapshot includes the data that
+   * made it fail.
    *
    * - Errors: those of the call. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if it was sent, and no
    *   response arrived for a day, or the client was closed.

@@ -50,7 +50,8 @@ export class SentMutations<Call> {
 
   /**
    * Whether the client knows which mutations the last frame includes. If not, it could show a change twice.
-   * `soon`: the query is loading or late. `no`: the server has refused the query, for example by a limit.
+   * `soon`: the `Progress` query is loading or lags behind. `no`: the server has refused the query, for example by a
+   * limit.
    */
   get isKnown(): "yes" | "soon" | "no" {
     return this.uncertain.size === 0 ? "yes" : this.isRefused ? "no" : "soon"
@@ -82,7 +83,7 @@ export class SentMutations<Call> {
    */
   compare(shown: QueryResult | undefined): ReadonlyArray<Call> {
     if (this.sent.size === 0) return []
-    // A query that is asked for again keeps its earlier failure until it has loaded.
+    // A query that is subscribed to again keeps its earlier failure until it has loaded.
     this.isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)
     if (shown?.isCurrent !== true || Exit.isFailure(shown.exit)) {
       for (const call of this.sent.keys()) this.uncertain.add(call)

@@ -19,14 +19,17 @@ const firstMillis = 20
 const maxLoginMillis = 30_000
 
 /**
- * Thousands of idle browser clients must not each ask twice a second, nor all return together to a server that has just
- * started. So a browser client waits for this share of the outage so far, up to `maxBrowserMillis`. After a short
- * outage, it still reconnects as quickly as other clients.
+ * Thousands of idle browser clients must not each try to connect twice a second, nor all reconnect together to a server
+ * that has just started. So a browser client waits for this share of the outage so far, up to `maxBrowserMillis`. After
+ * a short outage, it still reconnects as quickly as other clients.
  */
 const shareOfOutage = 1 / 4
 const maxBrowserMillis = 10_000
 
-/** The network is back, or the user looks at the page again, perhaps after a login in another tab. */
+/**
+ * Events that shorten the backoff: the network is back, or the user looks at the page again, perhaps after a login in
+ * another tab.
+ */
 const browserEvents = ["online", "visibilitychange"]
 
 export class Backoff {

@@ -54,8 +54,8 @@ export class ClientLogin {
       if (login === undefined) return Effect.void
       this.#first ??= login
       this.#maxRequestBytes = login.maxRequestBytes
-      // Usually the server checks that the user is the same. But the first attempts to several servers overlap, so none
-      // of them knows a user to send. So the client checks it, too.
+      // Usually the server checks that the user is the same. But the first attempts to connect to several servers
+      // overlap, so none of them can send an expected user yet. So the client checks it, too.
       return login.user === this.#first.user
         ? Effect.void
         : Effect.fail(new Unavailable({ message: "the user has changed" }))
@@ -104,7 +104,7 @@ const urgentMillis = 4000
 
 /**
  * Renews the login: shortly before it expires, dials until it has a connection that expires later, and returns that.
- * Never ends if there is none in time.
+ * Never ends if it gets no such connection in time.
  */
 export const renewed = Effect.fnUntraced(function* <L extends Link>(
   present: Connection<L>,

@@ -64,7 +64,7 @@ export const certificateError = (error: { readonly code?: unknown; readonly mess
 export interface Connection<L extends Link> extends ServerState {
   readonly server: Server
   readonly socket: L
-  /** How long the first line of the handshake has waited for its response. */
+  /** The round-trip time of the first line of the handshake. */
   readonly roundTripMillis?: number
 }
 
@@ -112,9 +112,9 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
  * Tries the servers in order. It starts on the next one after `checkMillis` at the latest, so a silent server delays
  * the others only that long.
  *
- * A server says in the handshake if its store is *late*, that is, slow to respond. Such a server is chosen only if no
- * other one is better, once all have responded or after `settleMillis`. Fails if all have failed. The caller must close
- * the connection.
+ * A server says in the handshake if its store is *late*, that is, slow to respond. A late server is chosen only as a
+ * last resort: when all servers have responded or `settleMillis` has passed, and none is better. Fails if all have
+ * failed. The caller must close the connection.
  */
 export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,

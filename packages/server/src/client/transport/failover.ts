@@ -1,5 +1,6 @@
 /**
- * Keeps a client connected to one of several servers. If the connection breaks, the client goes to the next server.
+ * Keeps a client connected to one of several servers. If the connection breaks, the client fails over to the next
+ * server.
  *
  * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
  * responds before that.
@@ -48,8 +49,8 @@ const protocolOptions = {
 const factorWhenAlone = 2
 
 /**
- * The same factor for a browser client with one address. It is higher, because there are many of them, and their links
- * are slow.
+ * Like `factorWhenAlone`, for a browser client with one address. It is higher, because there are many of them, and
+ * their links are slow.
  */
 const factorInBrowser = 5
 
@@ -59,7 +60,7 @@ const factorInBrowser = 5
  */
 const idleChecksInBrowser = 8
 
-/** How many times `#departures` can double the silence that the client tolerates. */
+/** How many times repeated failovers (`#departures`) can double the failure-detection timeout. */
 const maxDoublings = 4
 
 /**
@@ -83,14 +84,14 @@ class Failover<L extends Link> {
   #better: Connection<L> | undefined
   readonly backoff: Backoff
   /**
-   * How many silent servers the client has left in quick succession. From the second on, each one doubles the silence
-   * that it tolerates. Otherwise a call that blocks every server for long would make the client fail over forever, and
-   * never get its response.
+   * How many times in quick succession the client has failed over from a silent server. From the second time on, each
+   * failover doubles the number of silent checks that the client tolerates. Otherwise a call that blocks every server
+   * for long would make the client fail over forever, and never get its response.
    */
   #departures = 0
   /**
-   * Above 0 after the server has said that it is late. For this many more checks, its bytes are ignored, so it counts
-   * as silent.
+   * Above 0 after the server has said that it is late. For this many more checks, the bytes from that server are
+   * ignored, so it counts as silent.
    */
   #lateChecks = 0
   /** How many attempts to connect have timed out since the last connection. */
@@ -225,8 +226,8 @@ class Failover<L extends Link> {
         return
       }
       // `#departures` is meant to count servers that may be blocked. If the old connection had worked, and the same
-      // address responds on a new one, only the connection was lost. That must not make the client tolerate longer
-      // silences, which could cost it its locks.
+      // address responds on a new one, only the connection was lost. That must not raise the failure-detection timeout,
+      // because a slow failover could make the client lose its locks.
       const mayBeBlocked = found.value.server !== server || heardChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.

@@ -1,8 +1,8 @@
 /**
  * Implements `cancelAll`, `removeAll` and `retryAll` of a remote job queue: the server's RPC and the client's methods.
  *
- * The client asks for one step after the other. So no call lasts long, the permission is checked for each step, and
- * another server can continue after a lost connection.
+ * The client drives the action in steps, with one call for each chunk of jobs. So no call lasts long, the permission is
+ * checked for each step, and another server can continue after a lost connection.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -50,8 +50,8 @@ export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<
 }
 
 /**
- * Makes the client's later writes wait until all steps of an action are done. Not with `onProgress`, because that
- * callback may take any time, or wait for a later write.
+ * Makes the client's later writes wait until all steps of an action are done. An action with `onProgress` is exempt,
+ * because that callback may take any time, or wait for a later write.
  */
 const inOrder = <M extends (filter: any, options?: BulkOptions<any, any>) => Effect.Effect<number, any, any>>(
   method: M

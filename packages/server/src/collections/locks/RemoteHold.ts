@@ -1,12 +1,12 @@
 /**
- * Requests, holds and releases a lock of any kind for a client without a store.
+ * The client's side of all locks over RPC: it requests, holds and releases them.
  *
  * A server never cancels a request by itself, because the client may come back for it on another connection. So the
  * client must end each request, even one that has failed or was interrupted. If it can't, it ends its session.
  *
  * A holder sends its release, and does not wait for the response. A later request that waits for the lock works
- * whenever that release takes effect. But some calls could tell that the release is still on its way, such as `status`
- * or a request with `ifFree`. These first wait for its response (`afterReleases`).
+ * whenever that release takes effect. But `status`, or a request with `ifFree`, could still see the lock as held. Such
+ * calls first wait for the responses to pending releases (`afterReleases`).
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -52,9 +52,9 @@ export interface Queue {
   /** Key of the store's service. */
   readonly store: string
   readonly kind: FenceName["kind"]
-  /** Its name in messages, such as `lock tree "desk"`. No other queue of the store has it. */
+  /** The name in messages, such as `lock tree "desk"`. It is unique within the store. */
   readonly label: string
-  /** What a request to a lock tree asks for. */
+  /** The requested paths, if this is a lock tree. */
   readonly nodes?: ReadonlyArray<string>
   readonly release: (payload: {
     readonly kind: FenceName["kind"]
@@ -84,7 +84,7 @@ export interface Options extends Lock.RequestOptions {
  */
 const retriesInOutages = ({ ifFree, timeout }: Options): boolean => !ifFree && timeout === undefined
 
-/** How many sessions a request tries, if the store says of each that it has ended. */
+/** The maximum number of sessions that a request tries, if the store keeps reporting that its session has ended. */
 const maxSessions = 3
 
 /** Ends a request in the background. */
@@ -188,8 +188,8 @@ export const request = <A>(
         if (!SessionLost.is(error)) return Effect.fail(error)
         if (remote.outages.owner.isClosed()) return Effect.fail(closedError())
         const mayAskAgain = session.isEndedByStore ? sessions < maxSessions : retriesInOutages(options)
-        // The session has ended, so ask again under a new one. Not at a barrier, where the first arrival may have
-        // counted.
+        // The session has ended, so ask again under a new one. A barrier is the exception: it may have counted the
+        // first arrival already.
         return mayAskAgain && queue.kind !== "barrier"
           ? request(queue, ask, options, session.isEndedByStore ? sessions + 1 : 1)
           : Effect.fail(lockLost(queue.label, queue.nodes))
@@ -245,7 +245,7 @@ export const acquire = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Loc
   // `getOrThrow` is safe, because only a request with `ifFree` can end without a lock.
   Effect.map(take(queue, ask, { ...options, ifFree: false, restore }), Option.getOrThrow)
 
-/** Makes a lock. `toHold` makes what `scoped` returns. */
+/** Makes a lock. `toHold` converts the held lock to the result of `scoped`. */
 export const lockOf = <H extends Lock.Hold<Remote>>(
   queue: Queue,
   ask: Ask<Grant>,
@@ -272,7 +272,7 @@ export const lockOf = <H extends Lock.Hold<Remote>>(
     )
   }) satisfies Lock.AnyLock<Remote>
 
-/** Makes a lock that can't be changed while it is held. */
+/** Makes a lock that has no upgrade and no downgrade. */
 export const anyLock = (queue: Queue, ask: Ask<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> => {
   checkDeclaration("A lock", options, requestOptionNames)
   return lockOf(queue, ask, options, (held) => ({ token: held.grant.token, guard: (self) => held.guard(self) }))

@@ -1,6 +1,7 @@
 /**
- * Makes the client's handles of the coordination tools: mutexes, semaphores, locks with modes, latches, barriers and
- * elections. `coordinationTable.ts` has the calls that they make, and `RemoteHold.ts` what all locks share.
+ * Makes the client's handles of the coordination primitives, which the code calls tools: mutexes, semaphores, locks
+ * with modes, latches, barriers and elections. `coordinationTable.ts` has the calls that they make, and `RemoteHold.ts`
+ * what all locks share.
  *
  * A member of an API is one tool, such as `Coordination.mutex("nightly")`, or `Coordination.make()`, whose client
  * makes tools of any name.
@@ -64,9 +65,9 @@ const modeLock = <M extends string>(
               onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
             })
           )
-      // The first request already has the answer for a lock that nobody holds. It waits for this client's earlier
-      // releases, because a mode may be compatible only while some other mode is held. It must not be granted because
-      // of a holder that has released its lock already.
+      // The first request already has the answer for a lock that nobody holds. The request waits for this client's
+      // pending releases. A mode may be compatible only while some other mode is held, and a holder that has already
+      // released its lock must not count for that.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
       return anyLock(own, (fields) => afterReleases(connection, askWith([answer(functions, free)])(fields)), asked)
     },

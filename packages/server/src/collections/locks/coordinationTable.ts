@@ -1,6 +1,7 @@
 /**
- * The operations of the coordination tools over RPC. Each call names its tool and says how it is defined. If the member
- * is a single tool, the server accepts only that name, and uses its own definition.
+ * The RPC operations of the coordination primitives (tools), such as mutexes and latches. Each call has the name of its
+ * primitive and its definition, such as the number of permits. If the API exposes a single primitive, the server
+ * accepts only that name, and uses its own definition.
  */
 import * as Schema from "effect/Schema"
 import type { CoordinationDescription } from "@weft/domain/internal/client"

@@ -1,4 +1,4 @@
-/** The Schemas and options that the tables of lock trees and of coordination tools share. */
+/** The Schemas and options that the tables of lock trees and of coordination primitives share. */
 import * as Schema from "effect/Schema"
 import { LockError } from "@weft/domain/internal/client"
 import { Name, RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
@@ -11,7 +11,7 @@ const maxOwnerLength = 1_000
 /** A request for a lock. It is sent under a session, and any number of times with the same `id`. */
 export const requestFields = {
   id: RequestId,
-  /** What the caller holds of the same tree or lock. */
+  /** The stamps of the locks that the caller already holds in the same tree or lock with modes. */
   holding: Schema.Array(RequestStamp),
   owner: Schema.String.check(Schema.isMaxLength(maxOwnerLength)),
   /** Whether to return `None` immediately if the lock is not free. */
@@ -26,5 +26,5 @@ export type Grant = typeof Grant.Type
 /** The options of a call that checks permissions by itself, because they depend on its payload. */
 export const withOwnPermissions = { runs: "standalone", permission: "own" } as const
 
-/** The options of a request. */
+/** The options of a call that requests a lock. */
 export const requesting = { ...withOwnPermissions, error: LockError } as const

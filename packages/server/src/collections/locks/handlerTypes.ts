@@ -1,6 +1,7 @@
 /**
  * The interfaces through which the tables of locks and sessions reach the handlers of a server. Browsers load the
- * tables, so these can't import the handlers. `serve/locks` implements the interfaces, and passes them in `ServerCall`.
+ * tables, so the tables can't import the handlers. `serve/locks` implements the interfaces, and passes them in
+ * `ServerCall`.
  */
 import type * as Effect from "effect/Effect"
 import type { Option } from "effect/Option"
@@ -18,7 +19,7 @@ import type { Answer, Question } from "./modeAnswers.ts"
 
 type Handled<A> = Effect.Effect<A, StoreError, any>
 
-/** The handling of a request, which the lock may refuse. */
+/** The effect of a handler that requests a lock, and so may also fail with `LockError`. */
 export type Served<A> = Effect.Effect<A, LockError | StoreError, any>
 
 export interface Claims<P> {
@@ -72,6 +73,7 @@ export interface SynchronizerHandlers {
 
 export interface Locks {
   readonly tree: (description: TreeDescription) => TreeHandlers
+  /** The handlers of the coordination primitives. */
   readonly tools: (description: CoordinationDescription) => LockHandlers & SynchronizerHandlers
   readonly release: (kind: ClientLocks.RequestKind, id: CallId) => Handled<void>
 }

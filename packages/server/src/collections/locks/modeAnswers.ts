@@ -15,7 +15,7 @@ export const Question = Schema.Struct({
 })
 export type Question = typeof Question.Type
 
-/** `thrown`: the function threw this. */
+/** The client's answer to a question. `thrown` is the error as a string, if the compatibility function threw. */
 export const Answer = Schema.Struct({
   question: Question,
   isCompatible: Schema.Boolean,
@@ -57,7 +57,7 @@ export const modesFrom = (
     const question = { mode, weight, held: names.map((name) => [holds.count(name), holds.weight(name)] as const) }
     const found = known.get(keyOf(question))
     if (found === undefined) ask(question)
-    // The lock reports it as its text.
+    // Rethrow the client's error. A string is enough, because the lock only reports the error's text.
     if (found?.thrown !== undefined) throw found.thrown
     return found?.isCompatible ?? false
   }

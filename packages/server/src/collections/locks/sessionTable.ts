@@ -6,7 +6,10 @@ import { omittable } from "../../protocol/Wire.ts"
 import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { RequestId } from "./fields.ts"
 
-/** These calls and releases are idempotent, check permissions by themselves, and are not refused under overload. */
+/**
+ * The options of session calls and of lock releases. These are idempotent, check permissions by themselves, and are not
+ * refused under overload.
+ */
 export const keepAlive = { runs: "standalone", permission: "own", isKeepAlive: true } as const
 
 const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })
@@ -40,7 +43,10 @@ const sessionTable = () => ({
   )
 })
 
-/** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
+/**
+ * Ends a request for a lock, whether it is granted, is waiting, or has not reached the server yet. The client sends it
+ * after every request.
+ */
 export const releaseCall = () =>
   rpc(
     "read",
@@ -52,7 +58,10 @@ export const releaseCall = () =>
 
 type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
 
-/** Returns a function that gives the server's handler with a name. A table can't import it, because browsers load tables. */
+/**
+ * Returns a function that looks up a server's handler by name, at call time. A table can't import the handlers, because
+ * browsers load tables.
+ */
 export const handlersIn =
   <H>(find: (locks: ServerCall["locks"]) => H) =>
   <N extends keyof H>(name: N) =>

@@ -106,8 +106,8 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
 }
 
 /**
- * The operations that are streams: `read`, which waits for a tuple, and `notify`. Their first element has only the
- * position in the store's changes. From there they continue after a lost connection.
+ * The operations that are streams: `read`, which waits for a tuple, and `notify`. Their first element has only a
+ * position in the store's changes, from which they resume after a lost connection.
  */
 const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const payload = { ...templateField, ...positionField }
@@ -266,7 +266,10 @@ const waitingTakes = (
 /** The stub of each remote space. */
 const stubs = /* @__PURE__ */ sharedByCopies("remoteSpaces", () => new WeakMap<object, Stub<any>>())
 
-/** Sends only the name of `into`, so it refuses a space that the server would confuse with its own of that name. */
+/**
+ * Sends `collect` or `copyCollect`. The call has only the name of `into`. So `into` must be a remote handle of the same
+ * client and store, or the server could use a different space with that name.
+ */
 const move = (
   { connection, name, send, store }: Stub<StoredTuplesTable<any>>,
   how: "collect" | "copyCollect",

@@ -30,7 +30,7 @@ const invalid = (name: string, detail: string): StoreError =>
 const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> =>
   ast._tag === "Union" ? ast.types.flatMap(membersOf) : ast._tag === "Suspend" ? membersOf(ast.thunk()) : [ast]
 
-/** Returns what the tuples of a Schema may have at an index. */
+/** Returns the types that the field at `index` can have in the tuples of a Schema. */
 const fieldsAt = (tuple: SchemaAST.AST, index: number): ReadonlyArray<SchemaAST.AST> =>
   membersOf(tuple).flatMap((ast) =>
     ast._tag !== "Arrays" ? [Schema.Unknown.ast] : index < ast.elements.length ? [ast.elements[index]!] : ast.rest
@@ -58,8 +58,8 @@ export const templatesOf = (
     return codecs.get(index)!
   }
   /**
-   * Encodes the value of field `i`, or returns `undefined` if it would not come back equal. Encoding drops unknown fields of
-   * an object, and the template would then match another tuple.
+   * Encodes the value of field `i`, or returns `undefined` if it does not survive a round trip. Encoding drops unknown
+   * fields of an object, and the template would then match another tuple.
    */
   const encodeValue = (value: unknown, i: number) =>
     Schema.encodeEffect(codecAt(i))(value).pipe(

@@ -3,7 +3,7 @@
  *
  * - `read`: may be retried.
  * - `write`: must take effect once.
- * - `take`: like `write`, and what it took is requeued if its caller was interrupted.
+ * - `take`: like `write`, but the taken items are requeued if the caller was interrupted.
  * - `wait`: may be retried, and responds when there is a result. It runs in a transaction that changes nothing.
  * - `feed`: a stream.
  */

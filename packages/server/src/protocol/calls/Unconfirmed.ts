@@ -11,10 +11,11 @@ export const Unconfirmed = /* @__PURE__ */ Schema.TaggedStruct("@weft/Unconfirme
 export type Unconfirmed = typeof Unconfirmed.Type
 export const isUnconfirmed: (error: unknown) => error is Unconfirmed = /* @__PURE__ */ Schema.is(Unconfirmed)
 
-/** The fields that the payload gains. A call without them is not checked. */
+/** The fields that `readFirst` adds to the payload of a write. A call without them is not checked. */
 export const readerFields = {
   /** The signature of the client's Schema: its digest, or its text once the digest has turned out to differ. */
   reader: Schema.optionalKey(Schema.Union([Schema.Int, Schema.String])),
+  // The `result` of the last `Unconfirmed`, which the client sends back after it has decoded it.
   confirmed: Schema.optionalKey(Schema.Json)
 }
 export type ReaderFields = Schema.Struct.Type<typeof readerFields>

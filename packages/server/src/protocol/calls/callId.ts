@@ -16,17 +16,17 @@ import { hasNoSession } from "./sessionHeaders.ts"
 
 export interface CallId {
   /**
-   * The random name of the series. It is a secret of the client, because stored results that have secrets are encrypted
+   * The random name of the series. The client keeps it secret, because stored results with a `Redacted` are encrypted
    * with it.
    */
   readonly series: string
-  /** From 1. */
+  /** The number of the call in its series, starting at 1. */
   readonly sequence: number
   /** When the call began, in milliseconds since 1970. Without it, a server runs a call of any age. */
   readonly atMillis?: number | undefined
 }
 
-/** How long servers keep an outcome at least, in milliseconds. */
+/** The minimum time for which servers keep an outcome, in milliseconds. */
 export const deduplicationMillis = 3_600_000
 
 /**
@@ -88,8 +88,8 @@ export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
 
 /**
  * Whether a refusal proves nothing about other copies of the call. An earlier copy whose response was lost may then
- * have run, or may still run, so the outcome is unknown. This is true of denials, with two exceptions. The loss of a
- * session or a lock stops all copies. And what a call that `waits` has taken is requeued anyway.
+ * have run, or may still run, so the outcome is unknown. This is true of denials, with two exceptions. A lost session
+ * or lock stops all copies. And for a waiting call (`waits`), any taken item is requeued anyway.
  */
 export const refusesOnlyThisCopy = (error: unknown, waits: boolean): boolean =>
   !waits && isDenial(error) && !hasNoSession(error)

@@ -19,7 +19,10 @@ export class CallCounter {
   private readonly exempt: () => number
   private count = 0
 
-  /** `limit`: the name of the option. `side`: who has this option. `exempt`: how many of the open calls don't count. */
+  /**
+   * `limit`: the name of the option. `side`: whether it is an option of the client or the server. `exempt`: how many of
+   * the open calls don't count.
+   */
   constructor(
     limit: "maxCalls" | "maxSubscriptions",
     max: number,
@@ -65,7 +68,7 @@ export class CallCounter {
     return Stream.unwrap(Effect.as(opened, self))
   }
 
-  /** Counts one more, or returns why it may not start. */
+  /** Counts a new call, or returns the error if the limit is reached. */
   private enter(name: string): StoreError | undefined {
     if (this.count - this.exempt() >= this.max) return tooManyCalls(name, this.limit, this.max, this.side)
     this.count++
@@ -77,7 +80,7 @@ export class CallCounter {
   }
 }
 
-/** The error of a call beyond a limit. `side`: who has this option. */
+/** The error of a call beyond a limit. `side` is "client" or "server": where the limit is configured. */
 export const tooManyCalls = (name: string, limit: string, max: number, side: string): StoreError =>
   overloaded(
     `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} on the ${side}`,

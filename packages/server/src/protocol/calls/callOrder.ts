@@ -7,15 +7,15 @@
 export const orderHeader = "weft-order"
 
 export interface Order {
-  /** A random name. */
+  /** The random id of the pipeline. */
   readonly pipeline: string
-  /** Higher for each later call of the pipeline. */
+  /** The call's sequence number, which rises with each call of the pipeline. */
   readonly number: number
-  /** The number of the last call before it that has not ended in the client, or 0. */
+  /** The number of the latest earlier call that is still pending in the client, or 0. */
   readonly previous: number
-  /** Whether an earlier call has ended without an outcome. A copy of it may still be on its way. */
+  /** Whether an earlier call has ended without an outcome. A copy of that call may still arrive. */
   readonly followsUnknown: boolean
-  /** Whether the pipeline is the queue of a browser client (`mutations.ts`). */
+  /** Whether the pipeline is a browser client's queue of mutations (`mutations.ts`). */
   readonly isMutation?: boolean | undefined
 }
 

@@ -1,6 +1,6 @@
 /**
- * Estimates the memory of a decoded payload, whatever serialization has carried it. The limits in bytes count calls and
- * results by this.
+ * Estimates the memory of a decoded payload, whatever serialization has carried it. The server's byte limits use this
+ * estimate for calls and results.
  */
 
 /** The bytes of a number, and the overhead of a string. An object takes twice as many. */

@@ -1,12 +1,12 @@
 /**
- * Makes a socket faster: all messages of one iteration of the event loop are sent together. While the two sides exchange single
- * messages, there is nothing to wait for, so each is sent immediately.
+ * Coalesces the writes to a socket: all messages of one iteration of the event loop are sent together. While the two
+ * sides alternate single messages (ping-pong), coalescing gains nothing, so each message is sent immediately.
  */
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
 import * as Socket from "effect/socket/Socket"
 
-/** A WebSocket does not count its bytes, so its messages always wait. */
+/** A WebSocket has no `bytesRead`, so ping-pong can't be detected, and its writes are always coalesced. */
 type Connection = Duplex & { readonly bytesRead?: number }
 
 /** `stream` returns the current connection, if there is one. */

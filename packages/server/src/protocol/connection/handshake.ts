@@ -6,7 +6,7 @@
  * 2. The server chooses one, and sends a random text, the challenge.
  * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
  * is useless on another connection. An end user has no such token, and may send one for the application's login instead.
- * While the server checks that one, it keeps telling the client to wait.
+ * While the server checks that login token, it keeps telling the client to wait.
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
  */
 import { randomBytes } from "node:crypto"
@@ -32,7 +32,7 @@ import { proven, type TokenCheck } from "./tokenProof.ts"
 
 export type { ServerState } from "./introduction.ts"
 
-/** Longest line in bytes, and so all that the server reads before it knows the client. */
+/** The maximum length of a line, in bytes. It bounds what the server reads from an unauthenticated client. */
 const maxLineBytes = 2048
 
 /**

@@ -6,14 +6,14 @@ import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
 import { protocols } from "./protocols.ts"
 
-/** The newest protocol of the client, and its oldest. Without `oldest`, it has only one. */
+/** The client's first line: its newest protocol (`weft`), and its oldest if it speaks more than one. */
 export const Hello = Schema.fromJsonString(
   Schema.Struct({ weft: Schema.Number, oldest: Schema.optionalKey(Schema.Number) })
 )
 const Claims = Schema.Struct({
   /** A token for the application's login. */
   bearer: Schema.optional(Schema.String),
-  /** The end user of the client's earlier connections. It is empty if these had no login. */
+  /** The end user of the client's earlier connections. It is empty if those connections were not logged in. */
   user: Schema.optional(Schema.String)
 })
 /** What a client tells the login of a server. */
@@ -32,9 +32,12 @@ const ServerState = Schema.Struct({
   hasLostStore: Schema.optional(Schema.Boolean),
   /** Present only if the option was set for the server or its store. */
   failoverMillis: Schema.optional(Schema.Finite),
-  /** Which calls of its API the server takes in batches. Absent if it has none. A client ignores what it doesn't know. */
+  /**
+   * Which calls the server accepts in batches: "all" or "reads". Absent if it has no API. A client ignores other
+   * values.
+   */
   batches: Schema.optionalKey(Schema.String),
-  /** Only for a client that has come by the login. */
+  /** Present only for an end user, who has connected through the application's login. */
   login: Schema.optionalKey(
     Schema.Struct({
       /** The end user's name. It is empty if the client has not logged in. */

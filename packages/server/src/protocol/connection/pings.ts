@@ -1,4 +1,4 @@
-/** The messages by which both ends of a connection show that they are alive, and the setting for their times. */
+/** The heartbeat messages of a connection, and the option `failoverTimeout`, which determines their timing. */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
@@ -7,12 +7,15 @@ import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type { StoreError } from "@weft/domain/StoreError"
 import { convertOptions, failoverMillisOf } from "@weft/domain/internal/durations"
 
-/** On a WebSocket, a server says when it has lost its store, and when it has it again. */
+/** A ping by which a server tells a WebSocket client that its store has gone down, or is up again. */
 export interface StoreNotice extends Ping {
   readonly hasLostStore: boolean
 }
 
-/** Encodes a ping or its response. Other messages are written whole, so the result can be written at any time. */
+/**
+ * Encodes a ping or its response. Other messages are never written in parts, so the result can be written to the socket
+ * at any time.
+ */
 export const frameOf = (
   message: Ping | Pong | StoreNotice,
   serialization: Layer.Layer<RpcSerialization>

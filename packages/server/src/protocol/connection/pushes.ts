@@ -1,17 +1,17 @@
 /**
  * Sends and receives *pushes*: parts of a stream that the client does not acknowledge. Live queries use them.
- * `effect/rpc` waits for an acknowledgement after each chunk. With 1,000 subscribers of one live query, reading these
- * and passing each frame through its layers took most of the server's time.
+ * `effect/rpc` waits for an acknowledgement after each chunk. With 1,000 subscribers of one live query, reading the
+ * acknowledgements and passing each frame through the layers of `effect/rpc` took most of the server's time.
  *
- * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The others go the usual way. Their
- * acknowledgements bound what a slow client has not read.
+ * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The other frames go through
+ * `effect/rpc`, and their acknowledgements provide backpressure for a slow client.
  */
 import type * as RpcClient from "effect/rpc/RpcClient"
 import * as Effect from "effect/Effect"
 import type { FromServerEncoded, ResponseChunkEncoded } from "effect/rpc/RpcMessage"
 import { maxChunkBytes } from "./webSocketFrames.ts"
 
-/** Pushes between two acknowledgements. */
+/** The maximum number of pushes between two acknowledgements. */
 export const maxPushes = 64
 
 /**

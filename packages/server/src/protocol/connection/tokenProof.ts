@@ -1,10 +1,10 @@
 /**
  * How a client proves that it knows a token to a server that has only the token's hash, as in SCRAM (RFC 5802).
  *
- * The token gives a key, and the key gives the hash. The client sends the key, masked by the HMAC of the server's
- * challenge under the hash. The server removes the mask and hashes the key. So neither the hash alone nor a recorded
- * proof alone opens a connection. There is no salt and no stretching, because tokens are long and random. The
- * client's side is in `introduction.ts`.
+ * A key is derived from the token by an HMAC, and the stored hash is the SHA-256 of that key. The client sends the key,
+ * masked by the HMAC of the server's challenge under the hash. The server removes the mask and hashes the key. So
+ * neither the hash alone nor a recorded proof alone opens a connection. There is no salt and no stretching, because
+ * tokens are long and random. The client's side is in `introduction.ts`.
  */
 import { createHash, createHmac, timingSafeEqual } from "node:crypto"
 import * as Redacted from "effect/Redacted"

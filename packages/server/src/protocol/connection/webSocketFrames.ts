@@ -13,9 +13,9 @@ import { limitMessages, maxFrameBytes } from "../messageSize.ts"
 export const maxChunkBytes = 64 * 1024
 
 /**
- * The maximum size of a message with a part of a response. A browser shows only whole messages, so on a slow link a
- * longer one would look like silence. A link of 160 kbit/s carries one within the second that a client waits by
- * default.
+ * The maximum size of a message with a part of a response. A browser delivers only whole messages, so on a slow link a
+ * longer message would look like a dead connection. A link of 160 kbit/s carries this size within a second, which is
+ * how long a client waits by default.
  */
 export const maxResponseChunkBytes = 16 * 1024
 

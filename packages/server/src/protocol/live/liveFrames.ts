@@ -8,7 +8,7 @@ import { Name } from "../calls/sessionHeaders.ts"
 /** The name under which a server offers the calls for the live queries of a store. No name in an API equals it. */
 export const liveTag = (store: string): string => `live queries of ${store}`
 
-/** Live queries that a client may have in one store. */
+/** The maximum number of live queries that a client may have in one store. */
 export const maxLiveQueries = 10_000
 
 /** How long a query that runs may hold back the frames of a client, in milliseconds. */
@@ -16,10 +16,10 @@ export const maxHoldMillis = 1000
 
 const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).check(Schema.isMaxLength(maxLiveQueries))
 
-/** The client numbers its queries, and its calls that write. */
+/** A list of the numbers by which a client identifies its queries, or its calls that write. */
 const Numbers = listOf(Schema.Int)
 
-/** `tag` is the name of the query in the API, and `payload` is JSON. */
+/** A query that a client subscribes to. `tag` is the name of the query in the API, and `payload` is JSON. */
 const Wanted = Schema.Struct({
   id: Schema.Int,
   tag: Schema.String,
@@ -41,7 +41,9 @@ const common = {
   /** The random name of the stream. It is a secret, and each stream has a new one. */
   name: Name,
   added: listOf(Wanted),
-  /** The numbers of calls that have received their response. The next frame must include their changes. */
+  /**
+   * The numbers of the client's writes that have received their response. The next frame must include their changes.
+   */
   answered: Numbers
 }
 
@@ -53,7 +55,10 @@ export const Opening = Schema.Struct({
 })
 export type Opening = typeof Opening.Type
 
-/** The payload by which a client adds queries to its open stream, removes some, or names calls for it to report. */
+/**
+ * The payload by which a client adds queries to its open stream, removes some, or lists writes that the next frame must
+ * include.
+ */
 export const Change = Schema.Struct({ ...common, removed: Numbers })
 export type Change = typeof Change.Type
 
@@ -70,7 +75,7 @@ export type Patch = ReadonlyArray<number | string>
  */
 export type Update = ReadonlyArray<number | string>
 
-/** The store of the query does not respond, so the frame has no new result of any query there. */
+/** A status: the query's store does not respond, so the frame has no new result of any query in that store. */
 export const storeIsSilent = -1
 
 export const valuePrefix = "v"

@@ -10,14 +10,18 @@
 export const mutationExpiryMillis = 86_400_000
 
 /**
- * Mutations of one queue that are sent and have no response. After an overload, the client resends at most this many.
+ * The maximum number of mutations of one queue that are in flight. After an overload, the client resends at most this
+ * many.
  */
 export const maxSentMutations = 100
 
-/** Mutations of one queue that may wait by `Tx.retry`. They count as sent, so they must leave room for others. */
+/**
+ * The maximum number of mutations of one queue that wait in `Tx.retry`. They count as in flight, so this must be below
+ * `maxSentMutations`.
+ */
 export const maxWaitingMutations = 50
 
-/** How far a queue has come at one version of the store. */
+/** The progress of a queue of mutations at one version of the store. */
 export interface Progress {
   /** The number of the last mutation that the server has tried, or 0. */
   readonly last: number

@@ -54,7 +54,10 @@ export type JobState = typeof JobState.Type
 export const Queue = Struct({
   name: Text,
   counts: Schema.Record(JobState, Num),
-  /** The delayed jobs that have failed, and wait for their next attempt. The other delayed jobs are planned. */
+  /**
+   * The delayed jobs that have failed, and wait for their next attempt. The other delayed jobs are scheduled for later
+   * (`planned`).
+   */
   failing: Num,
   /** For how long the oldest job that is ready to start has waited. */
   oldestAgeMillis: Num,
@@ -79,7 +82,7 @@ export const Workflow = Struct({
   queue: Queue,
   /** Only the first 1,000 stalled executions count as `stalled`. Further ones count as `suspended`. */
   counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num }),
-  /** How many of the executions that have ended last have an error or a defect. `among` is at most 200. */
+  /** Of the `among` most recently ended executions, at most 200, `count` have an error or a defect. */
   errors: Struct({ count: Num, among: Num })
 })
 export type Workflow = typeof Workflow.Type
@@ -119,10 +122,10 @@ export const Status = Struct({
   hasLogin: optional(Flag),
   /** Errors first. */
   problems: List(Problem),
-  /** All but those of workflows. */
+  /** All job queues except the queues of workflows. */
   queues: List(Queue),
   workflows: List(Workflow),
-  /** All but job queues and tuple spaces. */
+  /** All collections except job queues and tuple spaces. */
   collections: List(Collection),
   hasSpaces: Flag,
   /** The store's time, to which all other times of the dashboard refer. */
@@ -143,7 +146,7 @@ export const Job = Struct({
   group: optional(Text),
   isSchedule: Flag,
   addedMillis: Num,
-  /** Since when it can start, or when it will. */
+  /** When the job became ready to start, or will become ready. */
   readyMillis: Num,
   startedMillis: optional(Num),
   finishedMillis: optional(Num),
@@ -282,7 +285,7 @@ export type ExecutionEvent = typeof ExecutionEvent.Type
 
 export const ExecutionDetail = Struct({
   ...Execution.fields,
-  /** Its value, or its error. */
+  /** The execution's value, or its error. */
   result: optional(Json),
   /** Set if a resume must name one of these steps. `none` repeats no step. */
   steps: optional(List(Text)),
@@ -350,7 +353,7 @@ export const SearchStep = Struct({
   next: optional(Text),
   /** The names of the map's indexes. */
   indexes: List(Text),
-  /** Whether the values have secrets, into which the step has not looked. */
+  /** Whether the values have secrets, which the step has not searched. */
   skipsSecrets: Flag,
   warning: optional(Text)
 })

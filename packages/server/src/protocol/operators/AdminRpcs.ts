@@ -56,7 +56,7 @@ export const Load = Schema.Struct({
   reads: Schema.Number,
   conflicts: Schema.Number,
   connections: Schema.Number,
-  /** Commits of the last second. `undefined` without commits. */
+  /** The latency of the commits in the last second. `undefined` without commits. */
   commitMillis: Schema.optionalKey(Schema.Struct({ p50: Schema.Number, p99: Schema.Number }))
 })
 export type Load = typeof Load.Type
@@ -69,7 +69,9 @@ export const Overview = Schema.Struct({
   store: Schema.Struct({ name: Schema.String, durability: Schema.String, reach: Schema.String }),
   /** Rises when the store may have lost commits. */
   epoch: Schema.Number,
-  /** Commits of all processes since the first overview, without those around the beginning of an epoch. */
+  /**
+   * The number of commits by all processes since the first overview. Commits around a change of epoch are not counted.
+   */
   commits: Schema.Number,
   memoryBytes: Schema.Number,
   load: Load,
@@ -122,14 +124,14 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
   call("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
 
-  /** `queue` is that of a workflow. */
+  /** `queue` is the job queue of a workflow. */
   call("Admin.executions", { queue, state: Responses.ExecutionState, cursor, reveal }, Responses.Executions),
   /** `id` may also be the idempotency key. */
   call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Responses.ExecutionDetail)),
   /**
-   * Returns whether there was such an execution to change. `steps` are those that a resume repeats. `failureId` is that
-   * of the `ExecutionDetail` which the caller has seen. A resume repeats no later failure. `keepPayload` is as in
-   * `WeftWorkflow.resume`.
+   * Returns whether there was such an execution to change. `steps` lists the steps that a resume repeats. `failureId`
+   * comes from the `ExecutionDetail` that the caller has seen, so that the resume does not apply to a later failure.
+   * `keepPayload` is as in `WeftWorkflow.resume`.
    */
   call(
     "Admin.changeExecution",
@@ -155,7 +157,7 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Responses.SearchStep),
   /**
    * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
-   * or by their keys. `search` keeps those whose key or index key begins with it.
+   * or by their keys. `search` is a prefix of the key or index key.
    */
   call(
     "Admin.rows",
@@ -175,7 +177,7 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
-   * mask in place of a secret, or if `version` is outdated.
+   * redaction marker in place of a secret, or if `version` is outdated.
    */
   call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
   call("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),

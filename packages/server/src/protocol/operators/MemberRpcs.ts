@@ -24,8 +24,8 @@ const noMember = (id: string, members: Cluster["members"]): string =>
   `${JSON.stringify(id)} is not a member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
 
 /**
- * Fails unless `id` is a member, and with `mustRun`, one that is connected. A transfer of the lead needs that: while a
- * leader hands over, it takes no commits, so it must not try that with a member that is down.
+ * Fails unless `id` is a member. With `mustBeConnected`, it also fails if that member is unreachable. A leadership
+ * transfer needs this check, because the leader accepts no commits while it tries to hand over.
  */
 export const checkMember = (
   list: Effect.Effect<Cluster, StoreError.StoreError>,

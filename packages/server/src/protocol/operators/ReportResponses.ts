@@ -26,7 +26,7 @@ export const NameStats = Struct({
   name: Text,
   calls: Num,
   callsByStep: List(Num),
-  /** The calls that have failed. Of a transaction, that is a defect or an error of the store. */
+  /** The calls that have failed. For a transaction, only defects and errors of the store count. */
   errors: Num,
   /** The calls of a transaction that have ended with an error of the application, such as `NotFound`. */
   expectedErrors: Num,
@@ -34,16 +34,16 @@ export const NameStats = Struct({
   error: optional(Text),
   /** When the latest streak of steps with errors began. Steps without calls don't end a streak. */
   errorsSinceMillis: optional(Num),
-  /** The calls, and the attempts that have had a conflict. */
+  /** The number of calls plus the number of attempts that have conflicted. */
   attempts: Num,
   p50: optional(Num),
   p99: optional(Num),
-  /** Of a call, on average. */
+  /** The average number of round trips per call. */
   roundTrips: Num
 })
 export type NameStats = typeof NameStats.Type
 
-/** The sums of some names in each step. The last step has not ended. */
+/** Time series with one value per step, aggregated over the selected names. The last step has not ended. */
 export const Stats = Struct({
   startMillis: Num,
   stepMillis: Num,
@@ -54,7 +54,7 @@ export const Stats = Struct({
   p99: List(NullOr(Num)),
   /** At most `maxRows`. Those with most errors come first, and then those with most calls. */
   rows: List(NameStats),
-  /** Only for one queue: the same for each name that its jobs have. */
+  /** Set only if one queue is selected: the statistics for each job name in that queue. */
   jobs: optional(List(NameStats))
 })
 export type Stats = typeof Stats.Type
@@ -69,8 +69,8 @@ export const HotKey = Struct({
   lost: Num,
   lostByStep: List(Num),
   /**
-   * The transactions, most conflicts first. `share` is the part of their attempts that has conflicted here, from 0 to
-   * 1.
+   * The transactions, most conflicts first. `share` is the fraction of their attempts that has conflicted on this key,
+   * from 0 to 1.
    */
   losers: List(Struct({ name: Text, lost: Num, share: Num }))
 })

@@ -10,12 +10,14 @@ import { sizeOf } from "../messageSize.ts"
 export const chunkBytes = 4 * 1024 * 1024
 
 /**
- * Reads that a client has in flight concurrently. With several, a read need not wait for the round trip of the one
- * before it.
+ * The maximum number of reads that a client has in flight. With several, a read need not wait for the previous read's
+ * round trip.
  */
 export const maxReadCalls = 4
 
-/** The name of the stream that sends the list of a collection's operation in chunks. No index can have it. */
+/**
+ * The name of the streaming variant of an operation that returns a list. It can't collide with an index's operations.
+ */
 export const inChunks = (operation: string): string => `inChunks:${operation}`
 
 export type ReadResponse = ReadReply & CacheUpdate & { readonly nowMillis: number }

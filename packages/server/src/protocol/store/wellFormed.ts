@@ -1,7 +1,7 @@
 /**
- * Checks the keys and numbers in the requests that a server gets for its raw store (`serve/store/storeHandlers.ts`). An
- * engine makes these itself, so stores rely on them, but a client of a server can send anything. For example, a key
- * with a character above 255 would be another key on disk, or stop the store. Pure.
+ * Checks the keys and numbers in the requests that a server gets for its raw store (`serve/store/storeHandlers.ts`).
+ * Stores assume that these are valid, because an engine normally generates them. But a client of a server can send
+ * anything. For example, a key with a character above 255 would be another key on disk, or stop the store. Pure.
  */
 import type {
   ChangesRequest,

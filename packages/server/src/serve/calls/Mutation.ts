@@ -47,8 +47,8 @@ export class Mutation {
   }
 
   /**
-   * Runs `transactions`, which make and store the outcome of the mutation. Unless they find an outcome that is stored
-   * already, they must wrap their work in `inOrder`.
+   * Runs `transactions`, which compute and store the outcome of the mutation. Unless they find a stored outcome, they
+   * must wrap their work in `inOrder`.
    */
   run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
     const beginWait = () => {
@@ -81,7 +81,7 @@ export class Mutation {
     return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.store, user, this.call.order.pipeline))
   }
 
-  /** Refuses a copy if the mutation is over already, or if the one before it was not tried yet. */
+  /** Refuses a copy if the mutation has ended already, or if the previous mutation was not tried yet. */
   private refusal(progress: Progress): OutOfOrder | undefined {
     const { number, previous } = this.call.order
     const isPast = includes(progress, number)
@@ -89,8 +89,8 @@ export class Mutation {
   }
 
   /**
-   * Returns the numbers of the other mutations that wait. If this one names no `previous`, the client has given up all
-   * earlier ones, so these are left out.
+   * Returns the numbers of the other mutations that wait. If this mutation has no `previous`, the client has given up
+   * all earlier mutations, so they are left out.
    */
   private others({ waiting }: Progress): ReadonlyArray<number> {
     const { number, previous } = this.call.order

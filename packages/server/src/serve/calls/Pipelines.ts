@@ -37,9 +37,9 @@ interface Connection {
 
 /**
  * The server remembers each failed call that its client may retry. To fill the server's memory, a client could make
- * calls fail with a wrong timestamp, and never retry them. So each time a connection has had this many failures, the
- * server evicts all its remembered calls if they exceed this number. A copy that still comes may then be refused as
- * overtaken.
+ * calls fail with a wrong timestamp, and never retry them. So after every `maxFailedCalls` failures of a connection,
+ * the server counts its remembered calls, and evicts them all if there are more than this. A later retry may then be
+ * refused as overtaken.
  */
 const maxFailedCalls = 2 * defaultMaxCalls
 
@@ -78,7 +78,7 @@ export class Pipelines {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
         const setback = call.earlierFailure ?? retryReasonOf(exit)
-        // The store knows which mutations are missing.
+        // Failed mutations need not be remembered here: the pipeline's entry in the store tells which one is next.
         if (setback !== undefined && order.isMutation !== true) {
           pipeline.owed.set(order.number, setback)
           for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(setback)

@@ -39,17 +39,19 @@ export interface Call {
 }
 
 interface GuardedTarget extends Target {
-  /** Whether its calls only read. */
+  /** Whether the operation only reads, so that a call can be repeated. */
   readonly isRepeatable?: boolean | undefined
-  /** Set if each of its calls is a batch. Returns the number of calls in the batch. */
+  /** Set if each call of the operation is a batch. Returns the number of calls in the batch. */
   readonly sizeOf?: ((payload: any) => number) | undefined
-  /** The key of its member's store. */
+  /** The key of the store that the operation uses. */
   readonly storeKey?: string | undefined
-  /** Whether its calls may run while the server has lost its own store. */
+  /**
+   * Whether the operation uses a partition or another store, so that it can run while the server's own store is down.
+   */
   readonly isApart?: boolean | undefined
   /**
-   * Set if its calls run in partitions. Returns the outage detector of a call's partition, or `undefined` if the call
-   * has no partition. The handler then refuses it.
+   * Set if the operation runs in partitions. Returns the circuit breaker of a call's partition. Returns `undefined` if
+   * the call has no partition, in which case the handler refuses the call.
    */
   readonly watchOf?: ((payload: any) => Effect.Effect<PartitionWatch | undefined, never, any>) | undefined
 }
@@ -204,7 +206,8 @@ export const guards = (limits: WorkLimits): Guards => {
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
         const order = isRead || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
-        // Calls in different partitions have no entry in common that could keep their order.
+        // Calls in partitions are not ordered, except mutations: partitions share no pipeline entry that could keep the
+        // order.
         const handled =
           order === undefined || (target?.watchOf !== undefined && !order.isMutation)
             ? guarded(payload, call)

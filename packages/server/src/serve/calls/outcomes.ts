@@ -42,10 +42,13 @@ export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown
 export const hasGivenUp = (outcome: Outcome<unknown>): boolean =>
   Option.exists(Exit.findErrorOption(outcome), (error) => isRetriesExhausted(error) || isTransactionTimeout(error))
 
-/** The first character of a text says what follows. A result is plain JSON, which begins with neither. */
+/** Prefixes of a stored outcome. A result has no prefix: it is plain JSON, which begins with neither character. */
 const [failed, encrypted] = ["!", "*"]
 
-/** A server with another Schema has stored the outcome. Any other error would tell the caller that nothing was done. */
+/**
+ * The error for an outcome that a server with a different Schema has stored. It is `CommitUnknown`, because any other
+ * error would tell the caller that nothing was done.
+ */
 const unreadable = (id: CallId, text: string, why: string): StoreError =>
   commitUnknown(
     text.startsWith(failed)

@@ -1,5 +1,5 @@
 /**
- * The entries in which a store keeps how far each pipeline has come. All functions join a transaction.
+ * The entries in which a store records the progress of each pipeline. All functions join a transaction.
  *
  * An entry has the number of the last call that has committed in order, and for a browser client the numbers of the
  * mutations that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So
@@ -21,7 +21,7 @@ import type { Progress } from "../../protocol/live/mutations.ts"
 
 export interface PipelineEntry extends Progress {
   readonly key: string
-  /** When the next call must prolong the life of the entry. */
+  /** From this time on, a write of the entry must also extend its time to live. */
   readonly renewMillis: number
 }
 

@@ -75,9 +75,9 @@ const countingCalls = (calls: number, work: AnyEffect): AnyEffect =>
 
 interface Runner {
   readonly pipelined: PipelinedCall | undefined
-  /** Adds the stored outcome. */
+  /** Runs work with deduplication: its outcome is stored. */
   readonly transact: (work: AnyEffect) => AnyEffect
-  /** Adds the stored outcome and the order. */
+  /** Like `transact`, and also in the order of the pipeline. */
   readonly sequence: (work: AnyEffect) => AnyEffect
 }
 
@@ -137,7 +137,7 @@ const readsOf = (store: StoreKey<any>, single: Single) => {
       // Concurrent reads share a round trip.
       return Effect.forEach(calls, read, { concurrency: capabilities.reach === "network" ? "unbounded" : 1 })
     })
-    // The check of a user's permission begins the transaction that the reports count.
+    // For a user, the permission check has begun a transaction already. Make the reports count it as several calls.
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
       if (attempt === undefined) return Tx.transactWith(all, { store })
@@ -158,8 +158,8 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
 }
 
 /**
- * Runs writes concurrently and discards them, so that they fetch together. Then runs one after the other. This is for
- * jobs, which are ordered by a timestamp that they take. A branch that runs again after a conflict would lose its
+ * Prefetches with a concurrent dry run of the writes, and then runs them serially. This is for jobs, which are sorted
+ * by a timestamp that each write takes. With `inBranches`, a write that reruns after a conflict would lose its
  * position.
  */
 const afterDryRun: typeof inBranches = (store, writes) => {
@@ -169,9 +169,9 @@ const afterDryRun: typeof inBranches = (store, writes) => {
 }
 
 /**
- * Returns a function that runs writes with the effect of running one after the other. It does just that until one needs
- * a round trip to the store, because branches cost a quarter more. The first write doesn't count, because it also
- * reads what the collection needs once in each transaction.
+ * Returns a function that runs writes with the same result as a serial run. It really runs them serially until a write
+ * needs a round trip to the store, because branches cost 25% more. The rest then go to `fetchingTogether`. The round
+ * trips of the first write don't count, because it also does the reads that the collection needs once per transaction.
  */
 const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) => {
   let lastHasFetched = false
@@ -198,7 +198,7 @@ const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) =
 
 /**
  * Returns a function that refuses two writes of one key, because streams would show them as one change. The client
- * keeps equal JSON apart, but only the server knows the stored form of a key.
+ * never batches keys with equal JSON, but only the server knows the stored form of a key.
  */
 const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: Single, schema: Schema.Constraint | undefined) => {
   if (typeof batchBy !== "string" || schema === undefined) return () => Effect.void
@@ -218,7 +218,8 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
   const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
   const runAll = inSequence(store, single.isOrderedByTime === true ? afterDryRun : inBranches)
   const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
-    // The audit log has a record for each commit. A bounded queue could drop an item that no stream has shown.
+    // Refuse if calls are audited, because the audit log has one record per commit. Refuse for a bounded queue, because
+    // one commit could add and drop an item, which no stream would show.
     if ((yield* IsAudited) || description?.queueCells?.capacity.isBounded === true) return yield* refuse
     if (isCancellation({ calls })) return yield* refuse
     const present = calls.filter((text) => text !== absent)

@@ -25,7 +25,7 @@ export interface LastCall {
   readonly renewMillis: number
   /** What the call took, and from which member. Empty if nothing. */
   readonly taken: string
-  /** The text of `outcomes.ts`, or the marker `left`. */
+  /** The outcome as `outcomes.ts` encodes it, or the marker `left` if the caller has abandoned the call. */
   readonly outcome: string
 }
 
@@ -85,7 +85,9 @@ export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): s
  */
 const more = "+"
 
-/** The key of one chunk of an entry. It can't be the key of another entry, because the digests in these have no dot. */
+/**
+ * The key of one chunk of an entry. It can't be the key of another entry, because the digests in such keys have no dot.
+ */
 const keyOf = (entry: string, chunk: number): string => (chunk === 0 ? entry : `${entry}.${chunk}`)
 
 /** Splits a string into chunks of about `length`, but never within a character. */

@@ -3,9 +3,9 @@
  * signature describes the Schemas of its payload, result and error. The *verdict* says whether all calls of that client
  * can work, only some, or none.
  *
- * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then enough
- * to refuse single values. The result of a function is the exception: the client decodes it after the commit, when it
- * is too late to refuse.
+ * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then
+ * enough to refuse the individual values that the narrower Schema rejects. The result of a function is the exception:
+ * the client decodes it after the commit, when it is too late to refuse.
  */
 import * as Effect from "effect/Effect"
 import { memoize } from "effect/Function"
@@ -45,7 +45,7 @@ const ofShapes = (client: Shapes, server: Shapes): Verdict => {
 /** A client can send any text. This bounds the work by the size of the server's own Schemas, in characters. */
 const maxSignatureLength = (own: string): number => 4 * own.length + 4096
 
-/** The verdicts that a server keeps for one function or query. Few releases are in use at a time. */
+/** The maximum number of verdicts that a server caches for one function or query. Few releases are in use at a time. */
 const maxVerdicts = 8
 
 const verdictsOn = memoize((_: Signature) => new Map<string, Verdict>())

@@ -13,7 +13,10 @@ import { requirePermissions } from "../../auth/permitted.ts"
 import { ReachesRawStore } from "../../auth/rawStore.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 
-/** Whether the caller may read the whole store. A run that several readers share has no caller. */
+/**
+ * Whether the caller may see defects: only an administrator who can read the whole raw store. It is `false` for a
+ * shared run of a live query, which has no caller.
+ */
 export const seesDefects: Effect.Effect<boolean> = Effect.map(
   Effect.all([Effect.serviceOption(Caller), ReachesRawStore]),
   ([caller, reaches]) => reaches && Option.exists(caller, ({ _tag }) => _tag === "Administrator")
@@ -22,7 +25,10 @@ export const seesDefects: Effect.Effect<boolean> = Effect.map(
 /** Tells whether the current caller may see all of an error. Fails if the caller's permissions can't be read. */
 export type MaySee = (error: unknown) => Effect.Effect<boolean, StoreError>
 
-/** For errors that quote no data of others. They may still name the hosts, paths and roles of the store. */
+/**
+ * Shows details to all but end users. For errors that quote no other user's data, but may name the hosts, paths and
+ * roles of the store.
+ */
 export const unlessEndUser: MaySee = () => Effect.map(currentCaller, ({ _tag }) => _tag !== "EndUser")
 
 const mayQuoteData = (error: unknown): boolean => {
@@ -50,8 +56,9 @@ const mayQuoteData = (error: unknown): boolean => {
 }
 
 /**
- * For the errors of a function or a query. `offers` tells whether the server lets the current caller reach a collection
- * of that function's store, if the caller has the permission.
+ * For the errors of a function or a query: shows details that quote a collection's data only to callers who may read
+ * that collection. `offers` tells whether the server exposes a collection of the function's store to the current
+ * caller, permissions aside.
  */
 export const ifReadable = (offers: (collection: string) => Effect.Effect<boolean>): MaySee =>
   Effect.fnUntraced(function* (error) {

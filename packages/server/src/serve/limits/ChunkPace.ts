@@ -28,7 +28,10 @@ const knownMillis = 10_000
 interface ChunkPace {
   /** Returns the size of the next chunk, in bytes. */
   readonly bytes: () => number
-  /** Pull each chunk when the one before it is acknowledged. */
+  /**
+   * Splits a response. Pull each chunk when the previous chunk is acknowledged, because the time between pulls is
+   * measured.
+   */
   readonly chunksOf: (response: ReadResponse) => Iterable<ReadChunk>
 }
 

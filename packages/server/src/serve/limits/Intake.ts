@@ -55,7 +55,9 @@ export const intakes = () => {
 /** The bytes for one permit: about 30 small calls. */
 const permitBytes = 4096
 
-/** Cuts bytes into chunks for one permit each, at the ends of lines. The parser works only when a line is complete. */
+/**
+ * Cuts bytes at line ends into chunks, each of which needs one permit. The parser works only when a line is complete.
+ */
 function* chunksOf(bytes: Buffer): Generator<Buffer> {
   for (let start = 0; start < bytes.length;) {
     const end = bytes.indexOf("\n", start + permitBytes) + 1 || bytes.length

@@ -1,7 +1,7 @@
 /**
  * An adaptive concurrency limit with load shedding, for one kind of calls of one user. It runs as many calls
- * concurrently as the store can do in time. The others wait, and their connections are served round-robin. A call that
- * has waited too long is refused before it has done anything.
+ * concurrently as the store can serve within a target latency. The others wait, and their connections are served
+ * round-robin. A call that has waited too long is refused before it has done anything.
  *
  * The number of calls that may run concurrently adapts by itself. `Backlog` counts the calls that have ended within the
  * last `targetMillis`, the time that a call should take at most. If exactly that many run concurrently, each takes
@@ -19,7 +19,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import { Backlog, burstFactor } from "@weft/domain/internal"
 
-/** Calls that may run beyond those that have ended in the last `targetMillis`. */
+/** The headroom of the limit: how many more calls may run than have ended in the last `targetMillis`. */
 const spareCalls = 8
 
 /**
@@ -78,11 +78,11 @@ export class Lane {
   /** When the oldest queued call has arrived. */
   private oldestSince: number | undefined
   private running = 0
-  /** The weight of each pipeline's calls that are held up. They are not in `running`. No number is 0. */
+  /** The total weight of each pipeline's held-up calls, which `running` does not count. No entry is 0. */
   private readonly heldUp = new Map<object, number>()
   /**
-   * The queues whose time has started anew after their pipeline was held up. That happens only once until a queue is
-   * empty. Otherwise calls that keep holding each other up would never be refused.
+   * The queues whose waiting time was restarted after their pipeline was held up. That happens only once until a queue
+   * is empty. Otherwise calls that keep holding each other up would never be refused.
    */
   private readonly restarted = new WeakSet<Set<Permit>>()
   private lastStarted: Permit | undefined
@@ -164,7 +164,7 @@ export class Lane {
 
   /**
    * Restarts the waiting time of the queued calls of a pipeline that was held up. Also call this when its calls turn
-   * out to conflict. Some of those may always be held up, and then the queued ones would never be refused.
+   * out to conflict. Such a pipeline may always have a held-up call, and its queued calls would then never be refused.
    */
   restartTime({ pipeline }: Permit): void {
     const queue = pipeline && this.queues.get(pipeline)

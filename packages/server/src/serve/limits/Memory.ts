@@ -16,8 +16,8 @@ import { wholeOption } from "@weft/domain/unstable"
 /** Limits on the memory that a server uses for its clients. */
 export interface MemoryLimits {
   /**
-   * Bytes of memory for all WebSockets together, with their calls, messages and live results. Beyond it, the user with the
-   * most loses its largest connection. Default: a quarter of the heap's limit.
+   * Bytes of memory for all WebSockets together, with their calls, messages and live results. Beyond it, the user who
+   * uses the most memory loses its largest connection. Default: a quarter of the heap's limit.
    */
   readonly maxClientBytes?: number | undefined
   /**
@@ -107,7 +107,7 @@ export class Memory {
   }
 }
 
-/** The made-up user to which each connection belongs until its handshake has ended. No real user has this name. */
+/** The pseudo-user to which each connection belongs until its handshake has ended. No real user has this name. */
 export const unauthenticated = "\0unauthenticated"
 
 /** The memory of one connection. Any growth may evict this account or others. A closed account counts nothing. */
@@ -153,7 +153,7 @@ export class Account {
     this.share.add(bytes)
   }
 
-  /** A negative number gives bytes back. */
+  /** Counts more bytes. A negative number releases bytes. */
   add(bytes: number): void {
     this.share?.add(bytes)
     this.evictExcess()

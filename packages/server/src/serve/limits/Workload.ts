@@ -1,11 +1,11 @@
 /**
  * Bounds the calls that a server has accepted and not ended: in number, in bytes and in time, for each connection and each
- * user. Each user has lanes of its own (`Lane.ts`), so the calls of one never queue behind those of another.
+ * user. Each user has lanes of its own (`Lane.ts`), so one user's calls never queue behind another user's.
  *
  * A server may have several stores, such as partitions, and the calls for one that hangs must not use up what the others
- * need. So each store has its own lanes. A limit of calls or bytes applies to the mean of what this store has in flight and
- * what all have (`shareOf`). So one store can take the whole limit, which leaves half as much for the next, and all
- * together never take more than twice the limit.
+ * need. So each store has its own lanes. A limit of calls or bytes applies to the mean of two numbers: the usage of the
+ * call's store, and the usage of all stores (`shareOf`). So one store can use the whole limit, a second store half of
+ * it, and all stores together never more than twice the limit.
  */
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
@@ -122,7 +122,7 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 export class Workload {
   readonly limits: Readonly<Record<Exclude<keyof WorkLimits, "maxQueueTime"> | "maxQueueMillis", number>>
   private readonly lanesByUser = new Map<string | undefined, UserLanes>()
-  /** For how many pairs of a user and a store there are lanes. At `sweepAt`, the idle ones are removed. */
+  /** The number of (user, store) pairs that have lanes. When it reaches `sweepAt`, idle lanes are removed. */
   private pairs = 0
   private sweepAt = 1024
   private readonly refused = refusals()
@@ -241,7 +241,7 @@ export class Workload {
       return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
-    // All visitors without a login are one user, so one of them could fill that user's limit for all. They are exempt
+    // All visitors without a login are one user, so one visitor could use up the limit of all visitors. They are exempt
     // here, because `Memory` bounds them, and tells them apart by their addresses.
     const isVisitor = work.user === nobody && fiber.getRef(CurrentAccount) !== undefined
     if (!isVisitor && ofUser > 0 && ofUser + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))

@@ -2,9 +2,9 @@
  * Bounds the memory for responses that a client does not read, because it is slow, paused or hostile. Beyond
  * `maxUnreadBytes`, the server takes no more calls from the connection, and those that it has taken wait before they run.
  *
- * Calls and streams that are running by then keep their results back. Thousands may wake at the same commit, each with its
- * own copy of a value. So beyond `maxUnreadBytes` of such results, the server interrupts the next ones. For their client
- * that is a lost response: it asks again, and gets the stored outcome or the rest of the stream.
+ * Calls and streams that are already running hold their results back. Thousands may wake at the same commit, each with
+ * its own copy of a value. So beyond `maxUnreadBytes` of such results, the server interrupts further calls as they
+ * finish. The client treats that as a lost response: it retries, and gets the stored outcome or the rest of the stream.
  */
 import type { Duplex } from "node:stream"
 import * as Context from "effect/Context"

@@ -17,7 +17,7 @@ const stepMillis = 2_000
 
 /**
  * Fails after `maxBodyMillis` in which the store has responded. The body may only be waiting for its store, and a
- * mutation must outlive an outage. So the time passes in steps, and each step also waits for a response of the store.
+ * mutation must survive an outage. So the time passes in steps, and each step also waits for a response of the store.
  */
 const expiry = Effect.fnUntraced(function* <Id>(name: string, store: StoreKey<Id>) {
   const { engine } = yield* store

@@ -10,10 +10,10 @@ import type { Wanted } from "../../protocol/live/liveFrames.ts"
 import type { Account, Shared } from "../limits/Memory.ts"
 import type { Result, SharedQuery } from "./SharedQuery.ts"
 
-/** The memory of a subscription with its fibers, and of a query that it does not share. */
+/** The fixed memory of a subscription: its fibers, and an unshared query. */
 const subscriptionBytes = 18 * 1024
 
-/** A payload is kept as JSON, in keys, and decoded. */
+/** The memory per character of a payload. It is kept several times: as JSON, within the keys of maps, and decoded. */
 const bytesPerCharacter = 16
 
 const bytesOf = (result: Result | undefined): number => (result?.bytes ?? 0) + (result?.text?.bytes ?? 0)
@@ -52,7 +52,10 @@ export class KeptResult {
     this.account.replace(before?.text, after?.text)
   }
 
-  /** Counts the text that the client has. The next patch needs it, even if a slow client keeps it for long. */
+  /**
+   * Counts the text that the client has. The server must keep that text to compute the next patch, however slow the
+   * client is.
+   */
   setSent(text: Shared | undefined): void {
     this.account.replace(this.sent, text)
     this.sent = text

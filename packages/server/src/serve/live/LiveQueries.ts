@@ -44,8 +44,8 @@ import { type Setting, SharedQuery } from "./SharedQuery.ts"
 import type { Admission } from "./Subscription.ts"
 
 /**
- * Returns the name of a made-up user for one query. The runs of that query that serve several users wait in the lane of
- * this made-up user. Each query has its own, because with one lane for all, 16 slow runs would stop all other queries.
+ * Returns the name of a pseudo-user for one query. Runs that serve several users wait in the lane of this pseudo-user.
+ * Each query has its own lane, because with one lane for all, 16 slow runs would stop all other queries.
  */
 const severalUsersOf = (label: string): string => `\0several users of ${label}`
 
@@ -228,7 +228,7 @@ export class LiveQueries {
       watch,
       runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries", queries[0]!.setting)),
       checkOf: (served) => this.checkOf(served, own, this.isApart(store.key), watch),
-      // Only the result for a user needs the store with the permissions.
+      // Only for a user does `maySee` read stored permissions, so only that case goes through the circuit breaker.
       maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
@@ -270,12 +270,15 @@ export class LiveQueries {
     }
   }
 
-  /** Whether the queries of a store's stream may continue while the server has lost its own store. */
+  /**
+   * Whether a stream's queries may run in partitions or another store, and so continue while the server's own store is
+   * down.
+   */
   private isApart(store: string): boolean {
     return this.watches !== undefined || store !== Store.key
   }
 
-  /** Implements `Surroundings.checkOf`. `watch` detects outages of the store that has the permissions. */
+  /** Implements `SubscriberEnv.checkOf`. `watch` detects outages of the store that has the permissions. */
   private checkOf(served: ServedQuery, own: Context.Context<never>, isApart: boolean, watch?: PartitionWatch) {
     const caller = callerOf({ context: own })
     if (caller._tag === "Administrator" || this.progressQueries.has(served)) return undefined

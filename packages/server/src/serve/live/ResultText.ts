@@ -71,7 +71,7 @@ export interface Items {
   readonly texts: ReadonlyArray<string | undefined>
 }
 
-/** Numbers the texts of this module. */
+/** A counter that gives each `ResultText` a unique number. */
 let made = 0
 
 export class ResultText {
@@ -147,9 +147,9 @@ export class ResultText {
   }
 
   /**
-   * Computes the patch. It first looks for each piece at the same offset from its old position as the piece before it.
-   * If it is not there, it searches the earlier text, and copies the piece only if it occurs there exactly once.
-   * Otherwise a list with few distinct values, such as the states of seats, would be split into many short copies.
+   * Computes the patch. It first assumes that each piece has moved as far as the previous piece. If that fails, it
+   * searches the earlier text, and copies the piece only if it occurs there exactly once. Otherwise a list with few
+   * distinct values, such as the states of seats, would be split into many short copies.
    */
   private compare(earlier: ResultText): Patch {
     const [pieces, old] = [this.pieces, earlier.pieces]

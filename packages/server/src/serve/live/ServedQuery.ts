@@ -63,7 +63,7 @@ const decoderOf = memoize((payload: Payload) =>
 export class ServedQuery {
   /** For logs and errors. */
   readonly label: string
-  /** The name by which users have the permission. */
+  /** The name that permissions refer to. */
   readonly name: string
   readonly lifetimeMillis: number | undefined
   /**
@@ -137,7 +137,10 @@ export class ServedQuery {
     })
   }
 
-  /** As a defect, a fault in the option `partition` would end all queries of the client, again and again. */
+  /**
+   * Turns a defect in the option `partition` into an error. The defect would end all queries of the client, again and
+   * again.
+   */
   private readonly noPartition = (defect: unknown): Effect.Effect<never, StoreError> => {
     const message = `${this.label} can't find its partition because of a defect. No result was returned. See the server log`
     return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))

@@ -1,6 +1,7 @@
 /**
- * One query with one payload, and its newest result, for all subscribers that follow it. It runs when a subscriber needs a
- * result and the last one is outdated. So slow subscribers cause no runs, and nothing piles up for them.
+ * One query with one payload, and its newest result, for all subscribers that follow it. The query runs only when a
+ * subscriber needs a result and the cached result is outdated. So slow subscribers cause no runs, and nothing piles up
+ * for them.
  *
  * A *run* is one transaction of the query's body. It is *late* once it has taken `maxHoldMillis`, and subscribers then
  * make their frames without it. A *follower* is the subscription of one subscriber (`Subscriber.ts`).
@@ -51,7 +52,7 @@ export const firstRestartMillis = 30_000
 const warningPauseMillis = 600_000
 const quietUntilMillis = new WeakMap<object, number>()
 
-/** A result of a query, which is known to be right at each version from `from` to `until`. */
+/** A result of a query, which is known to be valid at each version from `from` to `until`. */
 export class Result {
   from: number
   until: number
@@ -97,11 +98,13 @@ export interface Follower {
   /** Called when the query may have another result. */
   readonly wake: () => void
   /**
-   * Called after each new result, so that the follower can count its memory. If that is too much, the follower leaves.
+   * Called after each new result, so that the follower can count its memory. The follower leaves if that exceeds its
+   * limit.
    */
   readonly keep: (query: SharedQuery) => void
 }
 
+/** The environment in which a shared query runs. */
 export interface Setting {
   readonly store: StoreKey<any>
   /** On a server with partitions, the outage detector of the store that `context` has as `store`. */
@@ -111,8 +114,8 @@ export interface Setting {
   /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */
   readonly personal: Context.Context<never> | undefined
   /**
-   * The lane for a run that serves several users. It belongs to none of them, because that user could delay the others
-   * by filling its own lane.
+   * The lane for a run that serves several users. It is not the lane of any of these users, who could otherwise delay
+   * the others by filling their own lane.
    */
   readonly withCommonPermit: (label: string, query: SharedQuery) => WithPermit
 }
@@ -131,10 +134,11 @@ export class SharedQuery {
   private readonly identity: Context.Context<never>
   /** Runs the query, and then waits until its result is outdated. */
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
+  /** The latch that subscribers wait on. It exists only during a run, and opens at its end or after `maxHoldMillis`. */
   private inTime: Latch.Latch | undefined
   /**
-   * Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends immediately needs none.
+   * Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends immediately needs no
+   * timer.
    */
   private timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
@@ -257,7 +261,9 @@ export class SharedQuery {
     for (const follower of this.followers) follower.wake()
   }
 
-  /** Chooses the lane of a run: that of the followers' user if they all have the same, or else a common one. */
+  /**
+   * Chooses the lane of a run: the user's lane if all followers belong to one user, or else the query's common lane.
+   */
   private permit(): WithPermit {
     const { label } = this.served
     let first: Follower | undefined
@@ -307,7 +313,7 @@ export class SharedQuery {
     })
     // The fiber stores itself in `this.fiber`. On a store in memory, the run can end before `fork` returns, and a
     // subscriber may have started the next run by then. An assignment after `fork` would overwrite the fiber of that
-    // one.
+    // next run.
     const fiber = this.fork(
       Effect.withFiber((own) => {
         this.fiber = own

@@ -37,26 +37,30 @@ export class Subscription implements Follower {
   readonly wake: () => void
   /** Opens when there is a `query`, an `authorization` or a `refusal`, or when it is postponed. */
   readonly admitted = Latch.makeUnsafe()
-  /** Whether frames omit it, because its admission waits for a store. */
+  /** Whether frames omit this subscription, because its admission waits for a store. */
   isPostponed = false
   /** On a server with partitions, the outage detector of its store, once the admission has found that store. */
   watch: PartitionWatch | undefined
   fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** The query that it follows. Not set while `authorization` refuses the subscriber, so that it causes no runs. */
+  /**
+   * The query that this subscription follows. Not set while `authorization` refuses the subscriber, so that an
+   * unauthorized subscriber causes no runs.
+   */
   query: SharedQuery | undefined
   /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
-  /** Leaves the present `query`, and follows one that runs in the given way. */
+  /** Leaves the current `query`, and follows a query with the given run mode. */
   join: ((way: RunMode) => void) | undefined
   way: RunMode = "shared"
   /**
-   * The version of the last result of `query`, if that result was too old to be covered by `authorization` (`nextWay`).
+   * The version of the last result of `query`, if that result was older than the result of `authorization`
+   * (`isTooOld`).
    */
   private missedVersion: number | undefined
   refusal: StoreError | undefined
   /** The result that the client has. */
   text: ResultText | undefined
-  /** The error whose `details` the client may have. */
+  /** The redacted error whose `details` this client is allowed to see. */
   seesDetailsOf: ResultText | undefined
   /** The status of `text` that the client last received (`Update`). */
   private state: number | undefined
@@ -64,10 +68,11 @@ export class Subscription implements Follower {
   minVersion: number | undefined
   /** Whether this is the built-in query by which a browser client follows its mutations (`progressQuery`). */
   isProgress = false
-  /** Tells whether the client has a text from an earlier stream. */
+  /** Tells whether the client already has this result text from an earlier stream. */
   isKnown: ((text: ResultText) => boolean) | undefined
   /** Starts the admission of the subscription. `undefined` once it was called. */
   start: (() => void) | undefined
+  /** Counts the memory of this subscription. */
   readonly kept: KeptResult
   readonly keep: Follower["keep"]
 
@@ -91,7 +96,7 @@ export class Subscription implements Follower {
     return this.state === 1
   }
 
-  /** Returns what the client must learn, if anything. */
+  /** Records a new result and status, and returns the update to send, or `undefined` if neither has changed. */
   update(text: ResultText | undefined, state: number): Update | undefined {
     const earlier = this.text
     const isSame = text === undefined || (earlier === undefined ? this.isKnown?.(text) === true : text.equals(earlier))
@@ -120,7 +125,8 @@ export class Subscription implements Follower {
    * Returns how the query must run from now on, if that changes.
    *
    * What `authorize` reads may change during every run of a slow query. Each result would then be too old (`isTooOld`),
-   * and the subscriber would never get one. So after two such runs in a row, one transaction runs both.
+   * and the subscriber would never get one. So after two such runs in a row, `authorize` and the query run in one
+   * transaction.
    */
   nextWay(agreement: Agreement): RunMode | undefined {
     const { query } = this
@@ -138,7 +144,9 @@ export class Subscription implements Follower {
     return this.way === "withAuthorize" && behind.includes(this.query!)
   }
 
-  /** Returns the query whose result the client may have, if any. */
+  /**
+   * Returns the query whose result the client is allowed to get: `query`, or `authorization` if that has refused it.
+   */
   sourceIn(agreement: Agreement): SharedQuery | undefined {
     const { authorization, query } = this
     if (authorization === undefined) return query

@@ -1,9 +1,10 @@
 /**
- * Finds one version of the store at which a result of each query of a subscriber holds. Queries run independently, for
- * many subscribers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
+ * Gives a subscriber a consistent snapshot: finds one version of the store at which a result of each of its queries is
+ * valid (holds). Queries run independently, for many subscribers, and not every store can read at an earlier version.
+ * So there are three steps, each rarer than the last:
  *
- * 1. Take the newest results, and extend the older ones to the version of the newest.
- * 2. Run those again that don't hold there.
+ * 1. Take each query's latest result, and validate the older results at the version of the newest.
+ * 2. Rerun the queries whose results are not valid at that version.
  * 3. With busy writers, step 2 might never end. So take the queries that keep changing, and run them all in one
  * transaction.
  */

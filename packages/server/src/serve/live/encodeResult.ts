@@ -1,6 +1,6 @@
 /**
  * Encodes the results of a query. A write usually changes few items of a list, and the store returns the same frozen
- * objects for the others. So these keep their text, and only the new ones pass through the Schema.
+ * objects for the others. So unchanged items reuse their encoded text, and only new items pass through the Schema.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -54,7 +54,7 @@ export const encoderOf = (what: string, statusPrefix: string, schema: Schema.Con
       onSuccess: (encoded) => {
         const added = (encoded as ReadonlyArray<unknown>).values() // the Schema is that of a list
         const json = all.map((_, i) => (texts[i] === undefined ? added.next().value : undefined))
-        // `0` and `-0` are the same to a search, so only objects keep their text.
+        // Only objects reuse their text, because the lookup in `textsOf` would confuse `0` with `-0`.
         const mayKeep = (item: unknown) => typeof item === "object" && isImmutable(item)
         const values = all.map((item, i) => (texts[i] !== undefined || mayKeep(item) ? item : undefined))
         return Effect.succeed(new ResultText(statusPrefix, json, { values, texts }))

@@ -1,4 +1,7 @@
-/** The server's side of the coordination tools. A user needs the permission `coordination` for the name of a tool. */
+/**
+ * The server's handlers of the coordination primitives (tools), such as mutexes, latches and elections. A user needs
+ * the permission `coordination` for the name of a tool.
+ */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,6 +1,6 @@
 /**
- * Takes a lock on behalf of a client, under the client's session. The handlers of lock trees and those of coordination
- * tools both use this.
+ * Takes a lock on behalf of a client, under the client's session. The handlers of lock trees and of coordination
+ * primitives use this.
  */
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"

@@ -35,15 +35,15 @@ const actionsPerRead = 1024
 
 /**
  * Returns the id that a session has in the store, from the secret name that its client has chosen. Others can see the
- * id, for example as the worker of a job. It has only the hash of the name, because whoever knows the name and is the
- * same user could end the session, and all callers without a token are the same user.
+ * id, for example as the worker of a job. So the id contains only the hash of the name. The name lets any caller of the
+ * same user end the session, and all callers without a token are the same user.
  */
 export const sessionId = (user: string | undefined, name: string): string => heldFor(user, digest(name))
 
 const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
   Effect.flatMap(currentCaller, ({ user }) => use(sessionId(user, name)))
 
-/** Every process reads all sessions to find the dead ones, so a user must not open any number of them. */
+/** Every process reads all sessions to find the dead ones, so the number of sessions per user is limited. */
 const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
   Effect.flatMap(currentCaller, (caller) => {
     if (caller._tag === "Administrator") return Effect.void

@@ -19,8 +19,8 @@ import type { Claims, Served, TreeHandlers } from "../../collections/locks/handl
 import { grantOf } from "./requestHandlers.ts"
 
 /**
- * Each ancestor of a path gets a ticket with its own path. So a short request can be much work: its depth times its
- * length, in bytes.
+ * The maximum total size of a request's tickets. Each ancestor of a path gets a ticket with its own path, so a short
+ * request can write many bytes: the path's depth times its length.
  */
 const maxTicketBytes = 2 ** 22
 
@@ -81,7 +81,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
       ifAllowed(request, (claims) => grantOf(store, name, request, tree.request(claims, { owner: request.owner }))),
     upgrade: (change) =>
       ifAllowed(change, (claims) => ClientLocks.upgrade(store, { tree: name, stamp: change.stamp, claims }, change)),
-    // It gives up a part of a lock of the caller's own session, which needs no permission.
+    // A downgrade only releases a part of the caller's own lock, so it needs no permission.
     downgrade: ({ abandoned, id, stamp, ...keys }) =>
       withPaths(keys, (claims) => ClientLocks.downgrade(store, { tree: name, stamp, claims }, id, abandoned)),
     status: Effect.flatMap(visibility, (isVisible) =>

@@ -17,7 +17,7 @@ export class ConnectionPermits<Connection> {
   private readonly byCount = new Map<number, Set<string>>()
   /** The highest key of `byCount`, or 0. */
   private most = 0
-  /** The connections of `nobody` (visitors without a login), with their addresses in the place of users. */
+  /** A nested instance for the connections of `nobody` (visitors without a login). It treats each address as a user. */
   private visitors: ConnectionPermits<Connection> | undefined
   private readonly addresses = new Map<Connection, string>()
   size = 0
@@ -76,7 +76,7 @@ export class ConnectionPermits<Connection> {
     return other && { user: nobody, connection: other.connection }
   }
 
-  /** The newest connection of the user with the most. Never the administrator's. */
+  /** The newest connection of the user with the most connections. The administrator is never chosen. */
   private newestOfLargest(): { user: string; connection: Connection } {
     const user = this.byCount.get(this.most)!.values().next().value!
     if (user === nobody) return { user, connection: this.visitors!.newestOfLargest().connection }

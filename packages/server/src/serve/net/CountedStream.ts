@@ -11,7 +11,10 @@ const messageBytes = 256
 /** The account is exact to within this many bytes. Most messages are smaller, and then cost no work. */
 const stepBytes = 16 * 1024
 
-/** An incoming byte may take two in a string. An outgoing one may be copied once, to join it with others. */
+/**
+ * Each byte counts twice. An incoming byte may take two bytes in a string, and an outgoing message may be copied once
+ * when messages are joined.
+ */
 const bytesOf = (length: number): number => messageBytes + 2 * length
 
 export class CountedStream extends Duplex {
@@ -21,9 +24,9 @@ export class CountedStream extends Duplex {
   /** Bytes of a line whose end has not arrived. The parser keeps them. */
   #unfinished = 0
   #unsent = 0
-  /** What was unsent at the end of an iteration of the event loop. */
+  /** The bytes that were still unsent at the end of an iteration of the event loop. */
   #stuck = 0
-  /** The bytes that the account has of this stream. */
+  /** The bytes of this stream that are currently charged to the account. */
   #counted = 0
   #isScheduled = false
 

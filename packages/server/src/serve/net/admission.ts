@@ -147,7 +147,7 @@ const admitter = (options: Options) => {
   }
 }
 
-/** Returns a server that passes only connections of clients that may use it. */
+/** Wraps a server so that its handler gets only the connections of admitted clients. */
 export const admitClients = (
   server: SocketServer.SocketServer["Service"],
   options: Options

@@ -31,7 +31,7 @@ export const handshakeMillisOf = ({ handshakeTimeout = "10 seconds" }: Connectio
  */
 export const keepAliveMillis = 30_000
 
-/** Returns what bounds the unauthenticated connections of one port, and reports those that it closes. */
+/** Returns the limiter for the unauthenticated connections of one port. It reports each connection that it closes. */
 export const unauthenticatedOf = (
   { maxConnections = defaultMaxConnections }: ConnectionLimits,
   handshakeMillis: number,

@@ -1,10 +1,10 @@
 /**
  * Sends each client the heartbeats by which it decides whether to fail over (`client/transport/failover.ts`). A client
- * looks for another server if its own is silent.
+ * looks for another server if its server is silent.
  *
  * A healthy server must not seem silent only because it is receiving a long message, so it responds to all bytes that
- * arrive. A server whose store is *late*, that is slow to respond (`store/storeWatch.ts`), should lose its clients to a
- * better one. So it stops responding to pings.
+ * arrive. A server whose store is *late*, that is slow to respond (`store/storeWatch.ts`), wants its clients to fail
+ * over to a healthy server. So it stops responding to pings.
  */
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"
@@ -49,8 +49,8 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
 })
 
 /**
- * Starts a periodic check of all connections, and returns the function that wraps each new connection. The check is
- * idle while it has no connection to look at. `onLate` registers a listener that wakes it when the store is late.
+ * Starts a periodic check of all connections, and returns the function that wraps each new connection. The check sleeps
+ * while no connection needs it. `onLate` registers a listener that wakes it when the store is late.
  *
  * Normally, the check sends a pong on each connection that has received bytes and sent none. It does not wait for a
  * ping, because that may be stuck behind a long message for minutes.

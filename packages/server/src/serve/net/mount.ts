@@ -123,8 +123,9 @@ const notUpgraded = HttpServerResponse.text("This path accepts only WebSockets, 
 })
 
 /**
- * Returns an effect that compares the stores of a request with those of the server, which are in `served`. A middleware
- * may have provided a tenant's store. The server can't use that, and its own store would show the data of others.
+ * Returns an effect that yields a denial if a request's context has other stores than the server's (`served`). A
+ * middleware may have provided a tenant's store. The server can't use that store, and its own store would show the data
+ * of other tenants.
  */
 export const refusalOfStores = (stores: ReadonlyArray<StoreKey<any>>, served: Context.Context<never>, path: string) =>
   Effect.map(Effect.context<never>(), (ofRequest) => {

@@ -24,7 +24,7 @@ export interface ServerCertificates {
 /** Throws if Node can't use the certificates. */
 export const tlsOptionsOf = ({ ca, cert, key }: ServerCertificates): tls.TlsOptions => {
   const given = { cert, key: Redacted.value(key), ...(ca !== undefined && { ca }) }
-  // Node takes an empty string for a missing one. Without an authority, it trusts all public ones.
+  // Node takes an empty string for a missing one. Without a CA, it trusts all public CAs.
   if (certificatesIn(cert).length === 0 || given.key === "") throw new Error("the certificate or its key is empty")
   if (ca !== undefined && certificatesIn(ca).length === 0) throw new Error("`ca` (--tls-ca) has no certificate")
   tls.createSecureContext(given)
@@ -38,7 +38,7 @@ const endsOf = ({ localAddress, remoteAddress, remotePort }: net.Socket) =>
 export class TlsTerminator {
   /** This server does not listen on a port. `secure` hands it the connections of a plain server. */
   readonly #server: tls.Server
-  /** The callbacks that wait for the end of each TLS handshake, by the `endsOf` its connection. */
+  /** The callbacks that wait for the end of each TLS handshake, by `connectionKeyOf`. */
   readonly #handshakes = new Map<string, (result: tls.TLSSocket | string) => void>()
   readonly #sockets = new Set<net.Socket>()
   readonly #trusted = new WeakSet<net.Socket>()
@@ -64,7 +64,7 @@ export class TlsTerminator {
   }
 
   /**
-   * Uses these certificates for new connections. If an authority is gone, all clients must connect again, and so show
+   * Uses these certificates for new connections. If a CA was removed, all clients must connect again, and so show
    * their certificates again. Returns the number of closed connections. Throws if Node can't use the certificates.
    */
   replace(certificates: ServerCertificates): number {

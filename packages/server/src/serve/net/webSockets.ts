@@ -169,7 +169,7 @@ const maxParts = 256
 /** The memory of an idle WebSocket without its request, in bytes. */
 const connectionBytes = 48 * 1024
 
-/** Opens the account of a socket, until that closes. */
+/** Opens the memory account of a socket (`limits/Memory.ts`). The account closes with the socket. */
 const accountOf = (socket: net.Socket, { memory, refused }: Options) =>
   Effect.map(Effect.context<never>(), (context) => {
     const who = socket.remoteAddress ?? ""
@@ -231,7 +231,7 @@ const upgrader = (options: Options) => {
     })
 }
 
-/** Returns a server that passes the connections of `server`, WebSockets after their upgrade. */
+/** Wraps `server` so that its handler gets TCP connections as they are, and WebSockets after their upgrade. */
 export const acceptWebSockets = (
   server: SocketServer.SocketServer["Service"],
   options: Options

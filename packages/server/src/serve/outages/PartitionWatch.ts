@@ -1,11 +1,12 @@
 /**
  * A circuit breaker for a partition. It detects that the partition is down, so that its calls are refused immediately,
- * and the frames of live queries omit it. Otherwise these calls would fill the limits of their clients, and each frame
- * would wait for it anew.
+ * and the frames of live queries omit it. Otherwise these calls would use up their clients' concurrency limits, and
+ * each frame would wait for the partition again.
  *
- * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer while it is idle. It
- * probes only when a call or a frame is slow or has failed, and now and then while live queries follow it. A partition
- * is *down* from when that probe has failed, or has had no response for `silenceMillis`, until one gets a response.
+ * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this breaker has no timer while it is idle. It
+ * probes only when a call or a frame is slow or has failed, and periodically while live queries read the partition. A
+ * partition is *down* once a probe has failed, or has had no response for `checksPerSilence` intervals of
+ * `checkMillis`. It is up again when a probe gets a response.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -33,23 +34,24 @@ const refusal = unavailable(
 
 /**
  * How often a partition with live queries is probed, in milliseconds. A stream of changes is silent both when idle and
- * in an outage. So without probes, its results would count as current for as long as nobody calls.
+ * in an outage. So without probes, the queries' results would count as current for as long as nobody calls.
  */
 const followedProbeMillis = 5000
 
 export class PartitionWatch {
   /** Names the store in the limits of the server (`Workload.ts`). */
   readonly key: string
+  /** Reads the store's current version, including the commits made through other servers. */
   private readonly probe: Effect.Effect<unknown, unknown>
   private readonly owner: PartitionWatches
   private readonly down = Latch.makeUnsafe()
   private readonly up = Latch.makeUnsafe(true)
-  /** Closed from the start of a check until it has found the partition up or down. */
+  /** Closed from the start of probing until the partition is known to be up or down. */
   private readonly decided = Latch.makeUnsafe(true)
-  /** Starts a check if one call is slow. Only one call at a time has a timer. */
+  /** Starts probing if a call is slow. Only one call at a time has a timer. */
   private timer: Fiber.Fiber<void> | undefined
   private queries = 0
-  /** Runs while there are `queries`. */
+  /** Probes periodically while the partition has live queries. */
   private probes: Fiber.Fiber<void> | undefined
 
   constructor(key: string, store: Effect.Effect<StoreShape, StoreError>, owner: PartitionWatches) {
@@ -99,8 +101,9 @@ export class PartitionWatch {
   }
 
   /**
-   * A partition may respond to probes and still fail calls, as when it is full or comes and goes. After a plain
-   * `Unavailable`, a client would leave its server, and hold back its later calls of that function in all partitions.
+   * Marks an outage error with the code `PartitionDown`. That is needed even while probes succeed, because a partition
+   * that is full or flapping still fails calls. After a plain `Unavailable`, a client would fail over, and hold back
+   * its later calls of the same server function in all partitions.
    */
   private shownFor(error: StoreError): StoreError {
     const { reason } = error
@@ -110,7 +113,7 @@ export class PartitionWatch {
       : error
   }
 
-  /** Runs reads that end soon while the partition is up. Interrupts them, and fails, if it is down. */
+  /** Runs short reads, and probes while they are slow. Interrupts them, and fails, if the partition is down. */
   read<A, R>(reads: Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
     const checked = Effect.tapError(reads, (error) => (isSuspect(error) ? this.check : Effect.void))
     const checks = Effect.forever(Effect.delay(this.check, this.owner.timeouts.checkMillis))
@@ -146,7 +149,7 @@ export class PartitionWatch {
 /** Whether a call has failed without an effect, for a reason that an outage explains. */
 const isRefusal = (error: StoreError): boolean => isStoreFailure(error) && !error.mayHaveTakenEffect
 
-/** The watches of one server. */
+/** The circuit breakers of one server. */
 export class PartitionWatches {
   readonly timeouts: Timeouts
   /** Called when a partition has gone down or has come back. */
@@ -162,7 +165,8 @@ export class PartitionWatches {
   }
 
   /**
-   * Returns the watch of a partition, or without a `partition` that of the server's `own` store, which may be the same.
+   * Returns the breaker of a partition. The server's `own` store has one breaker, which is returned if `partition` is
+   * `undefined` or is that store.
    */
   of(partition: PartitionRef | undefined, own: StoreShape): PartitionWatch {
     if (partition === undefined || partition.partitions.stores.indexOf(own) === partition.index) {

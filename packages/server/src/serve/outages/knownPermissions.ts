@@ -1,6 +1,6 @@
 /**
- * Decides whose calls may run while the server has lost its own store, which has the permissions and the log of
- * disconnects.
+ * Decides whose calls may run while the server's own store is down. That store has the permissions, and the log of
+ * forced disconnects of end users.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -15,9 +15,9 @@ export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/
 })
 
 /**
- * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that
- * store that the caller has these permissions. It can't tell for permissions that are kept in `Store`. For an end user,
- * it must also confirm that the login is still valid.
+ * Guards work in a store other than `Store`. While `Store` is down, it fails unless the caller's permissions can be
+ * checked without `Store`, which rules out all stored permissions. For an end user, it also confirms that the login is
+ * still valid.
  */
 export const requireKnownPermissions = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.withFiber((fiber) => {

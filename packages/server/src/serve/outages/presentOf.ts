@@ -6,7 +6,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 
 /**
  * Returns the present version of a store. With `isAfterOthers`, that version includes all commits made through other
- * servers, even if the reads of this one lag.
+ * servers, even if this server's reads lag.
  */
 export type Present = (minVersion: number, isAfterOthers: boolean) => Effect.Effect<number, StoreError>
 

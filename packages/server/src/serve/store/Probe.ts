@@ -2,9 +2,9 @@
  * A health check of a store: repeats one kind of request, the probe, while the server has clients, and counts for how
  * long the response is missing.
  *
- * The stores of a process that share their connections take turns, so together they probe as often as one store does.
- * The others wait without a timer. If the response is late, the cause may be the connection or that one store. So each
- * of the others then probes its own store, and is late until that has responded.
+ * Stores that share their connections are probed round-robin, so together they send as many probes as one store. Only
+ * the store whose turn is next has a timer. If the response is late, the cause may be the connection or that one store.
+ * So an alarm makes all other stores probe too, and each counts as late until it has responded.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -33,13 +33,16 @@ class Rotation {
   readonly alarm = Latch.makeUnsafe()
 }
 
-/** By the connections, and then by the kind and the interval. */
+/** The rotations, by their shared connections, and then by the kind and interval of their probes. */
 const rotations = new WeakMap<object, Map<string, Rotation>>()
 
 export class Probe {
   /** For how many intervals of `checkMillis` the present probe has been without a response. */
   missedChecks = 0
-  /** Closed while the probe is idle, and after that until it has a response or has missed a check. */
+  /**
+   * Open while `missedChecks` is up to date. It closes when probing pauses, and reopens at the next response or missed
+   * check.
+   */
   readonly isCurrent = Latch.makeUnsafe()
   private readonly options: Options
 

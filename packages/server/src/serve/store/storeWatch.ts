@@ -1,14 +1,15 @@
 /**
- * Notices that a server has lost its store, or the majority of its Raft cluster, so that it can send its clients to
- * another server.
+ * A failure detector for the server's store. It notices that the store, or the majority of its Raft cluster, is
+ * unreachable, so that clients can fail over to another server. The store is "late" once a probe is overdue, and "lost"
+ * after the timeout `silenceMillis`.
  *
  * Clients would not notice that soon enough by themselves: their streams of changes are only silent, and their calls
  * wait. Meanwhile their sessions would end, and with them all their locks.
  *
  * The server closes no connection for that, because the store may only be busy with a long call.
  *
- * A process may have a server for each tenant. So a server without clients does not probe, and those whose stores
- * share their connections take turns (`Probe.ts`).
+ * A process may have a server for each tenant. So a server without clients does not probe, and servers whose stores
+ * share their connections probe round-robin (`Probe.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -53,7 +54,8 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const hasLeader = () => Option.isNone(replica) || replica.value.node.driver.raft.leader !== undefined
   const refusal = lostStore(Option.isSome(replica), timeouts.silenceMillis)
   let hasStopped = false
-  // A Raft node has its own ticks anyway. Clients come to it during an election, and must not wait for a probe then.
+  // A Raft node always probes, because it runs timers anyway. Clients fail over to it during an election, and must not
+  // wait for a first probe then.
   let clients = Option.isSome(replica) ? 1 : 0
   const inUse = Latch.makeUnsafe(clients > 0)
   const listeners = new Set<() => void>()

@@ -13,12 +13,15 @@ import type { Change, ChangesRequest } from "@weft/domain/core/commits/Commit"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as LogAge from "@weft/domain/core/commits/LogAge"
 
-/** A log that is full of large values has few commits. So a `Progress` is also due after this time, in milliseconds. */
+/**
+ * A `Progress` is also due after this many milliseconds. Counting commits is not enough, because the store's log
+ * retains fewer commits if their values are large.
+ */
 const progressMillis = 1000
 
 /**
- * Returns the changes of a store with only the `Progress` that a client needs: to reach the version at which it has asked,
- * and to resume within the log.
+ * Returns the changes of a store, with only the `Progress` messages that a client needs. It needs them to reach the
+ * store's version at the time of its request, and to keep a resume position that the log still retains.
  */
 export const changesWithRareProgress = (
   store: Backend["Service"],

@@ -1,6 +1,6 @@
 /**
- * Joins the small batches of a server's clients into one call of the store, so that they share a sync. Permissions and
- * limits are checked before, for each client.
+ * Group commit across clients: joins the small batches of a server's clients into one call of the store, so that they
+ * share a sync. Permissions and limits are checked before, for each client.
  *
  * Joining begins when as many batches are in flight as one client may have. So a lone client never waits. Further
  * batches wait for a call to end, and share the next one. With 16 quiet clients, a sync then has 8 commits instead of 1.

@@ -1,5 +1,5 @@
 /**
- * Plays a plan (`plan.ts`) of the simulation of browser clients ("pages"). Then all faults heal, each page makes one
+ * Runs a plan (`plan.ts`) of the simulation of browser clients ("pages"). Then all faults heal, each page makes one
  * more edit, and everything must settle.
  */
 import * as Cause from "effect/Cause"
@@ -38,7 +38,7 @@ class History implements Stage {
   private readonly plan: Plan
   private readonly pages = new Map<number, Page>()
   private readonly releases = new Map<string, Release>()
-  /** The servers that have a fault now, and the other faults that last. */
+  /** The servers that have a fault now, and the other ongoing faults. */
   private readonly busy = new Set<string>()
   private operations = 0
 
@@ -71,7 +71,7 @@ class History implements Stage {
     return Effect.provideService(Tx.transact(apply(edit)), Conditions, this.conditions)
   }
 
-  /** Runs where the store is, without faults. */
+  /** Runs an effect directly on the store, without network or faults. */
   readonly play = Effect.gen({ self: this }, function* () {
     const { cluster, ledger, world } = this
     yield* this.setUp
@@ -175,7 +175,7 @@ class History implements Stage {
   })
 }
 
-/** Each violation begins with the name of its law, and a colon. */
+/** Each violation begins with the name of its invariant, and a colon. */
 export const play = (plan: Plan): Promise<Pick<World, "counts" | "log" | "violations">> => {
   const prng = new Prng(plan.seed)
   const sim = new Sim({ seed: prng.chance(0.5) ? plan.seed : undefined, idleIterations: 1 })

@@ -28,7 +28,7 @@ export interface Mutation {
 export interface Call extends Mutation {
   readonly began: Moment
   ended?: Moment
-  /** The number of the run, or the name of the error. */
+  /** The number of the function run that has committed, or the name of the error. */
   outcome?: number | string
 }
 
@@ -49,7 +49,7 @@ export interface Screen extends Moment {
   readonly results: ReadonlyArray<Shown>
 }
 
-/** The time of one user on one page. */
+/** The period during which one user is logged in on one page. */
 export interface Visit {
   readonly page: string
   readonly user: string

@@ -154,7 +154,8 @@ export class Page {
     const { screens } = this.visit
     screens.push(last)
     this.registry.refresh(this.atoms.runtime)
-    // The old client closes within that call, where a browser paints nothing. What remains, the next user sees.
+    // The old client closes synchronously in that call, so a browser paints nothing meanwhile. The next user sees
+    // whatever is left afterwards.
     screens.splice(0, screens.length - 1)
   }
 

@@ -8,13 +8,16 @@ import { DMap, DSet, Tx } from "@weft/domain"
 import { Api, Login, Paging, ServerFunction, ServerQuery } from "../../../src/index.ts"
 import * as Model from "./model.ts"
 
-/** What a history changes in the application. */
+/** The settings of the application that a simulated history controls. */
 export interface Conditions {
   /** How long a query, a function, `authorize` or the `login` takes, in milliseconds. */
   readonly delays: Map<string, number>
   readonly loginMillis: number
   isLoginDown: boolean
-  /** Each run of a function, whether it has committed or not. Its position is its number, and its result. */
+  /**
+   * Each run of a function, whether it has committed or not. The index of a run is its number, which the function also
+   * returns.
+   */
   readonly runs: Array<Model.Edit>
 }
 
@@ -94,7 +97,8 @@ const oldRow = { key: Schema.String, text: Schema.String }
 
 const apiOf = (payload: typeof oldPayload, row: typeof oldRow, isNew: boolean) => {
   const widen = (rows: ReadonlyArray<Model.Row>) => (isNew ? rows.map((each) => ({ ...each, color: "green" })) : rows)
-  // The old release checks the membership within each query, so only the new one shares runs.
+  // The old release checks the membership within each query, so only the new release shares the runs of a query between
+  // users.
   const guarded = isNew ? { authorize } : {}
   const checkWithin = (team: string) => (isNew ? Effect.void : Effect.asVoid(member(team)))
   const ofRows = { payload: { team }, success: Schema.Array(Schema.Struct(row)), error: Refused }

@@ -1,8 +1,8 @@
 /**
  * The invariants of a simulated browser client ("page"). The main one: each screen is one version of the store, plus
  * exactly the page's own later mutations, in order, apart from results that are marked as not current. The checker
- * knows nothing of frames or of numbers of calls. It replays the commits on the model, and searches for a version that
- * explains the screen.
+ * knows nothing of the protocol's frames or sequence numbers. It replays the commits on the model, and searches for a
+ * version that explains the screen.
  */
 import { type Call, type Ledger, type Screen, type Shown, textOf, type Visit } from "./Ledger.ts"
 import { initialState, isMember, refusalOf, type Row, rowsOf, type State, stateAfter, updatedBy } from "./model.ts"
@@ -13,7 +13,7 @@ interface Version extends State {
 
 type Versions = ReadonlyArray<Version>
 
-/** After this time without a response, a call may fail as unknown. */
+/** After this time without a response, a call may fail with `CommitUnknown`. */
 const expiryMillis = 24 * 3_600_000
 
 /** Calls that share a commit have run one after the other. */
@@ -39,14 +39,20 @@ const isSameRow = (a: Row, b: Row | undefined) => a.key === b?.key && a.text ===
 const mayRead = (state: State, user: string, { query, team }: Shown["view"]) =>
   query === "mine" || isMember(state, user, team)
 
-/** Whether a result, without its updates, is that of its query in a state. A list may end early if it says so. */
+/**
+ * Whether a result, without its optimistic updates, equals the model's result in a state. A list may end early if it
+ * has `hasMore`.
+ */
 const holds = (state: State, user: string, { error, hasMore, rows, view }: Shown): boolean => {
   if (!mayRead(state, user, view)) return error === "NotMember"
   const all = rowsOf(state, view.query, view.team, user)
   return rows !== undefined && (hasMore || rows.length === all.length) && rows.every((row, i) => isSameRow(row, all[i]))
 }
 
-/** Says why the updates on current results are not exactly the calls that a state lacks. */
+/**
+ * Returns a violation unless the optimistic updates of current results are exactly the calls that a state does not
+ * contain yet.
+ */
 const wrongUpdates = (state: State, { calls }: Visit, { results, tick }: Screen): string | undefined => {
   const current = results.filter(({ isCurrent, rows }) => isCurrent && rows !== undefined)
   const later = calls.filter((call) => {
@@ -71,7 +77,10 @@ const explainsOlder = (state: State, { calls, user }: Visit, before: Shown | und
     return includes(state, call) || typeof call.outcome === "string" || !before?.updates.includes(call.payload.op)
   })
 
-/** Also a result that is not current has only rows that existed by a time at which its user was a member. */
+/**
+ * Even a result that is not current may show only rows that existed by a time at which its user was a member of the
+ * team.
+ */
 const leakedRow = (past: Versions, user: string, { rows, view }: Shown): Row | undefined => {
   const readable = past.slice(0, past.findLastIndex((state) => mayRead(state, user, view)) + 1)
   const isIn = (state: State, row: Row) =>
@@ -142,7 +151,7 @@ const isJustified = (ledger: Ledger, visit: Visit, { began, ended, name, outcome
   // Until a server has told its time, a page dates its calls by its own clock.
   const ageMillis = ended!.millis - began.millis + Math.max(0, -visit.aheadMillis)
   if (outcome === "CommitUnknown" && ageMillis >= expiryMillis) return true
-  // A server that lacks the function can't look up what has become of an earlier copy.
+  // A server that lacks the function can't look up the outcome of an earlier transmission.
   if (outcome === "CommitUnknown" && name === "pin" && ledger.releases.has("old")) return true
   if (["Closed", "CommitUnknown", "interrupted"].includes(String(outcome)))
     return visit.ended !== undefined && visit.ended.tick < ended!.tick
@@ -180,7 +189,7 @@ function* checkCalls(ledger: Ledger, visit: Visit): Generator<string> {
     if (commit.edit.isPrivate !== payload.isPrivate) yield `arguments: ${op} has run without isPrivate`
     const position = commits.indexOf(commit)
     if (position < latest) yield `order: ${op} has committed before ${commits[latest]!.edit.op}`
-    // Later calls may pass one that waits for data, because they may be what it waits for.
+    // Later calls may overtake a call that waits for data, because they may write that data.
     if (name !== "approve") latest = Math.max(latest, position)
   }
 }

@@ -1,4 +1,7 @@
-/** The faults that last for a time. Each begins, waits, and heals. `Network.ts` has those of single messages. */
+/**
+ * The lasting faults of the simulation of browser clients ("pages"). Each begins, waits, and heals. `Network.ts` has
+ * the faults of single messages.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { Store } from "@weft/domain"
@@ -99,7 +102,7 @@ const ofLinks = {
 const delays = [30, 600, 1100, 2500]
 
 const ofLoad = {
-  // A write starts the slow run, so that the edits of pages meet it.
+  // A write starts the slow run, so that the edits of pages overlap with it.
   "slow query": (stage, { choose, lasts, page }) =>
     during(
       Effect.andThen(stage.operate("put", "red", "operator"), lasts),
@@ -124,7 +127,7 @@ const ofLoad = {
       () => longRead(payload),
       () => longWrite(payload, { idempotencyKey: String(world.prng.uint32()) })
     ])
-    // A lane keeps places for connections that have few calls.
+    // A lane reserves slots for connections that have few calls.
     const client = Effect.replicateEffect(Effect.suspend(call), 4, { concurrency: "unbounded" }).pipe(
       Effect.provide(BrowserClient.layer(apis.old, `ws://${server}`), { local: true }),
       Effect.provideService(OpenWebSocket, () => openWebSocket(network, host, server, page.visit.user))

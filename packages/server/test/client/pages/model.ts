@@ -15,7 +15,7 @@ export type Release = "old" | "new"
 export const functionNames = ["put", "rename", "remove", "approve", "crash", "pin"] as const
 export type FunctionName = (typeof functionNames)[number]
 
-/** `tasks` has pages. `mine` depends on the user, and is the only one that needs no membership. */
+/** `tasks` is paginated. `mine` depends on the user, and is the only query that needs no team membership. */
 export const queryNames = ["tasks", "first", "count", "activity", "mine"] as const
 export type QueryName = (typeof queryNames)[number]
 

@@ -22,7 +22,7 @@ const mutate = (name: FunctionName, op: string): Action => ({
   hasKey: false
 })
 
-/** `actions`: those of one page, by their times in milliseconds. */
+/** Runs a history with one browser client. The keys of `actions` are times in milliseconds. */
 const test = (name: string, setup: Partial<Plan>, actions: Record<number, Action>) =>
   it(name, async () => {
     const { log, violations } = await play({
@@ -40,7 +40,7 @@ const test = (name: string, setup: Partial<Plan>, actions: Record<number, Action
   })
 
 test(
-  "an edit shows once when its user has logged in again",
+  "an edit is shown only once after a login in another tab",
   {},
   { 0: show("mine"), 500: mutate("put", "a"), 1000: fault("login in another tab", 2000), 1100: mutate("put", "b") }
 )
@@ -59,7 +59,7 @@ test(
 )
 
 test(
-  "a result that the page has held back does not undo a later edit",
+  "a result that the client has held back for a slow query does not undo a later edit",
   { seed: 2116 },
   {
     0: show("mine"),
@@ -71,7 +71,7 @@ test(
 )
 
 test(
-  "a list keeps its rows in a long outage, while it waits for a further page",
+  "a list keeps its rows in a long outage, while it waits to load more",
   { seed: 5033, pages: [{ user: "bob", release: "new", isBalanced: true, aheadMillis: 0, latencyMillis: 150 }] },
   {
     0: show("first"),

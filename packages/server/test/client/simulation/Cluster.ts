@@ -31,11 +31,11 @@ export interface Options {
    * The probability of each fault in a call to the store. `undefined`: the store responds immediately, as a file does.
    */
   readonly faultRate: number | undefined
-  /** Whether each server reads a far store from a replica, which can `lag`. */
+  /** Whether each server reads a store over the network from a replica, which can `lag`. */
   readonly hasReplicas?: boolean
 }
 
-/** A lost change is left out, because it would excuse a gap. */
+/** The store never loses a change here, because the checker could then not reject a gap. */
 const storeFaults: ReadonlyArray<Fault> = [
   "dropRequest",
   "dropReply",

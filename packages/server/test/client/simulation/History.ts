@@ -57,7 +57,7 @@ class History implements Stage {
   private readonly ledger = new Ledger()
   private readonly recentCommits: number
   private readonly doubleRate: number
-  /** The host that doubles messages, and what starts its work. */
+  /** The host that duplicates messages, and what starts its work. */
   private readonly proxy: Host
   private forkAtProxy: (work: Effect.Effect<void>) => unknown = () => {}
   private doubling = 0
@@ -72,7 +72,7 @@ class History implements Stage {
     this.network = new Network(world, { delay: prng.pick([0, 0.01, 0.03]), loss: prng.pick([0, 0.01, 0.03]) })
     // The order of a pipeline is most at risk if the store fails while calls of that pipeline run, and more of them follow.
     const isOfOrder = prng.chance(1 / 16)
-    // A history with a far store costs about twice as much.
+    // A history whose store is reached over the network costs about twice as much.
     const faultRates: ReadonlyArray<number | undefined> = isOfOrder
       ? [0.015, 0.05]
       : prng.chance(0.25)
@@ -92,7 +92,7 @@ class History implements Stage {
     world.trace(`${activities.join(", ")}; the store keeps ${this.recentCommits} commits`)
   }
 
-  /** Runs where the store is, without faults. */
+  /** Runs an effect directly on the store, without network or faults. */
   readonly play = Effect.gen({ self: this }, function* () {
     const { cluster, users, world } = this
     yield* this.setUp
@@ -116,7 +116,8 @@ class History implements Stage {
     yield* this.proceed
     if (this.recentCommits === shortLog) yield* this.reconnectInBusyStore
     if (world.prng.chance(0.2)) yield* this.revokeAll
-    // An item may still be leased to a session that has ended. Servers look for those at the pace of their own, longer lease.
+    // An item may still be leased to a session that has ended. Servers check for such sessions at an interval that
+    // follows from their own, longer lease.
     yield* this.expect(() => checkCalls(this.ledger), timeoutMillis, this.readQueue)
   })
 
@@ -187,7 +188,7 @@ class History implements Stage {
     )
   }
 
-  /** Faults that strike at random seldom meet a batch in flight, so some connections break because of one. */
+  /** Random faults seldom hit a batch in flight, so sending a batch sometimes triggers a connection fault. */
   private noteBatch(user: string, { headers }: RequestEncoded): void {
     const { network, world } = this
     const id = headers.find(([name]) => name === "weft-call")![1]

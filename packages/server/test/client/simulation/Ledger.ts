@@ -16,7 +16,7 @@ export type Cell = "note" | "guarded" | "account" | "cells"
 export interface Call {
   /** The same for all calls with one idempotency key. */
   readonly op: string
-  /** Its client and its member. The calls of a pipeline must take effect in order. */
+  /** Its client, and the collection or function that it calls. The calls of a pipeline must take effect in order. */
   readonly pipeline: string
   /** Rises with the start of each call. */
   readonly number: number
@@ -29,7 +29,7 @@ export interface Call {
   readonly hold?: Hold | undefined
 }
 
-/** A client's time with the lock or with an item of the queue. */
+/** A period during which a client holds the lock or an item of the queue. */
 export interface Hold {
   readonly host: Host
   /** `lock`, or the item. */
@@ -59,7 +59,7 @@ export class Ledger {
     readonly of: "account" | "cells"
     readonly shown: Array<string>
   }> = []
-  /** Operations of which the network has sent a copy that their client does not know of. */
+  /** Operations that the network has duplicated without their client's knowledge. */
   readonly doubled = new Set<string>()
   /** How often a client has warned that an interrupted take may have taken something. */
   unconfirmedRequeues = 0

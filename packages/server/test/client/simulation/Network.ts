@@ -110,7 +110,7 @@ export class Network {
     return near as unknown as net.Socket
   }
 
-  /** Stands for `NodeSocketServer.make`. */
+  /** Replaces `NodeSocketServer.make`. */
   listen(host: Host): Effect.Effect<SocketServer["Service"], never, Scope.Scope> {
     const run: SocketServer["Service"]["run"] = (handler) =>
       Effect.gen({ self: this }, function* () {

@@ -21,7 +21,7 @@ export type Activity = "note" | "pay" | "lock" | "queue"
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
 
-/** Names the end of a call by its most telling reason. */
+/** Returns the name of a call's outcome: the most informative of its reasons. */
 const outcomeOf = (exit: Exit.Exit<unknown, unknown>): string => {
   if (Exit.isSuccess(exit)) return "ok"
   if (Cause.hasDies(exit.cause)) return `defect ${Cause.pretty(exit.cause)}`
@@ -118,8 +118,8 @@ export class User {
 
   /** Starts a write that must succeed. */
   probe(isDisturbed: boolean): void {
-    // A refusal stands until the client's next attempt to connect. A write on a connection that was just cut is lost,
-    // and one behind a backoff of TCP may take longer than the shortest timeout.
+    // A client keeps reporting a refusal until its next attempt to connect. A write on a connection that was just cut
+    // is lost, and one behind a backoff of TCP may take longer than the shortest timeout.
     const hasJustWoken = this.host.wokeMillis > this.world.sim.elapsedMillis - 100
     const write = Effect.delay(this.write(), this.wasRefused || isDisturbed || hasJustWoken ? 600 : 0)
     const written = Effect.map(write, ({ op, outcome }) => {
@@ -147,7 +147,7 @@ export class User {
     return `${this.host.name}.${kind}${++this.count};`
   }
 
-  /** Reports an end that no fault explains. */
+  /** Reports an outcome that no injected fault explains. */
   private judge(what: string, outcome: string, also?: string): void {
     if (!(expected.has(outcome) || outcome === also) || (outcome === "Denied" && !this.wasRefused))
       this.world.violate(`outcome: ${what} has ended with ${outcome}`)
@@ -180,7 +180,10 @@ export class User {
     return this.call("note", op, this.world.prng.chance(0.5) ? swap : remote.note.set(entry))
   }
 
-  /** Half of the payments have a key. These are repeated until their outcome is known, and sometimes after that. */
+  /**
+   * Half of the payments have an idempotency key. These are retried until their outcome is known, and sometimes after
+   * that.
+   */
   private pay(): Work {
     const world = this.world
     const op = this.name("pay")

@@ -12,7 +12,7 @@ export class World {
   readonly counts = new Map<string, number>()
   /** The guarantees that were violated. */
   readonly violations: Array<string> = []
-  /** While this is set, nothing is lost, late or doubled. */
+  /** While this is set, nothing is lost, delayed or duplicated. */
   isCalm = true
   private readonly context: Context.Context<never>
 

@@ -1,4 +1,7 @@
-/** What the servers offer. Each write stores the name of its operation, so the store shows which ones took effect. */
+/**
+ * The API of the simulated servers. Each write stores the name of its operation, so the store shows which ones took
+ * effect.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

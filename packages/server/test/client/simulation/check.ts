@@ -1,10 +1,10 @@
-/** The guarantees of typed clients. Each function yields those that a history has violated. */
+/** The guarantees of typed clients. Each function yields the violations that it finds in a history. */
 import type { Call, Cell, Following, Ledger, Write } from "./Ledger.ts"
 
 /** The caller does not know whether the call has taken effect. */
 const isOpen = ({ outcome }: Call): boolean => outcome === "CommitUnknown" || outcome === "interrupted"
 
-/** A server can't store these refusals. So they say nothing of a copy that the client has not sent itself. */
+/** A server can't store these refusals. So a duplicate that the network has made may still take effect. */
 const refusals = new Set(["Denied", "Overloaded", "Unavailable"])
 
 const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
@@ -32,7 +32,7 @@ function* outcomes(ledger: Ledger): Generator<string> {
   }
 }
 
-/** A repeated call has the place of any of its calls that may have taken effect. */
+/** Calls with one idempotency key may take effect at the position of any of them that may have committed. */
 function* order(ledger: Ledger): Generator<string> {
   const calls = Map.groupBy(ledger.calls, ({ op }) => op)
   const lastOf = new Map<string, Call>()

@@ -69,7 +69,7 @@ export const layerConnection = (
   )
 }
 
-/** TCP doubles no message. This does what a proxy might: it sends a call again, on a connection of its own. */
+/** TCP duplicates no message. This does what a proxy might: it sends a call again, on a connection of its own. */
 export const sendAgain = (network: Network, host: Host, user: string, server: string, request: RequestEncoded) =>
   Effect.gen(function* () {
     const socket = network.connect(host, server)

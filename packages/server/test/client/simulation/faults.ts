@@ -1,4 +1,7 @@
-/** The faults that last for a time. Each begins, waits, and heals. `Network.ts` has those of single messages. */
+/**
+ * The lasting faults of the simulation of typed clients. Each begins, waits, and heals. `Network.ts` has the faults of
+ * single messages.
+ */
 import * as Effect from "effect/Effect"
 import type { Store } from "@weft/domain"
 import { permissions } from "../../../src/auth/Permissions.ts"
@@ -118,11 +121,13 @@ const faults = { ...ofServers, ...ofUsers }
 
 export const faultNames = Object.keys(faults)
 
-/** Lets a user start some calls, and strikes while these are on their way. It prefers a user that holds something. */
+/**
+ * Lets a user start some calls, and injects a fault while these are in flight. It prefers a user that holds something.
+ */
 export const strike = Effect.fnUntraced(function* (stage: Stage) {
   const { busy, network, users, world } = stage
   const { prng } = world
-  // Few histories have a far store, so these lose it more often.
+  // Few histories reach their store over the network, so these histories get store outages more often.
   const lost = "server without its store"
   const possible = stage.cluster.isStoreFar ? [...faultNames, lost, lost] : faultNames.filter((name) => name !== lost)
   const holders = [...stage.running.values()]

@@ -11,7 +11,7 @@ import { play } from "./History.ts"
 
 const givenCount = process.env["WEFT_HISTORIES"]
 const count = Number(givenCount ?? (isFullScale ? 20_000 : 20))
-/** Each kind must occur within this many histories. */
+/** Each event of `mustOccur` must occur within this many histories. */
 const coveringCount = 300
 const first = chooseSeed()
 /** A run continues after a violation, until this many histories have had one. */
@@ -33,7 +33,7 @@ const mustOccur = [
 ]
 
 it(
-  `each call has the effect that it reports, in order, no old holder commits and no stream lies, in ${count} histories`,
+  `calls take effect in order and as reported, stale holders can't commit, streams are exact, in ${count} histories`,
   { timeout: Math.max(count, coveringCount) * 5000 },
   async () => {
     const totals = new Map<string, number>()

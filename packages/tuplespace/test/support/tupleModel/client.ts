@@ -178,7 +178,7 @@ const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
-/** If the tuple of an offer has gone, the client continues to wait. */
+/** If the tuple that was offered to the client is gone, the client continues to wait. */
 const onOfferTaken = (focus: ClientFocus, taken: Taken<Tuple> | "leased" | undefined): State => {
   if (typeof taken === "object") return onTuple(focus, taken)
   if (clientOf(focus).isClosing) return requeueAll(focus)
@@ -230,7 +230,7 @@ const onLeaseSearched = (focus: ClientFocus, value: "gone" | "none" | "taken"): 
   return withChanges(focus, value === "taken" ? { phase: "hold" } : { phase: "follow", cleanupKey: undefined }).state
 }
 
-/** Continues with a leased tuple. It may have gone back, if the session has ended. */
+/** Continues with a leased tuple. The tuple may have been requeued, if the session has ended. */
 export const continueLease = (focus: ClientFocus): State => {
   const { taken, cleanupKey } = clientOf(focus)
   const { isDone } = currentAction(clientOf(focus)) as Extract<Action, { readonly act: "lease" }>
@@ -320,7 +320,7 @@ export const searchFirst = (focus: ClientFocus): State => {
   return send(withChanges(focus, { cleanupKey }), "leaseFirst")
 }
 
-/** Ends a cancelled client. Its tuple or ticket goes back. */
+/** Ends a cancelled client. Its tuple is requeued, or its ticket removed. */
 export const requeueAll = (before: ClientFocus): State => {
   const focus = withChanges(before, { isClosing: true, watch: undefined })
   const { taken, taking, cleanupKey } = clientOf(focus)

@@ -73,9 +73,9 @@ export interface Client {
   readonly script: ReadonlyArray<Action>
   /** Position in the script. */
   readonly at: number
-  /** Rounds of the current act. A take starts a new one when its session has ended. */
+  /** The number of rounds of the current action. A take starts a new round when its session has ended. */
   readonly round: number
-  /** Number of the session that it found ended. */
+  /** The number of the session that the client has found to have ended. */
   readonly sessionNumber: number
   readonly phase: "sent" | "begin" | "follow" | "await" | "look" | "hold" | "listen" | "idle" | "done"
   readonly sent: SentCommit | undefined
@@ -88,13 +88,13 @@ export interface Client {
   readonly taking: { readonly sid: string; readonly nonce: string } | undefined
   readonly cleanupKey: Key | undefined
   readonly ticketKey: Key | undefined
-  /** Key of the tuple that the client was offered, while it takes that. */
+  /** Key of the tuple that the client was offered, while the client takes it. */
   readonly offer: Key | undefined
-  /** The tuple that the client has. It goes back if the client is cancelled. */
+  /** The tuple that the client has. It is requeued if the client is cancelled. */
   readonly taken: Taken<Tuple> | undefined
   /** Version at which a waiting reader has looked. */
   readonly snapshot: Version
-  /** Whether there was a tuple that a waiting reader should have got. */
+  /** Whether there was a tuple that a waiting reader should have received. */
   readonly hasMissedTuple: boolean
   /** Whether it was cancelled, and still removes its ticket or requeues its tuple. */
   readonly isClosing: boolean

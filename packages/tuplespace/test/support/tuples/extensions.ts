@@ -50,7 +50,7 @@ export const extensionTests = ({ test }: Helpers): void => {
     )
 
     test(
-      "after its backoff a tuple wakes those that wait, and has its old position",
+      "after its backoff, a tuple wakes waiting calls, and has its old position",
       Effect.fnUntraced(function* (space: SuiteSpace) {
         const failOnce = Effect.scoped(space.takeLeased(["done", 1]))
         yield* Effect.andThen(space.out(["done", 1]), space.out(["done", 2]))
@@ -86,7 +86,7 @@ export const extensionTests = ({ test }: Helpers): void => {
       }))
 
     test(
-      "done is refused the second time, and after its scope",
+      "a lease's `done` fails the second time, and after the lease's scope has closed",
       Effect.fnUntraced(function* (space: SuiteSpace) {
         yield* space.out(["done", 1])
         const stale = yield* Effect.scoped(space.takeLeased(["done", any]))
@@ -175,7 +175,7 @@ export const extensionTests = ({ test }: Helpers): void => {
           Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[1]))
         )
         yield* Effect.forkChild(listen)
-        // It has started when it reports something.
+        // The stream has started once it reports a tuple.
         yield* until(Effect.map(space.out(["done", 0]), () => notices.length > 0))
         yield* space.takeAll(["done", any])
         yield* Effect.forkChild(space.take(["done", any]))
@@ -191,7 +191,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
       }))
 
-    test("listen: notify has exactly the tuples that come afterwards", (space) =>
+    test("after `listen` returns, notify reports exactly the tuples that are added later", (space) =>
       Effect.gen(function* () {
         yield* space.out(["done", 1])
         const notices = yield* Changes.listen(space.notify(["done", any]))
@@ -199,7 +199,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 1)), [{ _tag: "Out", tuple: ["done", 2] }])
       }).pipe(Effect.scoped))
 
-    test("listen: waits for notify, too, if another stream of a merge is faster", (space) =>
+    test("`listen` on a merge of streams waits for notify, even if another stream starts faster", (space) =>
       Effect.gen(function* () {
         const notices = yield* Changes.listen(Stream.merge(Stream.make("other"), space.notify(["done", any])))
         yield* space.out(["done", 1])
@@ -207,7 +207,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 2)), expected)
       }).pipe(Effect.scoped))
 
-    test("notify reports tuples in their order, also a response to the one before", (space) =>
+    test("notify reports tuples in order, even a tuple that is added in response to the previous one", (space) =>
       Effect.gen(function* () {
         const notices: Array<unknown> = []
         const listen = Stream.runForEach(space.notify([any, any]), (notice) =>
@@ -231,7 +231,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* other.count(["done", any]), 4)
       }))
 
-    test("tuples that were moved still expire", (space, other) =>
+    test("tuples that were moved to another space still expire", (space, other) =>
       Effect.gen(function* () {
         yield* space.out(["done", 1], { timeToLive: "1 hour" })
         assert.strictEqual(yield* space.collect(["done", any], other), 1)

@@ -23,7 +23,7 @@ export const lindaRuleTests = ({ test }: Helpers, { seriesLength = 10_000, steps
         assert.isTrue(Option.isNone(yield* space.takeIfPresent(["job", any, any])))
       }))
 
-    test("templates with literals, types, predicates and a wrong length", (space) =>
+    test("templates match by literal, type and predicate, and only tuples of their length", (space) =>
       Effect.gen(function* () {
         for (const n of [1, 2, 3, 4]) yield* space.out(["done", n])
         yield* space.out(["lost", 7, { reason: "disk" }])

@@ -23,7 +23,7 @@ export const makeSupervisor = ({ space, workerRuntime }: TestedSpace, maxWorkers
 
 export const portedTests = ({ test }: Helpers): void => {
   describe("lindypy's tests of the space", () => {
-    test("add, get, and what is not there", (space) =>
+    test("a read finds an added tuple, and no tuple that was not added", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(Option.getOrUndefined(yield* space.readIfPresent(["four", 1, 2, 3, 4])), [
@@ -36,7 +36,7 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.isTrue(Option.isNone(yield* space.readIfPresent(["four", 2, 3, 4, 5])))
       }))
 
-    test("get with remove", (space) =>
+    test("a take removes its tuple", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(Option.getOrUndefined(yield* space.takeIfPresent(["four", 1, 2, 3, 4])), [
@@ -50,7 +50,7 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* space.readAll(["four", any, any, any, any]), [])
       }))
 
-    test("a template that matches anything, and one of the wrong length", (space) =>
+    test("a template of wildcards matches only tuples of its length", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(Option.getOrUndefined(yield* space.readIfPresent(["four", any, any, any, any])), [
@@ -63,7 +63,7 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.isTrue(Option.isNone(yield* space.readIfPresent([any, any, any])))
       }))
 
-    test("templates that mix values and anything, among three tuples", (space) =>
+    test("templates that mix values and wildcards select among three tuples", (space) =>
       Effect.gen(function* () {
         for (const four of [
           ["four", 1, 2, 3, 4],
@@ -83,7 +83,7 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* space.count(["four", any, any, 3, any]), 3)
       }))
 
-    test("templates that are functions, even and odd", (space) =>
+    test("templates with predicates select even and odd numbers", (space) =>
       Effect.gen(function* () {
         yield* space.out(["done", 1])
         yield* space.out(["done", 2])
@@ -96,7 +96,7 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(Option.getOrUndefined(yield* space.readIfPresent(["done", any])), ["done", 1])
       }))
 
-    test("a timeout ends a wait, and nests", (space) =>
+    test("a timeout ends a wait, also inside another timeout", (space) =>
       Effect.gen(function* () {
         const inner = Effect.timeoutOption(space.take(["done", 1]), "10 millis")
         const outer = yield* Effect.timeoutOption(inner, "1 hour")
@@ -122,13 +122,13 @@ export const portedTests = ({ test }: Helpers): void => {
   })
 
   describe("lindypy's tests of the manager", () => {
-    test("out is stored", (space) =>
+    test("`out` stores its tuple", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* space.readAll(["four", any, any, any, any]), [["four", 1, 2, 3, 4]])
       }))
 
-    test("three reads by different templates", (space) =>
+    test("reads with three different templates find their tuple", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         for (const template of [
@@ -140,14 +140,14 @@ export const portedTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* space.count(["four", 1, 2, 3, 4]), 1)
       }))
 
-    test("a take of what is stored", (space) =>
+    test("a take returns a stored tuple", (space) =>
       Effect.gen(function* () {
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* space.take(["four", 1, 2, 3, 4]), ["four", 1, 2, 3, 4])
         assert.strictEqual(yield* space.count(["four", any, any, any, any]), 0)
       }))
 
-    test("a take before the out is delivered", (space) =>
+    test("a waiting take gets a tuple that is added later", (space) =>
       Effect.gen(function* () {
         const taker = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
         yield* waitUntilWaiting(space, 1)
@@ -194,7 +194,7 @@ export const workerTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* space.count(["four", any, any, any, any]), 0)
       }))
 
-    test("a template of types", (space) =>
+    test("a template of types matches a tuple", (space) =>
       Effect.gen(function* () {
         yield* space.out([1, "x"])
         yield* space.out(["x", 1])
@@ -233,7 +233,7 @@ export const workerTests = ({ test }: Helpers): void => {
         assert.strictEqual(yield* space.count(["failed", any, any, any]), 0)
       }))
 
-    test("an aborted take: a later one with another template does not get the old tuple", (space) =>
+    test("after an aborted take, a take with another template does not get the first take's tuple", (space) =>
       Effect.gen(function* () {
         const first = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
         yield* waitUntilWaiting(space, 1)

@@ -1,4 +1,4 @@
-/** Rules for spaces in a store, which several processes share. */
+/** Tests that apply only to tuple spaces in a store, which several processes share. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Store } from "@weft/domain"

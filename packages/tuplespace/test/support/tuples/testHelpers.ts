@@ -74,8 +74,8 @@ export const reasonOf = (error: unknown): string | undefined =>
     : undefined
 
 /**
- * Runs an effect as if `millis` had passed. The monotonic time moves, too: a store with a clock of its own takes a
- * change of the wall time alone for a wrong clock, and ignores it.
+ * Runs an effect as if `millis` had passed. The monotonic time moves, too: if only the wall time changed, a store with
+ * a clock of its own would treat that as clock skew, and ignore it.
  */
 export const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>, millis: number): Effect.Effect<A, E, R> =>
   Effect.flatMap(Clock.Clock, (clock) => {

@@ -43,7 +43,8 @@ export const salvage = (options: {
  * Makes a new store, lets `fill` write to it, and then moves it to `path` in one step. Use it with `Backup.restore` if the
  * store there is corrupt. If `fill` fails or is killed, nothing changes. No process may have the old store open.
  *
- * The new store has the permissions of the old one, and a later epoch. Without an old one, it has `mode`.
+ * The new store has the permissions of the old store, and a later epoch. If there is no old store, it has the
+ * permissions `mode`.
  *
  * - Errors: those of `fill`, and `StoreError` if the old store is in use or the new one can't be made.
  * - Cost: that of `fill`, and disk space for both stores.

@@ -20,7 +20,7 @@ import { newTempSuffix, removeAbandoned } from "./unfinishedCopies.ts"
 export class Replacement {
   /** The path of the new store until it is complete. */
   readonly tempFile: string
-  /** The path of the old store. A link to it stays a link. */
+  /** The path of the old store, with symbolic links resolved, so that a link is not replaced by a file. */
   private readonly file: string
 
   /** Creates an empty file. It gets `mode` if there is no old store. Throws if a process has the old store open. */
@@ -39,12 +39,13 @@ export class Replacement {
     refuseInUse(file)
     let db: DatabaseSync | undefined
     try {
-      // If the store is not replaced after all, a file without its log must still be refused.
+      // An ordinary connection would create the missing log. If the replacement is then abandoned, the old store would
+      // open as if nothing were lost.
       if (DirtyFlag.isLogMissing(file)) db = DirtyFlag.connectWithoutLog(file)
       else {
         db = connect(file, { timeout: 0 })
-        // This merges and deletes the write-ahead log of a crashed process. If the store is not replaced after all, it
-        // must still begin an epoch.
+        // This merges and deletes the write-ahead log of a crashed process. If the replacement is then abandoned, the
+        // old store must still begin a new epoch, so its unsynced commits are marked as lost.
         DirtyFlag.lockAndClear(db)
         UnsyncedCommits.markLost(db)
         const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]

@@ -63,7 +63,8 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
 
   return [flush, trimLog, pack, returnPages, truncate].map((step) => () => {
     database.refuseFailed()
-    // No other process counts these pages, so the write-ahead log would become as large as the file.
+    // Checkpoints before each step. No other process counts the pages that compaction writes, so the write-ahead log
+    // would otherwise become as large as the file.
     if (database.journal === "wal") database.checkpoint()
     return step()
   })

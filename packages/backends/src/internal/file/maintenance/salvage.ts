@@ -1,6 +1,7 @@
 /**
  * Saves what can still be read of a corrupted store, for those who have no backup. Copies each block of cells and each
- * row of the log whose checksum is right to a new file, and makes its sizes and indexes agree with that. Synchronous.
+ * row of the log whose checksum is right to a new file, and corrects the sizes and indexes of its collections to match
+ * the saved data. Synchronous.
  */
 import * as fs from "node:fs"
 import type { KeyChange } from "@weft/domain/core/commits/Commit"
@@ -103,7 +104,8 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
     writeCells(copy, writes)
   }
   copy.beginImmediate()
-  // Goes through the rows of the table, and not through its index, which may be corrupted. Each block has its keys.
+  // Goes through the rows of the table, and not through its index, which may be corrupted. The index is not needed,
+  // because each block contains its own keys.
   for (const rowid of readableRows(first, "blocks", 0)) put(read(() => corrupted.blockInRow(rowid).entries()) ?? [])
   // The latest changes may be only in the log. But a change in these rows may also be older than the cell that the
   // blocks have, so only newer changes are applied.

@@ -39,11 +39,11 @@ interface Use {
 
 export interface Endpoint {
   readonly connect: (use: Use) => Effect.Effect<Connection, SqlError, Scope.Scope>
-  /** Each of these is called before a silent connection is closed. */
+  /** Callbacks that are called before an unresponsive connection is closed. */
   readonly onSilence: Set<() => void>
   /** Closes all connections but `except`. Their calls fail as after a network failure. */
   readonly closeAll: (except?: Connection) => void
-  /** The logs of the stores that use the server. */
+  /** The outage logs of the stores that use the server. */
   readonly logs: Set<OutageLog>
 }
 
@@ -202,7 +202,8 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
       multiplex,
       stream
     })
-    // Connecting is background work. And a server without TLS refuses the first attempt, which would show as an error.
+    // Tracing is off, because connecting is background work. Also, a server without TLS refuses the first attempt,
+    // which would show as an error span.
     const made = yield* Effect.withTracerEnabled(make, false)
     // `pin` reserves the driver's connection for the listener, for as long as the scope is open.
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin

@@ -2,8 +2,8 @@
  * Serializes the calls of a mostly idle process, so that its pool (`Server.ts`) needs few connections. A heartbeat that
  * happens to overlap a poll would otherwise open a second connection, and a server admits only about a hundred.
  *
- * Two calls run concurrently only while new calls often overlap one other call, and three while they often overlap two.
- * A process whose calls often overlap three others is under load, and only its pool limits them.
+ * The concurrency limit adapts to the load. It starts at 1. It is 2 while new calls often arrive during one other call,
+ * and 3 while they often arrive during two. If they often arrive during three others, only the pool limits them.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -19,7 +19,10 @@ class Frequency {
   private static readonly oftenMillis = 2000
   private emptyAtMillis = 0
 
-  /** Counts one event, and returns whether they are frequent. That lasts for up to `oftenMillis` after the last. */
+  /**
+   * Counts one event, and returns whether events are frequent. They count as frequent for up to `thresholdMillis` after
+   * the last event.
+   */
   add(nowMillis: number): boolean {
     const { eventMillis, oftenMillis } = Frequency
     const level = Math.min(Math.max(this.emptyAtMillis - nowMillis, 0) + eventMillis, 2 * oftenMillis)
@@ -31,7 +34,7 @@ class Frequency {
 interface Call {
   readonly sinceMillis: number
   hasEnded: boolean
-  /** Made by the first call that waits for this one. */
+  /** Opens when this call ends. The first call that waits for it creates the latch. */
   end: Latch.Latch | undefined
 }
 

@@ -1,7 +1,7 @@
 /**
  * Lets a connection listen to many names with one statement. The driver's own `listen` takes a round trip, a queue and
- * a fiber for each name, and delivers only the notifications of names that it knows. So this adds further names to the
- * driver's table of them, which is not public.
+ * a fiber for each name, and delivers only the notifications of names that it knows. So this adds further names
+ * directly to the driver's internal table of `LISTEN` names.
  */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"

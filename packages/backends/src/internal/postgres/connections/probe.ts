@@ -15,16 +15,16 @@ import { asParam } from "../columns.ts"
 export const newTag = (): string => `/* weft ${crypto.randomUUID().slice(-12)} */ `
 
 /**
- * Returns to the role that has logged in. A role that the session has switched to may not see the sessions of that
- * user.
+ * Switches back to the login role. A role that the session has switched to may be unable to see the login user's
+ * sessions.
  */
 const asLoginRoleSql = "select set_config('role', 'none', true)"
 
 /**
  * Ends the sessions of connections that this process has closed. The server may never learn of the close. Such a
  * session would keep the lock of the store, if it has only a part of the call, or can't send its response. Three kinds
- * are skipped. A commit that waits for its standby would become visible. A call that waits for a lock may wait for its
- * standby a moment later. An idle session of a pooler serves other clients.
+ * of sessions are left alone. Ending a commit that waits for its standby would make it visible too early. A call that
+ * waits for a lock may become such a commit a moment later. And an idle session of a pooler serves other clients.
  */
 const endAbandonedSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
 where usename = session_user and query ^@ any ($1::text[]) and wait_event_type = 'Client'

@@ -1,9 +1,9 @@
 /**
- * Reads the URL of a PostgreSQL server as providers print it, and chooses the TLS modes to try. Pure.
+ * Reads the URL of a PostgreSQL server as hosting providers give it, and chooses the TLS modes to try. Pure.
  *
- * An application shares one URL among all its tools, so the URL has their parameters, too. Those that concern the
- * connection mean what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled
- * setting of Weft. It goes to `PostgresSettings`, which refuses it.
+ * An application shares one URL among all its tools, so the URL has their parameters, too. Their connection parameters
+ * mean what they mean in libpq, and their other known parameters are ignored. An unknown parameter is probably a
+ * misspelled setting of Weft. It goes to `PostgresSettings`, which rejects it.
  */
 import type { ConnectionOptions } from "node:tls"
 import * as Settings from "../../../Settings.ts"
@@ -14,7 +14,7 @@ const foreignName =
   /^(\w+[_-][\w-]+|host|port|user|password|dbname|options|ssl|sslmode|sslaccept|sslnegotiation|sslsni|sslcompression|gssencmode|keepalives|uselibpqcompat|schema|currentSchema|pgbouncer|pool|supa|workaround|charset|serverVersion|timezone|TimeZone|prepare|prepareThreshold)=/
 
 /**
- * Parameters that match `foreignName`, but must not be ignored. Some ask for a protection that the driver does not
+ * Parameters that match `thirdPartyName`, but must not be ignored. Some ask for a protection that the driver does not
  * offer. Those that begin with `weft` are probably meant as a setting of Weft.
  */
 const refusedParameter = /^(gssencmode=require|require_auth=|ssl_m(in|ax)_protocol_version=|weft[_-])/
@@ -39,8 +39,8 @@ export const postgresFromText = (address: string): object => {
   if (query === undefined) return { url: address }
   const parameters = query.split("&").filter((parameter) => parameter !== "")
   const foreign = parameters.filter(isForeign).join("&")
-  // In libpq, `sslcert` is the client's certificate. In Prisma, it is the authority that has signed the server's. A
-  // client's certificate would come with its key. So without a key or another authority, it has Prisma's meaning.
+  // In libpq, `sslcert` is the client's certificate. In Prisma, it is the CA that has signed the server's certificate.
+  // A client's certificate would come with its key. So without a key or another CA, it has Prisma's meaning.
   const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query)
     ? settingNames
     : { ...settingNames, sslcert: "tls.ca" }
@@ -77,8 +77,8 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
   if (named === "disable" || named === "verify-ca") return named
   if (parameters.get("sslaccept") === "accept_invalid_certs")
     return named === "require" ? "no-verify" : (named ?? "prefer")
-  // Channel binding protects against a server that only poses as the named one. The driver does not have it, so a full
-  // check of the certificate replaces it.
+  // Channel binding protects against a man in the middle. The driver does not have it, so a full check of the
+  // certificate replaces it.
   const asksForCheck =
     parameters.get("channel_binding") === "require" ||
     parameters.get("sslaccept") === "strict" ||
@@ -93,9 +93,8 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
 export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {
   const { hostname, searchParams } = url
   const full = { ...certificates }
-  // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with an authority
-  // of the user's own, because anybody can get some certificate from a public one. So without `ca`, the host name is
-  // checked, too.
+  // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with a private CA,
+  // because anybody can get some certificate from a public CA. So without `ca`, the host name is checked, too.
   const byAuthority = full.ca === undefined ? full : { ...full, checkServerIdentity: () => undefined }
   const unchecked = { ...full, rejectUnauthorized: false }
   const encrypted = full.ca === undefined ? unchecked : byAuthority

@@ -50,10 +50,11 @@ export interface Knowledge {
 
 /**
  * Returns the arguments that `changeParameters` names, or `undefined` unless the batch is *simple*:
- * - Its requests have consecutive ids of one client. Each sets, deletes or adds, and none has a conflict in the cache.
+ * - Its requests have consecutive ids of one client. Each sets, deletes or adds at least one key, and the read cache
+ *   shows no conflict for any.
  * - They read no range. They only set, delete, add, count and take.
  * - None reads or writes a key that was written before in the batch, except to add to it again.
- * - None names a key that a take may move, or move a cell to.
+ * - None uses a key that may be the source or the target of a take.
  *
  * Cost: O(batch).
  */

@@ -2,9 +2,9 @@
  * Decides when `PostgresStore.ts` tries the *fast path*: a cheaper procedure for commits, which gives up at any
  * conflict (`Changes.ts`). The batch must then be sent again.
  *
- * A failed try costs a round trip, and a successful one saves only a part of one. So each failure disables the path for
- * twice as many batches, and each success takes one batch off that. The path stays enabled while under 5 % of the tries
- * fail.
+ * A failed try costs a round trip, and a successful one saves only a part of one. So a failure disables the path for a
+ * number of batches. Each failure doubles that number, and each success lowers it by one. The path stays enabled while
+ * under 5 % of the tries fail.
  */
 import * as Context from "effect/Context"
 

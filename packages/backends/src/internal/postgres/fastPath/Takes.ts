@@ -14,16 +14,19 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { arrayText, bytesOf } from "../columns.ts"
 import type { Front } from "../Fronts.ts"
 
-/** For each range, in `range_keys`. `to` is null if its cells are deleted. */
+/** The fields that the argument `range_keys` has for each range. `to` is null if its cells are deleted. */
 export const rangeKeyFields = ["start", "end", "front", "to"] as const
 
 /**
- * For each range, in `range_numbers`: the version at which its front was valid, the position before its first cell, and
- * the maximum number of cells to take from it.
+ * The fields that the argument `range_numbers` has for each range: the version at which its front was valid, the
+ * position before its first cell, and the maximum number of cells to take from it.
  */
 export const rangeNumberFields = ["frontVersion", "offset", "limit"] as const
 
-/** For each take, in `takes`: the number of its request, and its own number among the writes of that request. */
+/**
+ * The fields that the argument `takes` has for each take: the number of its request, and its index among that request's
+ * writes.
+ */
 export const takeFields = ["request", "write"] as const
 
 export const takeParameters = {
@@ -37,7 +40,7 @@ export const takeParameters = {
   take_suffixes: "bytea[]"
 }
 
-/** These arguments for a batch without takes. */
+/** The values of `takeParameters` for a batch without takes. */
 export const noTakes = /* @__PURE__ */ Object.keys(takeParameters).map(() => null)
 
 interface TakenRange {
@@ -52,13 +55,13 @@ interface TakenRange {
 }
 
 export class Takes {
-  /** By their prefixes. */
+  /** The ranges from which the batch takes, by their key prefix. */
   private readonly ranges = new Map<Key, TakenRange>()
   private request = 0
   /** How many cells the takes of the current request, `request`, may move together. */
   private limit = 0
 
-  /** Returns whether the batch is still simple. */
+  /** Adds a take. Returns whether the batch is still simple. */
   add(take: Take, request: number, write: number): boolean {
     const { from, limit, suffix, to } = take
     let range = this.ranges.get(from)

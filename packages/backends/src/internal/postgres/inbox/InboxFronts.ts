@@ -7,8 +7,8 @@
  * later. But no row appears below the *low watermark*, the lowest position that an open transaction may have drawn
  * (`inboxSql.ts`).
  *
- * So if a read finds a range below a known watermark empty, that range stays empty. Later reads skip this *gap*. It
- * begins at the first position of the epoch, because imports and restores write rows with earlier positions.
+ * So if a read finds no rows in a range below a known watermark, that range stays empty. Later reads skip this *gap*.
+ * It begins at the first position of the epoch, because imports and restores write rows with earlier positions.
  */
 import * as Effect from "effect/Effect"
 import type { Entry, Range, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
@@ -51,7 +51,7 @@ const isInbox = ({ end, start }: Range): boolean =>
 export class InboxFronts {
   /** Asks the server for the watermark. */
   private readonly ask: Effect.Effect<void>
-  /** By the start of the range. */
+  /** The gap of each inbox, by the start of its range. */
   private readonly gaps = new Map<Key, Gap>()
   private clearedMillis = performance.now()
   private epoch = -1

@@ -25,7 +25,7 @@ import type { Connection } from "../connections/Endpoint.ts"
 
 export type Relay = Parameters<Inbox["watch"]>[1]
 
-/** The first key of each lock. */
+/** The first of the two integer keys of each advisory lock. */
 export const locks = { sleepers: 0x57_66_49_01, silent: 0x57_66_49_02, notifying: 0x57_66_49_03 }
 
 /**

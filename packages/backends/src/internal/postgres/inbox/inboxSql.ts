@@ -48,7 +48,10 @@ const partOf = (text: string): string =>
 const maxNamesBytes =
   maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
 
-/** The value that `toSql` has encoded does not count for `maxInboxRowBytes`, up to this many bytes. */
+/**
+ * `toSql` passes the encoded value of a job in the option `encoded`. Up to this many bytes of it don't count towards
+ * `maxInboxRowBytes`.
+ */
 const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
 
 /**
@@ -59,7 +62,10 @@ const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
 const numberBits = 48
 const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(schema).slice(0, 3), 16)
 
-/** A setting that is on while a transaction has that lock. A rollback to a savepoint undoes both. */
+/**
+ * A setting that is on while a transaction has the advisory lock described at `numberBits`. A rollback to a savepoint
+ * undoes both the setting and the lock.
+ */
 const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'`
 
 /** Whether a store has the *fence* of a move: the cell that stops `add_job` while the store moves away. */

@@ -72,7 +72,9 @@ export const put = (keyIndex: string, value: string): string => `
 
 const bucketOf = (key: string): string => `hashtext(encode(${key}, 'hex')) & 4095`
 
-/** Sets `key_index` to that of `new_key`, or to null. A linear search would make many appends quadratic. */
+/**
+ * Sets `key_index` to the index of `new_key` in `keys`, or to null. A linear search would make many appends quadratic.
+ */
 export const findKeyIndex = `
             while hashed_count < cardinality(keys) loop
               hashed_count := hashed_count + 1;
@@ -91,7 +93,10 @@ export const addKey = (version = "0"): string => `
               key_index := cardinality(keys);
               cell_versions[key_index] := ${version};`
 
-/** Sets `key_index` to that of `new_key`. If the key has none yet, its cell is the one loaded as number `n`. */
+/**
+ * Sets `key_index` to the index of `new_key`. If the key is not in `keys` yet, adds it with the cell at index `n` of
+ * the `loaded_` arrays.
+ */
 export const keyIndexOfLoaded = `${findKeyIndex}
             if key_index is null then${addKey("loaded_versions[n]")}
               cell_values[key_index] := loaded_values[n];

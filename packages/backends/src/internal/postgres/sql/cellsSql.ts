@@ -2,10 +2,10 @@
  * The SQL that finds and updates the row of a key in the table `cells`, at a cost that does not grow with the number of
  * its changes.
  *
- * While another application keeps a snapshot open, PostgreSQL keeps each replaced row. A lookup would scan all row
- * versions that a counter has had since, and so would the check of the primary key. So the primary key ends with a
- * *generation*: the version of some recent write. A lookup begins at the highest generation, and stops at the first row
- * that it can see.
+ * While another application keeps a snapshot open, PostgreSQL keeps each replaced row. For a hot key such as a counter,
+ * a lookup would scan all these dead rows, and so would the uniqueness check of the primary key. So the primary key
+ * ends with a *generation*: the version of some recent write. A lookup begins at the highest generation, and stops at
+ * the first row that it can see.
  *
  * So it is the lock of the store, and not the primary key, that keeps a key from having two rows.
  */
@@ -19,7 +19,8 @@ const currentPage = "substr(tidsend(t.ctid), 1, 4)"
 
 /**
  * The `SET` list that updates the row `t`. Each generation costs an entry in the index. So a row begins a new
- * generation only after it has left its page. A busy row does that only while PostgreSQL can't prune its old versions.
+ * generation only after an update has moved it to another page. A hot row moves only while PostgreSQL can't prune its
+ * old versions.
  */
 export const replaceCell = (version: string, value: string): string => `version = ${version}, value = ${value},
       last_page = ${currentPage}, generation = case when t.last_page <> ${currentPage} then ${version} else t.generation end`

@@ -1,6 +1,7 @@
 /**
  * The procedure that validates and applies a batch of requests in one call. It repeats the rules of
- * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
+ * `core/commits/Apply.ts`, and `writesSql.ts` repeats the rules of `Plan.ts`. The shared tests of the store contract
+ * check that they agree.
  *
  * The procedure keeps the cells in arrays (`cellArraysSql.ts`). In PL/pgSQL, a function that changes an array of its
  * caller has to copy it. So the parts below are not SQL functions, but pieces of text that form one procedure.
@@ -88,7 +89,7 @@ const variables = (schema: string): string => `
 /**
  * Each short-lived process is a new client, so the deduplication rows of old clients must be evicted. Counting the
  * clients takes milliseconds, and a stored count would be a row that changes all the time. So only some new clients
- * trigger the cleanup, chosen by the hash of their name: about one for each 64th of the limit `clients`.
+ * trigger the cleanup, chosen by the hash of their name: about one in `clients / 64`, where `clients` is the limit.
  */
 const forgetParts = 64
 
@@ -191,7 +192,7 @@ const checkReads = `
 /**
  * Returns SQL for whether a range now has other entries than the request has read. The writes of the batch so far must
  * be saved in the table. If the range was read on top of an earlier request of this batch, the entries are compared
- * with the store as it was before the batch. They are encoded as in `joinEntries` of `commitCodec.ts`.
+ * with the store as it was before the batch. They are encoded as in `encodeEntries` of `commitCodec.ts`.
  */
 const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blobs[${range.entries}] <> (
           select coalesce(string_agg(int4send(length(e.key)) || e.key || float8send(e.version), '' order by e.key), '')

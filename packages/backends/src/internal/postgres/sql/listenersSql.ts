@@ -21,8 +21,8 @@ const locksOf = (schema: string) => ({
 })
 
 /**
- * An expression that says whether a process may listen. Evaluate it in the transaction that makes a commit visible.
- * `schema` is quoted.
+ * An expression that says whether any process may be listening. Evaluate it in the transaction that makes a commit
+ * visible. `schema` is quoted.
  */
 export const mayHaveListeners = (schema: string): string => {
   const { committing, listening } = locksOf(schema)
@@ -32,7 +32,10 @@ export const mayHaveListeners = (schema: string): string => {
     else true end`
 }
 
-/** After this statement, each commit is either visible, or finds a listener for as long as the session lasts. */
+/**
+ * Registers this session as a listener until it ends. After this statement, each commit is either visible already, or
+ * will find the listener.
+ */
 export const registerListenerSql = (schema: string): string => {
   const { committing, listening } = locksOf(schema)
   return `select ${setLockTimeout(registerTimeout)} as timeout, pg_backend_pid() as pid,

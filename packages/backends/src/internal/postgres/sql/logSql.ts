@@ -1,6 +1,7 @@
 /**
  * The SQL that appends the row of a batch to the log of a PostgreSQL store, and trims the log. Both procedures that
- * commit end with it (`commitSql.ts`, `changesSql.ts`). `head` is the store before the batch.
+ * commit end with it (`commitSql.ts`, `changesSql.ts`). `head` is the store's row of the view `heads`, as it was before
+ * the batch.
  *
  * A batch either keeps the lock of the store during its sync (`keeps_lock`), or frees it early and then writes a
  * *receipt*, a row that proves it durable (`syncSql.ts`).
@@ -17,8 +18,8 @@ const setting = field("settings", "1", settingFields)
 const changeBytes = 36
 
 /**
- * Divides the limits of the log, in commits and in bytes, into `parts` equal parts. The condition holds if the batch
- * crosses from one part into the next.
+ * Returns a condition that holds each time the log has grown by `1 / parts` of its limit, in commits or in bytes. It
+ * triggers periodic work without a stored counter.
  */
 const crosses = (parts: number, maxCommits: string): string => {
   const [commits, bytes] = [maxCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
@@ -33,7 +34,7 @@ const crosses = (parts: number, maxCommits: string): string => {
 const isAlone = `head.durable = head.version
       and (head.writer = pg_backend_pid() or head.written < statement_timestamp() - interval '200 milliseconds')`
 
-/** The column `durable` of the new row: the version on which a reader who sees that row can rely. */
+/** The column `durable` of the new row: the highest version that is known to be durable once that row is visible. */
 const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
 
 const nowMillis = "commit_times[cardinality(commit_times)]"
@@ -76,8 +77,9 @@ const trimLog = (schema: string): string => `${findOldRows(schema)}
     end if;`
 
 /**
- * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners are
- * notified whenever the log has grown by a quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
+ * A process whose channels have no commits gets no notifications, but must still read the log before it is trimmed
+ * beyond the process's position. So all listeners are notified whenever the log has grown by a quarter of a limit. Only
+ * a few commits pay for a `NOTIFY` of their own.
  */
 export const notifyListeners = (schema: string): string => `
     if ${crosses(4, setting.certainCommits)} then
@@ -91,8 +93,9 @@ export const logVariables = `
   old_up_to bigint;`
 
 /**
- * Needs `logVariables`, and a variable for each further column. `remaining` has the values of the changed cells after the
- * batch. A large value counts for the row that frees it, because only the log keeps it from then on.
+ * Appends the batch's row to the log, and trims the log. Needs `logVariables`, and a variable for each further column.
+ * `remaining` has the values of the changed cells after the batch. A large value counts for the row that frees it,
+ * because only the log keeps it from then on.
  */
 export const appendToLog = (schema: string, remaining: string): string => `${saveLargeValues(schema, remaining)}
     log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint

@@ -39,8 +39,8 @@ export const isIntact = `(${isWhole} and head.place = seen_place and seen betwee
 export const serverNameSql = "encode(timestamptz_send(pg_postmaster_start_time()), 'hex')"
 
 /**
- * Fails at other isolation levels. These keep a snapshot from before the wait for the store's lock, which would hide
- * the latest commits.
+ * Fails unless the isolation level is READ COMMITTED. Stricter levels keep a snapshot from before the wait for the
+ * store's lock, which would hide the latest commits.
  */
 export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
     raise 'This function of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
@@ -79,7 +79,7 @@ const requireOwnTables = (schema: string): string => {
 }
 
 /**
- * Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. It also
+ * Begins the epoch at `first_version`: resets the log of the store `head`, and rewrites its witness. It also
  * deletes the large values that only the old log needed (`largeValues.ts`). Normally the log lists them. If the log was
  * emptied, they are found by comparing all large values with the cells.
  */
@@ -105,8 +105,8 @@ const startEpoch = (schema: string): string => `if head.has_log then
 const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
 
 /**
- * Whether opening has nothing to change: the store is whole and in a late enough epoch. A store in another location
- * than the caller expects is left alone, too.
+ * Whether opening has nothing to change: the store shows no loss and is in a late enough epoch. A store in another
+ * location than the caller expects is left alone, too.
  */
 const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
 

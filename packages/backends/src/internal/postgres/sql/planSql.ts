@@ -33,7 +33,10 @@ export const readSettings = [...planSettings, ["lock_timeout", tableTimeout]]
 
 export const setLockTimeout = (timeout: string): string => `set_config('lock_timeout', ${timeout}, true)`
 
-/** A procedure with a `SET` clause can't commit. This list of calls sets the same until the transaction ends. */
+/**
+ * A procedure with a `SET` clause can't commit. So procedures use this list of calls, which applies the same settings
+ * until the transaction ends.
+ */
 export const setLocally = (lockTimeout: string): string =>
   [...planSettings.map(([name, value]) => `set_config('${name}', '${value}', true)`), setLockTimeout(lockTimeout)].join(
     ",\n    "

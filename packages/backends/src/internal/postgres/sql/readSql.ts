@@ -18,7 +18,10 @@ import { isIntact, isWhole } from "./openSql.ts"
 import { readSettings } from "./planSql.ts"
 import { isOverdue, loadUndo, undoneCells, undoVariables } from "./receiptsSql.ts"
 
-/** The maximum number of changed keys that a response reports to the read cache. */
+/**
+ * The maximum number of keys that a response reports as missed, which means changed since the version of the caller's
+ * read cache.
+ */
 const maxMissedKeys = 8192
 
 /** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
@@ -37,7 +40,10 @@ const maxBatchValueBytes = 256 * 1024 * 1024
  */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
-/** Like `isOn`, but also true if the key ends with one of these wake keys. */
+/**
+ * Like `isOnChannels`, but also true if the key ends with one of the wake keys, which are channels that match by suffix
+ * (`Channels.ts`).
+ */
 const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
         or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
@@ -108,7 +114,7 @@ export const isUnchangedSince = (schema: string, version: string, start: string,
       ) m
     )`
 
-/** Adds the cells `c` of a `FROM` list to the results, for the keys `w`. */
+/** Adds the requested keys `w` to the results. `cells` is a join that finds their cells `c`. */
 const addKeys = (schema: string, cells: string): string => `
     select found_positions || array_agg(w.position::int), found_keys || array_agg(null::bytea),
       found_versions || array_agg(c.version::float8), found_values
@@ -134,7 +140,7 @@ const undoneInRange = (schema: string): string => `
         select * from ${undoneCells} where u.key >= r.start_key and u.key < r.end_key
       ) e order by case when r.most > 0 then e.key end, e.key desc limit abs(r.most)`
 
-/** Adds the cells of a query to the results, for each range `r`. */
+/** Adds the requested ranges to the results. `cells` is a query for the cells of one range `r`. */
 const addRanges = (schema: string, cells: string): string => `
     select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
       found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
@@ -215,7 +221,7 @@ end $$;
 `
 
 /**
- * Sets `expiring`, the version up to which the log will soon be truncated. It is that of the oldest batch after
+ * Sets `expiring`, the version up to which the log will soon be truncated. It is the version of the oldest batch after
  * which the log has less than `safe_bytes`. That is usually one of the first rows, so the search is short.
  */
 const findExpiring = (schema: string): string => `

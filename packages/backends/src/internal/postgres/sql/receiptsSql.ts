@@ -1,5 +1,6 @@
 /**
- * SQL fragments that tell which commits of a store are durable, and let a reader see the store without the others.
+ * SQL fragments that tell which commits of a store are durable, and hide the commits that are not durable yet from
+ * readers.
  *
  * PostgreSQL shows an asynchronous commit before it is on disk, so a crash can still lose it. A *receipt* proves that a
  * version is durable. It is a row of `cells` that names the version, and a synchronous transaction writes it after the
@@ -22,8 +23,8 @@ export const durableVersion = (schema: string): string => `coalesce(case when l.
   ) end, l.durable, s.log_start)`
 
 /**
- * Whether the store `head` has waited too long for a receipt. Either the writer's session has ended, or a standby is
- * unreachable.
+ * Whether the store `head` (its row of the view `heads`) has waited too long for a receipt. Either the writer's session
+ * has ended, or a standby is unreachable.
  */
 export const isOverdue = `(head.durable < head.version and head.waits_since < statement_timestamp() - interval '5 seconds')`
 
@@ -33,7 +34,9 @@ export const isOverdue = `(head.durable < head.version and head.waits_since < st
  */
 export const waitsSince = `case when head.durable < head.version and head.durable = head.logged_durable then head.waits_since end`
 
-/** The key has the id of the transaction, so that two receipts for one version don't wait for each other. */
+/**
+ * The key includes the id of the transaction, so that two inserts of a receipt for one version don't block each other.
+ */
 const receiptKey = (version: string): string => `int8send(${version}) || xid8send(pg_current_xact_id())`
 
 const insertReceipt = (schema: string, version: string): string =>
@@ -41,8 +44,8 @@ const insertReceipt = (schema: string, version: string): string =>
 
 /**
  * Writes the receipt for `current_version`. A batch that has changed only its client's row must wait for a sync, too, and
- * PostgreSQL syncs only for a transaction that writes. Such a receipt might never be trimmed, so it is deleted
- * immediately.
+ * PostgreSQL syncs only for a transaction that writes. So such a batch writes a dummy receipt. That might never be
+ * trimmed, so it is deleted immediately.
  */
 export const writeReceipt = (schema: string): string => `
       if current_version > head.durable then

@@ -38,7 +38,10 @@ export const beginBatch = (schema: string): string => `
     ${takeLock(schema)}, case when not is_users then ${setLockTimeout(tableTimeout)} end);
   select * into head from ${schema}.heads where name = namespace;`
 
-/** The work that needs no lock. Others see the end of the turn together with the receipt. */
+/**
+ * Fills in the results, notifies listeners and ends the batch's turns. None of this needs the lock. Other processes see
+ * the end of a turn together with the receipt.
+ */
 const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${notifyListeners(schema)}
   if cardinality(ended_turns) > 0 then
     ${endTurn(schema)}
@@ -48,8 +51,8 @@ const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${
   seconds := date_part('epoch', clock_timestamp());`
 
 /**
- * Whether the response must wait for a sync. Even a conflict or a check of reads tells the caller of commits, which
- * must be durable first. And the outcome of a rejected request must not be lost either.
+ * Whether the response must wait for a sync. Even the reply to a conflict or to a read-only request reveals earlier
+ * commits, which must be durable first. And the outcome of a rejected request must not be lost either.
  */
 const needsSync = "(current_version > head.durable or pg_current_xact_id_if_assigned() is not null)"
 

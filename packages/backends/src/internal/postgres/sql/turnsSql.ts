@@ -33,7 +33,7 @@ create unlogged table ${schema}.turns (
 const isValidAt = (time: string): string =>
   `t.name = namespace and t.until > ${time} and t.until < ${time} + 2 * ${lease}`
 
-/** The turns of other clients than `turn_client`, for a `FROM` list. */
+/** The valid turns of all clients except `turn_client`, for a `FROM` list. */
 export const othersTurns = (schema: string, time = "statement_timestamp()"): string =>
   `${schema}.turns t where ${isValidAt(time)} and t.client <> turn_client`
 

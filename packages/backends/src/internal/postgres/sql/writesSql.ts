@@ -118,8 +118,8 @@ const deleteRange = `
             end loop;`
 
 /**
- * For a `Count`, adds to `delta` how many of the next writes have an absent key. The process has sent the number of
- * writes to look at.
+ * A `Count` is an addition that also counts the new keys among the writes that follow it. This adds the number of these
+ * absent keys to `delta`. The process has sent the number of writes to look at.
  */
 const countAbsent = `
           for n in 1 .. ${write.value} loop

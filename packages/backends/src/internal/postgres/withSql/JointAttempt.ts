@@ -42,7 +42,7 @@ export class JointAttempt {
    * for it to open before they are sent, so that this wait does not count towards their time limit.
    */
   readonly idle = Latch.makeUnsafe(true)
-  /** A deadlock or a serialization failure that a statement has had, even if the body has caught that error. */
+  /** A deadlock or a serialization failure of any statement, even if the body has caught that error. */
   private conflict: SqlError | undefined = undefined
   /**
    * Set if the connection failed during a statement for savepoints. Nobody knows then which savepoints the server has,
@@ -72,7 +72,9 @@ export class JointAttempt {
     if (_tag === "DeadlockError" || _tag === "SerializationError") this.conflict = error
   }
 
-  /** Ends the transaction by `last`, which gets the statements that must precede a `COMMIT`. No statement follows it. */
+  /**
+   * Ends the transaction by calling `last` with the statements that must precede a `COMMIT`. No statement may follow.
+   */
   end<E>(last: (before: Statements) => Effect.Effect<void, E>): Effect.Effect<void, E> {
     return Effect.suspend(() => {
       this.hasEnded = true

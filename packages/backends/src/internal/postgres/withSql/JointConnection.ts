@@ -107,8 +107,8 @@ export class JointConnection implements DriverConnection {
 
   /**
    * Runs a statement of the body, but refuses one that would end the transaction. The savepoint statements of a nested
-   * `sql.withTransaction` are not sent: `nest` handles them, and their result is `noRows`. Only the methods through
-   * which Effect sends such statements pass `noRows`.
+   * `sql.withTransaction` are not sent: `handleSavepoint` gets them, and their result is `noRows`. Only the methods
+   * through which Effect sends such statements pass `noRows`.
    */
   private run<A>(
     texts: ReadonlyArray<string>,

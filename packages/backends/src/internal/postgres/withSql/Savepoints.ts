@@ -1,7 +1,7 @@
 /**
- * Gives each branch of a transaction a savepoint, so that its SQL is dropped whenever its writes to the store are. The
- * savepoint is made at the branch's first statement, so branches without SQL cost nothing. It is released or rolled
- * back before the next statement after the branch has ended.
+ * Gives each branch of a transaction (a nested transaction, or a side of `Tx.orElse`) a SQL savepoint, so that its SQL
+ * is dropped whenever its writes to the store are. The savepoint is made at the branch's first statement, so branches
+ * without SQL cost nothing. It is released or rolled back before the next statement after the branch has ended.
  *
  * Savepoints form a stack, but branches may run concurrently. So from its first statement to its end, a branch has the
  * connection for itself and its own branches.

@@ -16,12 +16,18 @@ export type Call = readonly [sql: string, params: ReadonlyArray<unknown>]
 
 export interface StoreInDatabase extends ExternalTransactions {
   readonly inTime: InTime
-  /** Lets `send` send the request and `COMMIT` on a connection of the user. Commits only if the reply is `Committed`. */
+  /**
+   * Commits `request` together with the user's SQL. `send` must send the given call and `COMMIT` on the user's
+   * connection. The SQL commits only if the reply is `Committed`.
+   */
   readonly commitOn: (
     send: (call: Call) => Effect.Effect<CommitRow, SqlError>,
     request: CommitRequest
   ) => Effect.Effect<Reply, SqlError | StoreError>
-  /** Returns an id for the outcome of the SQL transaction itself, unless that has written nothing. */
+  /**
+   * Returns an id by which the outcome of the SQL transaction can be looked up, or `undefined` if it has written
+   * nothing. `ask` must run the given query on the user's connection.
+   */
   readonly sqlIdOn: (
     ask: (sql: string) => Effect.Effect<SqlIdRow, SqlError>
   ) => Effect.Effect<AskedId | undefined, SqlError | StoreError>

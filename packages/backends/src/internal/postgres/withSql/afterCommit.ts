@@ -17,7 +17,7 @@ import { withoutStatements } from "./effectKeys.ts"
 import { JointConnection } from "./JointConnection.ts"
 import { isOpen } from "./bareTransaction.ts"
 
-/** Returns the context for a branch. */
+/** Returns the context for a branch, in which `sql.afterCommit` adds to the branch's own list. */
 export const withOwnAfterCommit = (
   { transactionService }: SqlClient,
   context: Context.Context<never>,
@@ -33,11 +33,13 @@ export const withOwnAfterCommit = (
     transaction = Context.getUnsafe(fiber.context, transactionService)
     return isCommitted.await
   })
-  // With the default scheduler, the forked fiber has reached `hold` when the fork returns. So `transaction` is set.
+  // With the default scheduler, the forked fiber has reached `awaitBranchCommit` when the fork returns. So
+  // `transaction` is set.
   const untraced = Context.add(Context.pick(CurrentLoggers)(context), TracerEnabled, false)
   const holder = Effect.runForkWith(untraced)(withTransaction(hold))
   branch.onCommit({ effect: Effect.andThen(isCommitted.open, Fiber.await(holder)) })
-  // The effects inherit from `untraced` what their own context lacks.
+  // The `afterCommit` effects inherit from `untraced` what their own context lacks. So the caller's tracing setting is
+  // made explicit here.
   const traced = Context.add(context, TracerEnabled, Context.get(context, TracerEnabled))
   return Context.add(traced, transactionService, transaction)
 }

@@ -1,7 +1,7 @@
 /**
  * Implements `StoreInDatabase`, for `PostgresTx`. It sends the commit request of a transaction together with its
  * `COMMIT`, on the user's connection, in one round trip. If the store does not accept the request, the SQL function
- * raises an error, which rolls back the user's SQL. `explain` turns that error back into a reply.
+ * raises an error, which rolls back the user's SQL. `replyFromError` turns that error back into a reply.
  */
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"

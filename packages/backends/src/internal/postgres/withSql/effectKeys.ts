@@ -1,6 +1,6 @@
 /**
- * Finds two context keys of `effect/sql` that Effect does not export: that of the current SQL transaction, and that of
- * the semaphore for nested transactions. A later version may rename them. Without the first, a write inside
+ * Finds two context keys of `effect/sql` that Effect does not export: the key of the current SQL transaction, and the
+ * key of the semaphore for nested transactions. A later version may rename them. Without the first, a write inside
  * `sql.withTransaction` would no longer be refused, and would stay after a rollback. So each PostgreSQL store tries
  * both when it opens (`checkEffectKeys`).
  */

@@ -1,6 +1,7 @@
 /**
  * Runs each attempt of `PostgresTx.transact` in a SQL transaction of its own. Effect's `makeWithTransaction` manages that,
- * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only its `COMMIT` differs.
+ * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only the `COMMIT` differs: it
+ * also commits the writes to the store.
  */
 import {
   type Attempt,
@@ -39,7 +40,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
       const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
       const external = {
         // Effect lets nested SQL transactions run one at a time, by a semaphore in the context. `Savepoints.ts` orders
-        // concurrent branches, too. With both, two branches could each wait for the other. So each branch gets a
+        // concurrent branches, too. With both mechanisms, two branches could deadlock. So each branch gets a
         // semaphore of its own.
         contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
           withOwnAfterCommit(client, withOwnNesting(context), branch),

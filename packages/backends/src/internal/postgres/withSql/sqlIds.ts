@@ -4,7 +4,7 @@
  * can, by the id of the transaction.
  *
  * A server gives out the ids of lost transactions again after a crash, a restore or a failover. So the client in the
- * `CommitId` names the *run* of the server: the period since its last start or recovery. The sequence is the
+ * `CommitId` names the incarnation of the server: the period since its last start or recovery. The sequence is the
  * transaction id.
  */
 import type { CommitId, Outcome } from "@weft/domain/core/commits/Commit"
@@ -19,8 +19,8 @@ import { databaseIdSql } from "./commitWithSql.ts"
 const clientPrefix = "PostgreSQL since "
 
 /**
- * Names the run of the server. After the crash of one of its processes, the server recovers without a new start time.
- * But it then resets its statistics, so the name has that time, too.
+ * Names the incarnation of the server. After the crash of one of its processes, the server recovers without a new start
+ * time. But it then resets its statistics, so the name has that time, too.
  */
 const runSql = `concat('${clientPrefix}', extract(epoch from pg_postmaster_start_time()), '/',
   extract(epoch from pg_stat_get_bgwriter_stat_reset_time()))`
@@ -38,15 +38,18 @@ export interface SqlIdRow {
 export const isSqlId = ({ client }: CommitId): boolean => client.startsWith(clientPrefix)
 
 /**
- * The transaction may be visible though no synchronous standby has it. The update makes the response wait for one.
- * `pg_xact_status` fails for an id that the server has not given out.
+ * Looks up the status of a transaction. It may be visible although no synchronous standby has it, so a dummy update
+ * makes the response wait for a standby. `pg_xact_status` fails for an id that the server has not given out.
  */
 const statusSql = (schema: string): string => `
 with written as (update ${schema}.stores set log_start = log_start where name = $3)
 select ${runSql} = $1 as is_same_run,
   case when $2::text::xid8 >= pg_current_xact_id() then 'aborted' else pg_xact_status($2::text::xid8) end as status`
 
-/** Only a role with the permissions of the session sees its state. */
+/**
+ * Ends the session in which the transaction is still open. This works only for a role that may see that session's
+ * state.
+ */
 const endSessionSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
 where backend_xid = xid($2::text::xid8) and state = 'idle in transaction' and ${runSql} = $1`
 

@@ -5,7 +5,10 @@
 
 const control = /^(abort|commit|end|prepare transaction|release|rollback|savepoint)\b/i
 
-/** Returns the beginning of a statement, with one space between its words. PostgreSQL's comments nest. */
+/**
+ * Returns the beginning of a statement without comments, and with one space between its words. PostgreSQL's comments
+ * nest.
+ */
 const firstWords = (sql: string): string => {
   let [kept, depth, at] = ["", 0, 0]
   while (at < sql.length && kept.length < 32) {
@@ -21,6 +24,6 @@ const firstWords = (sql: string): string => {
   return kept.trimStart()
 }
 
-/** Returns the keyword of such a statement, or `undefined` for any other. */
+/** Returns the keyword of a transaction control statement, or `undefined` for any other. */
 export const transactionControlOf = (sql: string): string | undefined =>
   control.exec(firstWords(sql))?.[1]!.toUpperCase()

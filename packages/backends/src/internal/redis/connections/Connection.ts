@@ -75,7 +75,7 @@ interface Options {
   readonly keys: ReadonlyArray<string>
   /** What the names of all channels of the store begin with. */
   readonly channel: string
-  /** Whether the user may use them. */
+  /** Whether the Redis user may use these Pub/Sub channels. */
   readonly hasChannels: boolean
   readonly database: number
   /** Whether the store was there when this process connected. */
@@ -93,7 +93,7 @@ export class Connection {
   private readonly changes: string
   /** The arguments of a script that declare its keys. */
   private readonly declared: ReadonlyArray<string>
-  /** How each call of a script begins. */
+  /** For each script, the encoded beginning of its `EVALSHA` command. */
   private readonly heads = new Map<Script, Head>()
   private readonly subscriptions = new Set<Subscription>()
   private isClosed = false

@@ -29,7 +29,7 @@ export interface Target {
   readonly kind: "server" | "clusterNode" | "sentinel"
   /** Returns a client that does not connect again by itself. */
   readonly create: () => NodeClient
-  /** Called when the server is so late that a probe is opened. */
+  /** Called when a response is so overdue that a probe is opened. */
   readonly onSuspect?: () => void
 }
 
@@ -97,7 +97,7 @@ const maxImmediateCalls = 2
 /** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
 const bytesAsBuffers = { typeMapping: { 36: Buffer } }
 
-/** A client from its first byte to its end. */
+/** A Redis client that the watchdog monitors, from its handshake until it closes. */
 export class WatchedClient {
   readonly client: NodeClient
   /** Resolves after the handshake. */

@@ -1,12 +1,12 @@
 /**
- * What all stores of this process share on one primary: its health check, one connection for pushes, and a few for
- * blocking reads. Each connection opens when it is first needed.
+ * What all stores of this process share on one Redis primary: its health check, one connection for Pub/Sub, and a few
+ * for blocking reads. Each connection opens when it is first needed.
  */
 import type { Args } from "./Endpoint.ts"
 import { Health } from "./Health.ts"
 import type { Client, Subscribe } from "./Link.ts"
 
-/** The way to the keys of one store. */
+/** Routes commands to the primary that has the keys of one store. */
 export interface Route {
   /** Sends a command to the primary that has the keys, on the connection that all its stores share. */
   readonly send: Client["send"]
@@ -50,8 +50,9 @@ export class Primary {
 
   /**
    * Called with the server that has responded to a store. After a failover, subscriptions may have stayed with the
-   * former primary. As a replica it forwards what is published, but the new primary publishes only on channels of
-   * which it has subscribers itself. Streams would silently miss commits, so this resubscribes.
+   * former primary. That server, now a replica, forwards what is published. But the commit script publishes only on
+   * channels that have subscribers on the new primary itself. Streams would silently miss commits, so this
+   * resubscribes.
    */
   notice(serverId: string): void {
     if (serverId !== (this.serverId ?? serverId)) this.reconnect()

@@ -3,7 +3,7 @@
  *
  * A client neither pings, times out nor connects again by itself. `Endpoint.ts` and `Link.ts` do that.
  *
- * In the names of this file, *own* means the client that the user has passed as the option `client`.
+ * An `OwnClient` is the client that the user has passed as the option `client`.
  */
 import { isIP } from "node:net"
 import type * as Redis from "@redis/client"
@@ -107,7 +107,7 @@ const clusterNode = ({ host, port }: Endpoint, create: () => NodeClient): Cluste
   create
 })
 
-/** For the cluster that has these nodes. */
+/** Returns how to connect to the cluster whose seed nodes are `urls`. */
 export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, options: Options): ClusterClients => {
   const nodeOf = (endpoint: Endpoint) => {
     const host = `${isIP(endpoint.host) === 6 ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`
@@ -139,7 +139,7 @@ export const settingsOfOwn = (own: OwnClient): OwnSettings => {
 export const kindOfOwn = (own: OwnClient): "server" | "cluster" | undefined =>
   "masters" in own ? "cluster" : "isReady" in own && "options" in own ? "server" : undefined
 
-/** A client with the address and the credentials of the user's. It is not connected yet. */
+/** A new client with the address and the credentials of the user's client. It is not connected yet. */
 export const copyOfClient = (own: OwnClient): NodeClient => {
   // `OwnClient` leaves the type of a copy open.
   const copy = own.duplicate(settingsOf(settingsOfOwn(own).socket)) as NodeClient

@@ -73,7 +73,7 @@ export const writeBatch = (
 
 /** What the script needs for the requests that were encoded so far. */
 class Needs {
-  /** The keys that they name, and the number of each. */
+  /** The keys that they read or write, each with the number by which the payload refers to it. */
   readonly keys = new Map<Key, number>()
   hasRanges = false
   hasTakes = false

@@ -10,9 +10,10 @@
  * so the script can find out with one command whether there is any subscriber at all. The Lua variable PUBLISH has the
  * name of the command that publishes.
  *
- * A message has two parts. The first is { history, unpublished, version, expiring, later }:
- * - `unpublished`: the last version that could not be published, because its writer lacked the permission
- * - `version`: that of the last commit of the batch
+ * A message has two parts. The first is { history, unpublished, version, expiring, later }, where `history` is the id
+ * of the epoch, and:
+ * - `unpublished`: the latest version that could not be published, because its writer lacked the permission
+ * - `version`: the version of the last commit of the batch
  * - `expiring`: the version up to which the log will soon be truncated
  * - `later`: the suffixes of the channels on which this batch is published next. So a subscriber of several
  *   knows when it has all parts of a commit.

@@ -1,5 +1,6 @@
 /**
- * The parts of the commit script for Redis that remember the outcome of each id, so that a request takes effect once.
+ * The parts of the commit script for Redis that deduplicate requests: they store the outcome of each commit id (a
+ * client and a sequence number), so that a request takes effect once.
  *
  * The state of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
  * number of the last use, and then an outcome code for each sequence from the sequence watermark on. All are float64.
@@ -7,12 +8,13 @@
  * latest outcome.
  *
  * During a batch, a client is a list:
- * - `stored`, `base`: its state, and the sequence of the first code there
- * - `sequenceWatermark`: `false` while the store knows no outcome of the client
+ * - `stored`, `base`: its packed state as read from `meta`, and the sequence of the first outcome code in it
+ * - `sequenceWatermark`: the outcomes of lower sequences are evicted. `false` while the store knows no outcome of the
+ *   client
  * - `versionWatermark`: what the store's version watermark must reach before it may evict the client
- * - `codes`, `start`: the codes of this batch, by their distance from the sequence `start`
+ * - `codes`, `start`: the outcome codes of this batch, indexed by their sequence minus `start`
  * - `first`, `last`: the lowest and the highest sequence of these codes
- * - `lastUse`: the number of its last outcome among those of all clients. `false` if this batch has none
+ * - `lastUse`: the number of its latest outcome, or `false` if this batch has none for it
  * - `isNew`: whether it had no stored state
  */
 import { client, meta, room } from "./scriptLayout.ts"
@@ -76,7 +78,7 @@ ${client.lastUse} = ${meta.uses}
  * Adds the new state of each client to the list `metaWrites`.
  *
  * The sorted set RECENCY orders the clients by their use. To save a write in each commit, a client gets its score there
- * only when it is new, so the score may be older than its last use. `forgetClientsLua` corrects a score before it
+ * only when it is new, so the score may be older than its last use. `evictClientsLua` corrects a score before it
  * relies on it.
  */
 export const packClientsLua = String.raw`

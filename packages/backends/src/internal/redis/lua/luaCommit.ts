@@ -4,14 +4,15 @@
  *
  * Arguments: those of `luaOpen.ts`. `commitCodec.ts` writes the payload:
  * - `BATCH`: the requests, as one flat list
- * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
+ * - `NAMED`: the keys that the requests read or write. A request refers to a key by its index here, and one command
+ *   loads the cells of all these keys
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
  * - `turnClient`, `endedTurns`: the client whose requests obey turns, or `false`, and a bit for each of its turns that
  *   ends
  *
  * The response has the status, the time, the server, the history, the version, `kept`, the version watermark, and the
  * replies. The rest is for the client's read cache: the two versions between which it has missed commits, the values
- * that it has asked for, the keys of those commits, and the keys of this batch.
+ * that it has asked for, the keys that the missed commits have changed, and the keys of this batch.
  *
  * The reply to a request is one of these:
  * - a version: committed
@@ -83,7 +84,7 @@ const rejected = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
 const counter = fromCounter(0).bytes
 const counterHeader = `\\${counter.subarray(0, headerBytes).join("\\")}`
 
-/** The cells as the batch leaves them so far. */
+/** Declares the locals that hold the batch's changes until they are written. */
 const stateLua = String.raw`
 -- cells has the present cell of a key, or false if it is absent. A key of NAMED is entered only when it is first
 -- written, or when a range or a take loads it. Until then, its cell is in the list fetched.

@@ -14,7 +14,7 @@ import { argument, luaBytes, meta, nameDigits, status, versionBytes } from "./sc
 /** The number of versions in an epoch. */
 const epoch = maxNumber + 1
 
-/** Begins a history if the call needs one. Sets `history`, `versionBefore` and `version`. */
+/** Begins an epoch with a new history if the call needs one. Sets `history`, `versionBefore` and `version`. */
 export const historyLua = String.raw`
 if ${argument.opens} and meta then
   -- A store in another place than the client expects is left alone.
@@ -58,7 +58,7 @@ if ${argument.opens} then
   return mpack({ ${status.done}, now, server, history, version, ${meta.place}, meta and 0 or 1, sub(fetched[1] or '', ${versionBytes + 1}) })
 end`
 
-/** Reads that response from its history on. */
+/** Decodes the response of `openedLua`, from the field `history` on. */
 export const readOpened = (from: Reader) => {
   const [history, version, location, isNew, origin] = [
     from.text(),

@@ -7,13 +7,15 @@
  *   script with an absent key while its slot moves.
  * - ARGV[1]: a series of values in MessagePack:
  *   - `deadline`: by the server's clock, in milliseconds. 0 for none
- *   - `server`: the name of the server that the client knows
- *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
- *   - `opens`: false, or the `location` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
+ *   - `server`: the id of the server that the client expects
+ *   - `history`, `seenVersion`: the epoch's id that the client knows, and the highest version that it has seen in that
+ *     epoch
+ *   - `opens`: false, unless the call opens the store. Then it is the name of the expected location, and the store must
+ *     reach a later epoch than `seenVersion` (`Opening` in `KnownStore.ts`)
  *   - `isFull`: whether the server has just refused this call for lack of memory
  *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and the key prefixes whose changes that cache
  *     needs
- *   - `VALUED`: a list of those channels whose values it also needs
+ *   - `VALUED`: the channels for which the cache also needs the new values
  *   - the payload: what to read or to commit
  *
  * A response begins with its status, the server's time and its name. The status is `done`, or `late` if the

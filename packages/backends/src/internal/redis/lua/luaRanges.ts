@@ -4,9 +4,9 @@
  * The check of a range has these elements, from `BATCH[r]` on:
  * - `start`, `end`, `commonBytes`: its bounds, and the length of their common prefix
  * - `version`: the version at which it was read
- * - `after`: the last request of this batch on top of which it was read, or `noRequest`
+ * - `after`: the last earlier request of this batch whose writes the read has seen, or `noRequest`
  * - `entries`: the key and the version of each entry that was read, or `false`
- * - `writers`: those of the requests up to `after` that may write in it
+ * - `writers`: the indexes of the requests up to `after` that may write in the range
  */
 import { digitsOf, meta, range, room, smallMap } from "./scriptLayout.ts"
 

@@ -4,9 +4,9 @@
  * Arguments: those of `luaOpen.ts`. The payload is a list of ranges and a list of keys, or nothing to get only the state of
  * the store. The ranges are one flat list, with start, end, limit (as text, -1 for none) and isReverse of each.
  *
- * Response: status, time, server, history, version, kept, the keys of each range, the cells of all keys and ranges, the
- * two versions between which the client's read cache has missed commits, and the values that it wants. The keys of these
- * commits follow.
+ * Response: status, time, server, history (the id of the epoch), version, kept, the keys of each range, the cells of
+ * all keys and ranges, the two versions between which the client's read cache has missed commits, and the values that
+ * it wants. The keys of these commits follow.
  *
  * The log has the commits after the version `kept`. `luaTurns.ts` uses `readLua`, too, to serve a read that has waited
  * for a turn.

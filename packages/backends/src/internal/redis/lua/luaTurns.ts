@@ -17,7 +17,10 @@ const queueField = String.raw`string.rep('\255', 256)`
 /** A response with more bytes is not published, because Redis would close the connection of a slow subscriber. */
 const maxPushedBytes = 1024 * 1024
 
-/** Sets `tickets` to those that have not expired, and `hasNewTickets` if that has dropped any. */
+/**
+ * Loads the tickets that have not expired into `tickets`. Sets `hasNewTickets`, which says that the queue has changed,
+ * if any have expired.
+ */
 const loadLua = String.raw`
 tickets = {}
 if ${meta.tickets} > 0 then

@@ -74,14 +74,14 @@ const logSegments = 8
 /** The name of a field of META. No client has so long a name. */
 const segmentsField = String.raw`string.rep('\254', 256)`
 
-/** Another such field. It has the time of the commit that `ageLua` has last checked. */
+/** Another field of META. It has the time of the commit that `truncateByAgeLua` has last checked. */
 const marginField = String.raw`string.rep('\253', 256)`
 
 const isOldLua = "not (math.abs(nowMillis - marginMillis) <= RECENT_MILLIS)"
 
 /**
  * Truncates the oldest commits if they are too old (`LogAge.ts`). An entry may be large, so none is decoded until the
- * time in `marginField` is old. The time of a commit is the last element of its record's header.
+ * time in `checkedTimeField` is old. The time of a commit is the last element of its record's header.
  */
 const ageLua = String.raw`
 if RECENT_MILLIS < ${LogAge.unlimited} and version - kept >= ${LogAge.minCommits + LogAge.stepCommits} then

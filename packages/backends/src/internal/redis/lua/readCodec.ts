@@ -21,7 +21,7 @@ import type { ScriptResponse } from "../Server.ts"
 import { capEnd } from "./commitCodec.ts"
 import { beginList, changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
 
-/** A higher limit of a range is sent as none. No store in Redis has this many keys. */
+/** A range with a higher limit is sent as unlimited. No store in Redis has this many keys. */
 const maxLimit = 2 ** 32
 
 export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {
@@ -99,7 +99,7 @@ const readRecord = (from: Reader): CommitRecord => {
   const changes: Array<KeyChange> = []
   while (changes.length < length) {
     const [key, before] = [from.text(), readCell(from)]
-    // `true` stands for a value that was moved here from the key before.
+    // `true` means that a take has moved the value here, so it is the old value of the previous change.
     const after = from.takeTrue() ? { version, value: changes.at(-1)!.before!.value } : readCell(from)
     changes.push({ key, before, after })
   }

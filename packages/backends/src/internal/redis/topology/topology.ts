@@ -93,7 +93,8 @@ const ofServer = async (target: Target, options: Options): Promise<Topology | un
     const info = String(await link.ask(["INFO"]))
     refuseSentinel(info)
     if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open, close)
-    // Checks the commands of a cluster now, so that one error names all that the user lacks, and not only the first.
+    // Checks the ACL for the cluster's commands now, so that one error lists all forbidden commands, not only the
+    // first.
     await checkCommands((args) => link.ask(args), [], true)
   } catch (error) {
     close()

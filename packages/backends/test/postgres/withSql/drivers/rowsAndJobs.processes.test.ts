@@ -1,5 +1,6 @@
 /**
- * With each SQL client of `clients.ts`, a job runs if and only if its row exists. Only the full size also kills
+ * With each SQL client of `clients.ts`, a job runs if and only if its row exists. Each transaction inserts a row and
+ * adds a job, and its `Fate` is the fault injected into it (`rowsAndJobsWorker.ts`). Only `WEFT_SCALE=full` also kills
  * processes.
  */
 import { execFile } from "node:child_process"
@@ -21,7 +22,7 @@ const count = isFullScale ? 2_000 : 16
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
-/** A new connection costs as much as 20 transactions, so at full size only one fault in five loses one. */
+/** A new connection costs as much as 20 transactions, so at full size only one fault in five drops the connection. */
 const weightedFaults: ReadonlyArray<Fate> = [
   ...faults,
   ...Array<Fate>(5).fill("rollback"),
@@ -41,7 +42,10 @@ const linesOfChild = (load: ClientLoad) =>
     )
   })
 
-/** Returns the last reported state of each transaction. What a child has not begun runs here, too. */
+/**
+ * Returns the last reported state of each transaction. Transactions that a killed child has not begun run in this
+ * process.
+ */
 const runAll = Effect.fnUntraced(function* (load: ClientLoad) {
   const states = new Map<string, string>()
   const record = (line: string) => {

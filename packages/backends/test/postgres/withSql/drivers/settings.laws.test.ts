@@ -1,4 +1,7 @@
-/** Settings of a SQL client that could commit rows without their jobs. */
+/**
+ * The drivers of `PostgresTx` refuse the `query_timeout` setting of `pg`, with which a client could commit rows without
+ * their jobs.
+ */
 import { PrismaPg } from "@prisma/adapter-pg"
 import { drizzle } from "drizzle-orm/node-postgres"
 import { defaults, Pool } from "pg"
@@ -14,7 +17,7 @@ const drivers = [
 ]
 
 onPostgres("query_timeout", ({ url }) => {
-  it("is refused as an option and in the address", () => {
+  it("is refused as an option and in the URL", () => {
     for (const driverOf of drivers) {
       expect(() => driverOf({ query_timeout: 3000 })).toThrow("query_timeout")
       expect(() => driverOf({ connectionString: `${url()}?query_timeout=3000` })).toThrow("query_timeout")

@@ -1,6 +1,7 @@
 /**
  * `PostgresTx.transactOn` with each real client: what commits, what runs again, and what is refused. "Both sides" are
- * the SQL table and the store.
+ * the SQL table and the store. `t.insert` writes a name to the table, `t.write` to both sides, and `t.written` returns
+ * the names on each.
  */
 import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Option, Schema, type Scope } from "effect"
@@ -58,7 +59,7 @@ const both = (...expected: Array<string>) => [expected, expected]
 
 const raise = (code: string) => `do $$ begin raise 'lost' using errcode = '${code}'; end $$`
 
-/** What depends on how a client sends statements, and reports results and errors. */
+/** Tests that depend on how a client sends statements, and reports results and errors. */
 const ofEachClient = (test: Test): void => {
   test("commits both sides or neither, completes a job, and says which constraint has failed", function* (t) {
     const jobs = DJobs.make("jobs", { value: Schema.String })
@@ -88,7 +89,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, [["attempt 4"], ["attempt 4", "flag"]])
   })
 
-  test("commits nothing after a statement that has failed, even if the query hides that", function* (t) {
+  test("commits nothing after a statement that has failed, even if the query swallows the error", function* (t) {
     const hidden = (query: Query) => query(async (tx) => send(t.client, tx, "select 1 / 0").then(undefined, () => {}))
     for (const first of [t.write, t.insert]) {
       const error = yield* Effect.flip(t.transact((query) => Effect.andThen(first(query, "a"), hidden(query))))
@@ -153,7 +154,7 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both("next"))
   })
 
-  test("a driver can't be made of a transaction instead of a client", function* (t) {
+  test("creating a driver from a transaction instead of a client fails", function* (t) {
     const error = yield* Effect.flip(t.transact((query) => query(async (tx) => t.client.driverOf(tx))))
     assert.include(error.message, "needs its own connection")
   })
@@ -198,7 +199,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     ])
   })
 
-  test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
+  test("concurrent branches that fail or run again leave no stray or duplicate row", function* (t) {
     const branch = Effect.fnUntraced(function* (query: Query, i: number) {
       const count = Option.getOrElse(yield* names.get("count"), () => 0)
       yield* Effect.all([t.insert(query, `${i} first`), names.set("count", count + 1), t.insert(query, `${i} second`)])
@@ -210,7 +211,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     assert.deepStrictEqual(yield* names.get("count"), Option.some(2))
   })
 
-  test("any bytes arrive, whatever the session's settings, and a conflict logs none of them", function* (t) {
+  test("values round-trip under any bytea_output, and a conflict leaks none to the server's log", function* (t) {
     const files = DMap.make("files", { key: Schema.String, value: Schema.String })
     const value = `secret value '"\\ $1 \0 ${"é".repeat(100_000)}`
     const body = Effect.fnUntraced(function* (query: Query) {
@@ -227,7 +228,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
 
   test("a body that returns a promise does not compile, and commits nothing", function* (t) {
     const { write, written } = yield* makeTable(t.location)
-    // Such are the queries of Drizzle and Prisma, if the body forgets to wait for one.
+    // Like a lazy query of Drizzle or Prisma that the body forgets to await.
     const unsent: PromiseLike<void> = { then: (...next) => Promise.resolve().then(...next) }
     const bodies: ReadonlyArray<Effect.Effect<unknown, unknown, Store | SqlClient>> = [
       // @ts-expect-error the result is a promise

@@ -25,6 +25,7 @@ export interface Row<K, V> {
   readonly entry: Result.Result<readonly [K, V], StoreError>
 }
 
+/** The metadata of a change, such as the version, id and time of its commit. */
 type Commit = Omit<Added<unknown, unknown>, "_tag" | "key" | "value">
 
 /** What a commit has done to one cell. */

@@ -30,7 +30,8 @@ export class ShardedCapacity {
   /** The number of shards that this process fills. */
   private readonly shards: number
   /**
-   * How many attempts have reserved capacity, and how many have released some. The choice of shards rotates by these.
+   * How many attempts have reserved capacity, and how many have released some. These counts choose the shards
+   * round-robin.
    */
   private reservations = 0
   private releases = 0
@@ -59,8 +60,8 @@ export class ShardedCapacity {
   }
 
   /**
-   * Counts up to `wanted` new items, as far as the limit allows. Returns how many. Each attempt starts at another
-   * shard, to spread conflicts, and reads shards until it has found enough.
+   * Reserves capacity for up to `wanted` new items, as far as the limit allows. Returns how many. Each attempt starts
+   * at another shard, to spread conflicts, and reads shards until it has found enough.
    */
   reserve(tx: TxView, wanted: number): number {
     if (!this.isBounded || wanted === 0) {
@@ -99,7 +100,7 @@ export class ShardedCapacity {
     return reserved
   }
 
-  /** Counts items even if that exceeds the limit. For requeued items, which can't be refused. Reads nothing. */
+  /** Reserves capacity even if that exceeds the limit. For requeued items, which can't be refused. Reads nothing. */
   reserveBeyondLimit(tx: TxView, count = 1): void {
     if (count > 0) tx.add(this.total, count)
   }
@@ -107,9 +108,9 @@ export class ShardedCapacity {
   /** Records that `count` items were removed, which frees their capacity. Reads nothing. */
   release(tx: TxView, count = 1): void {
     if (count <= 0) return
-    // Others may use this capacity immediately. If a requeue took it from its shard again, that shard could be
-    // negative, and the others would admit offers to a full queue. So a requeue adds to the total, as
-    // `reserveBeyondLimit` does.
+    // Other writers may use this capacity immediately. If an interrupted take then requeued its items and subtracted
+    // them from this shard, the shard could become negative, while other shards still admit offers to the full queue.
+    // So the last argument makes a requeue add to the total instead, as `reserveBeyondLimit` does.
     if (this.isBounded) tx.add(this.keys[this.releaseShard(tx)]!, count, this.total)
     else tx.add(this.total, -count)
   }
@@ -123,7 +124,7 @@ export class ShardedCapacity {
     return Math.floor(this.releases++ / run) % this.shards
   })
 
-  /** Counts `count` items from now on, however many there were. Reads nothing. */
+  /** Sets the number of items to `count`. Reads nothing. */
   reset(tx: TxView, count: number): void {
     tx.deleteRange(this.prefix, prefixEnd(this.prefix))
     this.reserveBeyondLimit(tx, count)

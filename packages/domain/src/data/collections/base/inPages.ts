@@ -83,7 +83,7 @@ export interface RangeSlice {
   readonly after?: Key | undefined
   /** After `read`: the key of the last row, if more rows may follow. */
   readonly lastKey?: Key | undefined
-  /** Returns the cells of `range` that are this slice. */
+  /** Narrows `range` to this slice. */
   within(range: SelectedRange): Range
   /**
    * Reads the rows of this slice with `find`, and leaves out those that the `offset` of the range skips. `find` must

@@ -74,7 +74,7 @@ export class CounterCells<P extends Period = Period> {
     tx.prefetch(periods, [])
   }
 
-  /** Reads the period of a counter, which may be over, and remembers it. */
+  /** Reads the period of a counter, even if it has ended, and caches it in `counter.known`. */
   periodOf(tx: TxView, counter: Counter<P>): P | undefined {
     const value = tx.get(counter.period)
     if (value === counter.known?.cell.value) return counter.known?.period

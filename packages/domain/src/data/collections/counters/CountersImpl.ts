@@ -76,7 +76,10 @@ export class CountersImpl<K> implements ByKey<K, any> {
     return false
   }
 
-  /** `isAlone` says that the operation is a transaction of its own. */
+  /**
+   * Adds `delta`, after removing the counter if it has expired. `isAlone` says that the operation is a transaction of
+   * its own.
+   */
   #add(tx: TxView, counter: Counter, delta: number, options: SetOptions | undefined, isAlone: boolean): void {
     const cells = this.#cells
     checkInteger(this.name, delta)

@@ -22,7 +22,7 @@ import { newerReads, wouldLoseFields } from "../../schema/newerValues.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection, Examiner } from "../base/Collection.ts"
 
-/** How an object is divided into cells. */
+/** The functions that split an object into cells, and join cells into an object. `DDoc.ts` provides them. */
 export interface Division {
   /** Makes a function that decodes an object of an old Schema from its cells. */
   readonly joinerOf: (from: Schema.Constraint) => (tx: TxView, cells: ReadonlyArray<Item>) => unknown
@@ -47,6 +47,7 @@ interface Converted {
    * would lose that part, and this function makes the error for such a write.
    */
   readonly loss: (() => StoreError) | undefined
+  /** Whether the migration is a `migrationBack`, which converts a newer release's object to this process's Schema. */
   readonly isBack: boolean
 }
 
@@ -65,7 +66,7 @@ export class DocMigration {
     this.division = division
   }
 
-  /** `Hooks.rewrite` of the object. */
+  /** Stores the object under the current schema, for `Migrations.migrate` (`Hooks.rewrite`). */
   rewrite(tx: TxView, items: ReadonlyArray<Item>): void {
     if (this.writeConverted(tx, true)) return
     const next = items.map(({ key, value }) =>
@@ -74,7 +75,7 @@ export class DocMigration {
     items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
-  /** `Hooks.examiner` of the object. */
+  /** Makes the function that tests whether this process can read a cell and write it back (`Hooks.examiner`). */
   examiner(tx: TxView): Examiner {
     const migration = tryRead(() => this.migration(tx))
     const loss = Result.getOrUndefined(migration)?.loss?.()
@@ -89,7 +90,10 @@ export class DocMigration {
     }
   }
 
-  /** A leaf that gets its default has no cell, so `Migrations.check` would not find it by scanning. */
+  /**
+   * Reports the use of defaults to `Migrations.check`. A leaf that gets its default has no cell, so `Migrations.check`
+   * would not find that leaf by scanning.
+   */
   private examineDefaults(tx: TxView): void {
     const { codec, items, values } = this.base
     const { defaultsOf } = this.division

@@ -26,10 +26,11 @@ export class BackgroundWork {
   private readonly store: StoreKey<any>
   /** The result of each running task that `join` has started, by its name. */
   private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
-  /** The cleanup tasks that run. A task is `true` if it must run once more. */
+  /** The running cleanup tasks by name. The value is `true` if the task must run once more. */
   private readonly cleanupTasks = new Map<string, boolean>()
   /**
-   * The callers that wait in `join`. One task may wait for another, so each task inherits the priority of all callers.
+   * The callers that wait in `join`, for priority inheritance: a transaction with priority must not block the work that
+   * it waits for. One task may wait for another, so each task inherits the priority of all callers.
    */
   private readonly callers = new Set<{ readonly awaitedBy: AwaitedBy }>()
   private readonly awaitedBy: AwaitedBy = () => [...this.callers].flatMap(({ awaitedBy }) => awaitedBy())
@@ -53,7 +54,7 @@ export class BackgroundWork {
       const caller = { awaitedBy }
       const enter = Effect.sync(() => {
         this.callers.add(caller)
-        // The work may be waiting for this caller's priority already.
+        // This caller's priority may already have blocked the work.
         this.engine.localPriority.wakeBlocked()
       })
       const leave = Effect.sync(() => this.callers.delete(caller))
@@ -75,7 +76,8 @@ export class BackgroundWork {
   }
 
   /**
-   * Starts a cleanup task. No caller waits for it, and it outlives outages. If it is running, it runs again afterwards.
+   * Starts a cleanup task. No caller waits for it, and it retries in outages. If it is running, it runs again
+   * afterwards.
    */
   schedule(name: string, work: Work<unknown>): void {
     const cleanupTasks = this.cleanupTasks

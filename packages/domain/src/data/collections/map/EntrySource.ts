@@ -41,11 +41,14 @@ export interface EntrySource<I, K, V> {
     use: (tx: TxView, cellKeys: ReadonlyArray<Key>) => A
   ): Operation<A>
   readPage<A>(options: PageOptions<I>, use: (tx: TxView, page: Page<Item>) => A): Operation<A>
-  /** Returns all cells on which the items of a range depend. Called only by a `use` of that range. */
+  /**
+   * Returns the key ranges of the store on which the items of `range` depend. Only the `use` callback of a read of that
+   * range may call it.
+   */
   cellsOf(tx: TxView, range: Range<I> | undefined): ReadonlyArray<CellRange>
   /**
-   * Counts a range without reading its items, if the source can. Otherwise the function returns `undefined`, or its
-   * operation does.
+   * Counts a range without reading its items, if the source can. If it can't, either the function or the operation that
+   * it makes returns `undefined`.
    */
   readonly knownCount?: (range: Range<I> | undefined) => Operation<number | undefined> | undefined
   /** A cheaper `stream` for callers outside a transaction, if the source has one. */

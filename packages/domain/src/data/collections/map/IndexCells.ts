@@ -227,7 +227,7 @@ export class IndexCells<K, V> {
         if (isNew) throw error
         return Result.fail(cannotIndex(cellKey, `${whyNoKeys(this.kind, this.options)}: ${String(error)}`))
       }
-      // The codec knows only the limit of all stores. This store may have a lower one.
+      // The codec knows only the highest limit that any store allows. This store may have a lower one.
       length = reason.actual
     }
     if (isNew) throw indexKeyTooLong(this.label, cellKey, length, maxLength)
@@ -389,15 +389,16 @@ export class IndexCells<K, V> {
     // an interrupted take puts the entry back, it must be indexed anew. Deleting its `todo` cell with a value achieves
     // that, because the engine then writes that cell back, too.
     if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
-    // If the entry was pending, no catch-up will notice any more that it may have stale cells.
+    // If the entry was pending, it may have stale cells. Without its `todo` cell, the catch-up (`indexEntries.ts`)
+    // would miss them, so ask for their removal now.
     if (isEntryRemoved) this.onStaleFlags(tx)
     if (this.hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }
 
   /**
-   * Deletes the flaw cell of an entry that no longer has a unique key. That cell contains the entry's key, so it must
-   * not be left behind.
+   * Deletes the flaw cell of an entry that no longer has a unique key. That cell contains the entry's key, which may be
+   * personal data, so it must not be left behind.
    */
   private removeFlaw(tx: TxView, entrySuffix: Key): void {
     const flaw = this.flawedEntries + entrySuffix
@@ -432,8 +433,9 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Whether a flaw may be recorded. Without one, the owner is the only entry that can have a unique key. A wrong `true`
-   * only costs reads. So this peeks first, and needs no round trip after each flaw that the transaction deletes.
+   * Whether the index may have duplicates, which flaw cells record. Without a flaw cell, the owner is the only entry
+   * that can have a unique key. A wrong `true` only costs reads. So this peeks first, and needs no round trip after
+   * each flaw that the transaction deletes.
    */
   private hasDuplicates(tx: TxView): boolean {
     return tx.peek(this.firstFlaw).length > 0 || tx.range(this.firstFlaw).length > 0
@@ -555,7 +557,7 @@ export class IndexCells<K, V> {
     return rest.filter((posting) => tx.get(posting) === undefined).map((posting) => this.splitPosting(posting)[1])
   }
 
-  /** Leaves out the postings that the store has as the owner of a unique key. */
+  /** Leaves out the postings whose entry already owns that unique key in the store. */
   private withoutOwners(tx: TxView, postings: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const pairs = postings.map((posting) => this.splitPosting(posting))
     tx.prefetch(
@@ -755,8 +757,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns the suffixes of those stale cells that have no stale flag. By the invariant, a different `of` has written
-   * them.
+   * Returns the suffixes of the entries that have stale cells but no stale flag. By the invariant, a different `of` has
+   * written these cells.
    */
   private unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
     const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
@@ -779,7 +781,10 @@ export class IndexCells<K, V> {
     return Object.groupBy(rows, (row) => this.statusOf(tx, row))
   }
 
-  /** Returns the suffixes of those cells that this process's `of` does not give, and that no stale flag explains. */
+  /**
+   * Finds the cells that this process's `of` does not give, and that no stale flag explains. Returns the suffixes of
+   * their entries.
+   */
   surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
     return this.unflagged(tx, this.byStatus(tx, cells).stale ?? [])
   }

@@ -94,7 +94,8 @@ export class IndexMaintenance {
 
   /**
    * For `migrate`: removes all empty counters whose notes are due, also of totals that this process does not declare.
-   * The cleanup of a short-lived process ends after a few steps, and the keys that it leaves may be personal data.
+   * The background cleanup can't be relied on for that, because a short-lived process ends after a few of its steps.
+   * The keys of these counters may be personal data.
    */
   get removeEmptyCounters(): Work<void> {
     const { base, registry } = this.indexes
@@ -199,8 +200,9 @@ export class IndexMaintenance {
   }
 
   /**
-   * Indexes the pending entries before the process serves. The running release has left them during the checks, and
-   * leaves more during each pass. The first request would otherwise have to index them all.
+   * Indexes the pending entries before the process serves. The previous release, which still runs, has changed these
+   * entries during the checks, and changes more during each pass. The first request would otherwise have to index them
+   * all.
    */
   private get drainPending(): Work<void> {
     const indexes = this.indexes

@@ -43,7 +43,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, including migrations that were since deleted from the code. */
   readonly migrations: ReadonlyArray<Shape.Shape>
-  /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
+  /** The fingerprints of the code that has built the generation, or was compared with all of it (`hashOfCode`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
   /** The defaults of the code that was last allowed to write index cells. */
   readonly defaults?: DefaultHashes | undefined
@@ -68,7 +68,10 @@ export type DefaultHashes = Readonly<Record<string, number>>
 
 /** The progress of a build (backfill). */
 export interface BuildProgress {
-  /** Random, because two processes may begin from one snapshot, and commit before and after a `clear`. */
+  /**
+   * Identifies this build. It is random, because two processes may start a build from the same snapshot, and one may
+   * commit before a `clear`, the other after it.
+   */
   readonly id: string
   /** The suffix of the last entry that is indexed. */
   readonly after: Key
@@ -264,9 +267,9 @@ export class IndexRegistry {
   }
 
   /**
-   * Returns this process's migrations from the releases that use a generation. Migrations that preserve the indexed
-   * fields are left out, because the index stays valid, even if only other processes declare it. The `sum` of a total
-   * may read any field.
+   * Returns the migrations that this process has added since the releases that use a generation. Migrations that
+   * preserve the indexed fields are left out, because the index stays valid, even if only other processes declare it.
+   * The `sum` of a total may read any field.
    */
   migrationsAfter(tx: TxView, id: number): ReadonlyArray<PreparedMigration> {
     const { fields, isTotal, migrations, value } = this.definitionOf(tx, id)!
@@ -345,14 +348,19 @@ export class IndexRegistry {
     return neededDefaults.filter((name) => Object.hasOwn(recorded, name) && recorded[name] !== defaults[name])
   }
 
-  /** Returns a field for which this process has the default that `migrate` has replaced with this generation. */
+  /**
+   * Returns a field for which this process still has the outdated default: that of the generation which `migrate` has
+   * replaced by this one.
+   */
   replacedDefault(tx: TxView, id: number, declared: Declared<any, any>): string | undefined {
     const { defaults } = declared.fingerprintIn(tx)
     const replaced = this.definitionOf(tx, id)?.mends?.defaults
     return this.changedDefaults(tx, id, declared).find((name) => replaced?.[name] === defaults[name])
   }
 
-  /** Records the defaults of code that may write index cells from now on. Keeps those of other fields. */
+  /**
+   * Records the defaults of code that may write index cells from now on. Keeps the recorded defaults of other fields.
+   */
   setDefaults(tx: TxView, id: number, declared: Declared<any, any>): void {
     this.amend(tx, id, { defaults: { ...this.definitionOf(tx, id)?.defaults, ...declared.fingerprintIn(tx).defaults } })
   }

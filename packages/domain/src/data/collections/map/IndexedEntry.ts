@@ -10,6 +10,7 @@ export type EntryCells = ReadonlySet<Key>
 
 /** A stored entry with its index cells, or the reason why this process can't compute them. */
 export interface IndexedEntry {
+  /** The key of the entry in the store, without the prefix of the map. */
   readonly entrySuffix: Key
   readonly found: Result.Result<EntryCells, StoreError>
   /** Whether the entry is there, and has not expired. */

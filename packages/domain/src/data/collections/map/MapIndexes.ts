@@ -78,12 +78,12 @@ export interface Declarations<K, V> {
 type Update = (cellKey: Key, before: Value | undefined, after: Value | undefined) => void
 
 /**
- * Returns the cells that an index has for the value that is being written, if `prepare` has computed them already. If a
- * write has such a function, `prepare` has also fetched the cells of all its unique keys.
+ * Returns the cells that an index has for the value that is being written, if `prepare` has computed them already. In
+ * that case `prepare` has also fetched the cells of the value's unique keys.
  */
 type Prepared<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
 
-/** What this process uses in one store. */
+/** The generations that this process uses in one store, by the name of their index, and the background work on them. */
 interface InStore<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
   readonly background: BackgroundWork
@@ -204,8 +204,8 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.registry.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
-    // Other code may have spoiled the cells since the verification. This process then verifies them again, as a new
-    // process would.
+    // Since the verification, a process with another `of` may have written wrong cells. This process then verifies them
+    // again, as a new process would.
     const refutations = this.registry.refutationsOf(tx, index.id)
     if (index.verified === "all" && refutations > index.refutations) {
       index.refutations = refutations
@@ -462,8 +462,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Returns the stored generation that matches a declared index, if there is one. Compares a sample of its cells with
-   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, it also starts the cleanup of a
-   * total's empty counters (`sweepIfNoted`).
+   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `startsSweep`, it also starts the cleanup
+   * of a total's empty counters (`sweepIfNoted`).
    */
   find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const { definition, options } = declared
@@ -567,7 +567,10 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Waits for the verification of the indexes for which a sample is not enough. They share one pass. */
+  /**
+   * Waits for the full verification of the indexes that this process can't use before that, because a default has
+   * changed. They share one pass.
+   */
   private verifyUnused({ background, indexes }: InStore<K, V>): Work<void> {
     const verify = Effect.suspend(() => verifyRest(this, this.chosen(indexes), "none"))
     return background.join("verify unused", verify)

@@ -13,7 +13,7 @@ import type { Collection } from "../base/Collection.ts"
 /** The maximum number of values that an attempt caches. A page of `setMany` has 1,024 old and as many new ones. */
 const maxKeptValues = 4_096
 
-/** What each attempt has decoded of the map that it has indexed last. */
+/** The decoded values of each attempt. It caches only those of the map that it has indexed last. */
 const known = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
 
 /** Like `decodeOrError`. The result is shared, so only `of` and `sum` of an index or total may get it. */

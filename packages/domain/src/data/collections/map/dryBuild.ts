@@ -33,7 +33,7 @@ class Findings {
   private readonly index: Index
   /** The hash of each unique key, in 8 bytes. */
   private readonly hashes: Array<number> = []
-  /** For each hash that occurs twice, the suffixes of its entries. */
+  /** For each hash that occurs more than once, the keys of its entries, without the map's prefix. */
   readonly sharers = new Map<number, Array<Key>>()
   /**
    * The sum of all amounts of a total, without their signs. If even this is a safe integer, no sum of a key overflows.

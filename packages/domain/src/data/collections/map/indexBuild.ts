@@ -74,8 +74,9 @@ const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   const progress = stored ?? { id: crypto.randomUUID(), after: "", count: 0 }
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
-  // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
-  // before would then stay forever. So each write of the run checks that the build and the epoch are still the same.
+  // A `clear`, an import, a drop and a restore remove entries without stale flags. If a run has read these entries
+  // earlier and writes their cells afterwards, the cells would stay forever. So each write of the run checks that the
+  // build and the epoch are still the same.
   const isValid = (later: TxView) => registry.progressOf(later, index)?.id === progress.id && later.epoch === epoch
   return { index, isValid, ...progress }
 }
@@ -137,8 +138,8 @@ export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: 
 })
 
 /**
- * Takes the builds whose lease no other process has. If other processes have all of them, waits until a lease ends, or
- * their progress differs from `known`. Also returns the number of indexed entries of each build.
+ * Acquires the leases of the builds that no other process runs. If other processes run all builds, waits until a lease
+ * ends, or their progress differs from `lastCounts`. Also returns the number of indexed entries of each build.
  */
 const takeBuilds = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, known: ReadonlyMap<Index, number>) => {
   const all = unfinished(tx, map, indexes)

@@ -1,8 +1,10 @@
 /**
- * Says what code the cells of an index depend on, and computes its fingerprint (`indexVerification.ts`).
+ * Computes the fingerprint of an index: a hash of the code that decides its cells. That code is the index's functions
+ * `of` and `sum`, the map's migrations, and the defaults in its Schema. A new fingerprint starts a verification
+ * (`indexVerification.ts`).
  *
- * A default decides the index keys of the entries that don't store its field. So it counts only if a stored Schema may
- * lack that field, and the same code can have another fingerprint in each store.
+ * A default decides the index keys of the entries that don't store its field. So a default is part of the fingerprint
+ * only if a stored Schema may lack that field. The same code can therefore have another fingerprint in each store.
  */
 import * as Formatter from "effect/Formatter"
 import { memoize } from "effect/Function"
@@ -29,8 +31,8 @@ export const codeOf = (functions: ReadonlyArray<unknown>): number =>
   )
 
 /**
- * Returns the text of a default. `Formatter` hides secrets, and so would hide a change of one. It is only the fallback
- * for opaque objects. The store gets only a hash of the text.
+ * Returns a default value as text. `Formatter` redacts secrets, and so would hide that a secret has changed. So it is
+ * only the fallback for opaque objects. The store gets only a hash of the text.
  */
 const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
 
@@ -42,6 +44,7 @@ interface ComputedDefault extends Default {
 
 const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
   const defaults = defaultsIn(schema.ast, context)
+  // Let the clock advance, so that a default that is the current time differs when it is computed again.
   if (defaults.length > 0) waitPast(wallMillis())
   return defaults.map((each) => {
     const text = textOf(each.value)
@@ -66,7 +69,10 @@ const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
 export const defaultHashesOf = (codec: Codec<any>, context: SchemaContext): DefaultHashes =>
   hashesOf(defaultsOf(codec, context))
 
-/** Returns the defaults that count in a store: those of the map's Schema, and those of its migrations' old Schemas. */
+/**
+ * Returns the defaults that stored entries may need. `own` has those of the map's Schema, and `old` those of the
+ * Schemas that its migrations convert from.
+ */
 const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) => {
   const stored = registration.shapesInUse(tx)
   const neededBy = (reader: Codec<any>) => {
@@ -79,6 +85,7 @@ const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) =>
   return { own: neededBy(codec!), old: registration.migrations.flatMap((each) => neededBy(each.codec)) }
 }
 
+/** Returns `roots`, `hasCode` and `fingerprintIn` of an index. `Declared` in `IndexRegistry.ts` explains them. */
 export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<any, any>) => {
   const { shape } = base.codec!
   const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]

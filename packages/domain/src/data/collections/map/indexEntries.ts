@@ -40,7 +40,7 @@ export const maxBuildItems = 500
 export const maxIndexWrites = 5_000
 
 /**
- * How many changed entries an operation fetches at first. Their size is not known yet, and too many large entries would
+ * How many pending entries an operation fetches at first. Their size is not known yet, and too many large entries would
  * not fit into one response. Later fetches double.
  */
 const firstChangedItems = 16
@@ -119,8 +119,8 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => 
  * least one entry.
  *
  * A step of a background catch-up runs again with fewer entries if it is too large. An operation of the user can't do
- * that, so it must stop in time. Only such an operation passes `onUnreadable`. For it, the bytes of the entries count
- * towards `maxWrites` too, at a rate that stops it after a quarter of the bytes that a request may have.
+ * that, so it must stop in time. Only such an operation passes `onUnreadable`. In that case the bytes of the entries
+ * count towards `maxWrites` too, so that the read stops after a quarter of `requestBytes`.
  */
 const readEntries = (
   index: Index,
@@ -224,6 +224,7 @@ const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<Inde
   if (index.kind === "index" && entries.some(({ found }) => Result.isSuccess(found))) index.onStaleFlags(tx)
 }
 
+/** Returns the suffixes of the entries that have a cell under `prefix`, beginning after the suffix `after`. */
 const suffixesIn = (
   tx: TxView,
   prefix: Key,
@@ -236,7 +237,7 @@ const suffixesIn = (
   )
 
 /**
- * Indexes up to `limit` changed entries after a suffix. Returns where to continue, if there may be more.
+ * Indexes up to `limit` pending entries after a suffix. Returns where to continue, if there may be more.
  *
  * A writer without the index keeps adding `todo` cells. If their range were in the read set, this step would conflict
  * again and again until it got priority, and would then block that writer. So it only peeks at these cells. It
@@ -308,7 +309,7 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
 ]
 
 /**
- * Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries are still pending.
+ * Describes the flaws of the first `limit` pending entries. After a catch-up, only flawed entries are still pending.
  */
 export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
   flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))

@@ -1,4 +1,4 @@
-/** Refuses unknown options of indexes and aggregates. Declarations of an API use this, too. */
+/** Rejects unknown options of indexes and totals, for `DMap.indexed` and `Api.map`. */
 import { checkOptions } from "../../../backend/input/knownOptions.ts"
 import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
 

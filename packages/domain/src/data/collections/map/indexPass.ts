@@ -8,7 +8,7 @@
  *
  * An entry may change between the time it is read and the time its postings are visited. For a build that does no harm:
  * while a generation is `building`, all writers mark their entries as pending, and set stale flags. A verification
- * reads the entry again, in a transaction, before it reports that the index lacks it.
+ * reads the entry again, in a transaction, before it reports that the index lacks the entry.
  */
 import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"
@@ -35,7 +35,7 @@ export interface Indexes {
   operation<A>(run: (tx: TxView) => A): Work<A>
 }
 
-/** Runs a step, and then lets others run. */
+/** Throttles a pass: runs one step, and then yields or pauses, so that other fibers can run. */
 export type Pace = <A>(step: Work<A>) => Work<A>
 
 export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)

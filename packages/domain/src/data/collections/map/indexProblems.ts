@@ -51,10 +51,14 @@ const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
   return all
 })
 
+/** Whether a running release may have used the index already. See `IndexProblem.hasServed`. */
 const hasServedIn = ({ registry }: Indexes, tx: TxView, { id }: Index): boolean =>
   registry.stateOf(tx, id) === "ready" && registry.definitionOf(tx, id)?.mayHaveFlaws !== true
 
-/** Returns the generation that a declared index has or would get. */
+/**
+ * Returns the generation that a declared index has or would get, and its state. `isDoubted` says that it needs a
+ * verification.
+ */
 const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
   const { base, key, registry } = map
   const stored = yield* map.find(declared)
@@ -75,8 +79,8 @@ const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
 
 /**
  * Whether a generation of an earlier release may need a field that this release's migrations change. This process lacks
- * that release's `of`. If its own `of` has the same fingerprint, it runs that on `limit` entries, and records which
- * fields are read.
+ * that release's `of`, so it usually must assume so. But if its own `of` has the same fingerprint (hash of the code),
+ * it runs that function on `limit` entries, and checks which fields are read.
  */
 const isLeftBehind = (
   { base, registry }: Indexes,

@@ -1,6 +1,7 @@
 /**
  * Makes the handle of an index, such as `users.by.email`, for `DMap.indexed`. All its reads go through `read`, which
- * first indexes the pending entries. `totalReads.ts` uses `read` for totals.
+ * first indexes the pending entries: those that processes without this index have changed. `totalReads.ts` uses `read`
+ * for totals.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

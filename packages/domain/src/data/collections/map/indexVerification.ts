@@ -4,10 +4,10 @@
  * certain that this code has changed without a new `version`. `Migrations.check` and `migrate` verify each index that has
  * such code.
  *
- * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. The text
- * mostly changes without a change of meaning, as by a bundler. So the process compares only a sample before it uses the
- * index, and the rest in the background. But a changed default does change the meaning of entries, and a sample may
- * have none of them. The process then compares all entries before it uses the index.
+ * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. Usually the
+ * text changes without a change of meaning, for example through a bundler. So the process compares only a sample before
+ * it uses the index, and the rest in the background. But a changed default does change the meaning of entries, and the
+ * sample may contain none of the affected entries. The process then compares all entries before it uses the index.
  *
  * An entry's *suffix* is its key without the prefix of the map.
  *
@@ -68,7 +68,8 @@ export interface Verification<E, R> extends VerificationOptions<E, R> {
 }
 
 /**
- * If the caller wants progress reports, the first run has one page, and each further run is this many times as long.
+ * If the caller wants progress reports, the first run (`indexPass.ts`) has one page of entries, and each further run is
+ * this many times as long.
  */
 const runGrowth = 4
 
@@ -180,8 +181,8 @@ export const markVerified = (
 }
 
 /**
- * Returns the `ready` indexes that are in the state `verified`, and that the store has not verified for their code.
- * Those that it has verified meanwhile get the state `all`.
+ * Returns the `ready` indexes whose field `verified` has the given value, and for which the store records no
+ * verification of this process's code. If it records one by now, sets `verified` of that index to `"all"`.
  */
 const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
   const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
@@ -227,8 +228,8 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
 type Progress = readonly [code: number, cursor: string]
 
 /**
- * Compares all entries with the indexes that are in the state `verified`, and stops those that differ. The
- * progress is kept in the store, so the verification ends even if each process lives only for a short time.
+ * Compares all entries with the indexes whose field `verified` has the given value, and stops using the indexes that
+ * differ. The progress is kept in the store, so the verification ends even if each process lives only for a short time.
  */
 export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: "none" | "sample") {
   const indexes = yield* withNewCode(map, chosen, verified)
@@ -248,7 +249,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
     })
   const found = yield* findDifferences(map, indexes, {
     maxEntries: Infinity,
-    // Requests wait for an index that is not in use yet.
+    // If the index is not in use yet, requests are waiting for it, so don't pause.
     pace: isInUse ? thenPause : thenYield,
     resumeAt,
     onIndexProgress

@@ -5,7 +5,10 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import type { Keyed } from "./MapTypes.ts"
 
-/** Names only what the user has declared. An index by fields has no `of` of the user. */
+/**
+ * Says why an entry has no valid keys. It mentions `of`, the function that gives the keys, only if the user has
+ * declared one.
+ */
 export const whyNoKeys = (kind: "index" | "total", { fields }: Keyed<any, any>): string => {
   if (fields === undefined)
     return kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"

@@ -75,14 +75,15 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
   const decode = ({ entries, version }: Page, earlier: number) =>
     base.operation("stream", (tx) => {
       countWork(tx, entries.length)
-      // The second test also schedules the removal.
+      // `base.isExpired` is called because it also schedules the removal of the entry.
       const live = entries.filter(
         ({ cell, key }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value, key))
       )
       const items = live
         .slice(Math.max(0, offset - earlier), limit - earlier)
         .map(({ cell, key }) => ({ key, value: cell.value }))
-      // A slow consumer may get here much later, when the schema numbers of the values mean something else.
+      // A slow consumer may get here much later. After a restore, the schema numbers in the values may mean other
+      // Schemas.
       for (const { key, value } of items) base.registration.checkSchemaOf(tx, value, key, version)
       return { passed: earlier + live.length, entries: decodeEntries({ base, key }, tx, items) }
     })

@@ -88,8 +88,9 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
 })
 
 /**
- * Compares two large sets of postings in little memory. It keeps a sum of hashes for each of 65,536 groups. The caller
- * adds one set and subtracts the other. A group whose sum is not 0 then has postings that are in only one of them.
+ * Compares two large sets of postings (index keys, each with its entry's key) in little memory. It keeps a sum of
+ * hashes for each of 65,536 groups. The caller adds one set and subtracts the other. A group whose sum is not 0 then
+ * has postings that are in only one of them.
  */
 export class Checksums {
   private readonly sums = new Int32Array(0x10000)

@@ -1,6 +1,7 @@
 /**
- * `stream` of a map or an index. It reads its first page as `entries` does. If more follow, it keeps the state of that
- * page readable: inside a transaction by a copy of the earlier writes, and outside by holding the version.
+ * `stream` of a map or an index. It reads its first page as `entries` does. Later pages must see the same snapshot. So
+ * inside a transaction, the stream keeps a copy of the transaction's earlier writes. Outside, it holds the version of
+ * the first page.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -31,7 +32,7 @@ type Runner = <A>(read: Effect.Effect<A, StoreError, any>) => Effect.Effect<A, S
 interface Keeper<State> {
   /** Runs the read of the first page. */
   readonly runFirst: Runner
-  /** Called by the operation of the first page. That may run again, so this must have no effect. */
+  /** Called by the operation of the first page. That operation may run again, so this must have no side effect. */
   readonly stateOf: (tx: TxView) => State
   /**
    * Returns the function that runs the reads of the later pages. `keep` is called within `runFirst`, so that a busy

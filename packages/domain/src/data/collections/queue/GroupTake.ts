@@ -238,8 +238,8 @@ export class GroupTakes<A> {
     this.base = base
     this.source = {
       ...source,
-      // A codec may wait for the first time when a group has formed already. It would decode the items of all fibers
-      // with the services of the first, so the first fiber then takes only its own item.
+      // A codec may turn out to need an effect only after a group has formed. It would then decode the items of all
+      // fibers with the services of the first fiber. So in that case the first fiber takes only its own item.
       take: (wanted, found) => source.take((tx) => Math.min(wanted(tx), base.waitsForCodec ? 1 : maxGroupFibers), found)
     }
   }

@@ -42,7 +42,10 @@ interface Queue<A> {
   readonly cells: QueueCells
 }
 
-/** Takes items under a session. */
+/**
+ * Makes the `ItemProvider` by which `LeasedHandlers.ts` takes this queue's items under a session. On a server, `reader`
+ * is the digest of a client's Schema (`leases/readers.ts`).
+ */
 export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseTakes): ItemProvider<InFlight<A>> => {
   const { base, cells } = queue
   const unreadable = new UnreadableItems(base, cells)
@@ -68,7 +71,7 @@ export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseT
       const items = find(tx, count, reader)
       const left = reader === undefined ? undefined : items.find(({ value }) => hasReader(value, reader))
       if (left !== undefined) unreadable.leave(tx, left, reader)
-      // `isPrepared` makes the caller commit and take again.
+      // `isPrepared` says that there is no item to deliver yet. The caller commits, and takes again.
       return items.length > 0 && left === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
     },
     awaitItem: (tx, _, reader) => void find(tx, 1, reader),
@@ -116,7 +119,7 @@ export const heldAt = (
   return { session, label: labelOf(cells.stampOf(cleanup.inFlight)), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
 }
 
-/** Decodes an item that `heldAt` has found in this transaction. */
+/** Decodes an item that `findHeldItem` has found in this transaction. */
 export const withValue = <A>({ base, cells }: Queue<A>, tx: TxView, held: HeldItem): InFlight<A> => {
   const key = held.cleanup.inFlight
   const stored = tx.get(key)!
@@ -145,7 +148,7 @@ export const acknowledge = <A>(queue: Queue<A>, held: HeldItem): Effect.Effect<b
     return true
   })
 
-/** The step of `done` (`Leasing.remove`). */
+/** Removes the item in the handler's own transaction, for `Delivery.done`. Returns `false` if the lease was lost. */
 export const remove = ({ cells }: Queue<any>, tx: TxView, { cleanup, cleanupKey, session }: HeldItem): boolean => {
   if (Sessions.cleanupAt(tx, session, cleanupKey) === undefined) return false
   // A reset of the queue may have removed the item.

@@ -55,7 +55,7 @@ interface TakenItem<A> {
 
 const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
-/** What a server does for the acknowledged takes of its clients. */
+/** The operations by which a server leases items to its clients, for their `process` and `takeLeased`. */
 export type QueueForClients<A> = ClientItemLeases<Deliveries.HeldItem, Deliveries.InFlight<A>, unknown>
 
 export class QueueImpl<A> implements DPriorityQueue<A, any> {

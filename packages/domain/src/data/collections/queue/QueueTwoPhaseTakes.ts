@@ -99,8 +99,8 @@ export class QueueTwoPhaseTakes {
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.base)?.engine
-      // Two-phase takes pay only across a network. Processes that share a file write one at a time and rarely conflict,
-      // and the second commit would cost a second sync.
+      // Two-phase takes help only across a network. Processes that share a file write one at a time and rarely
+      // conflict, and the second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
       return this.usesTwoPhases(engine) ? this.inTwoPhases(engine, request) : this.byRead(engine, request, true)

@@ -60,8 +60,8 @@ export class UnreadableItems {
     const cursor = this.skipCursorOf(tx, forReader(tx.store, reader))
     if (cursor === undefined) return { items: cells.nextAvailable(tx, max), hasMore: false }
     tx.wakeAt(cursor.sinceMillis + skipTtlMillis)
-    // The operation runs again after each fetch. If `cursor.end` advanced in each of these runs, one transaction would
-    // read all due items. So it advances only below, after all reads have succeeded.
+    // The operation runs again after each fetch. If `skipCursor.end` advanced in each of these runs, one transaction
+    // would read all due items. So it advances only below, after all reads have succeeded.
     let [end, hasMore] = [cursor.end, false]
     const read = (range: Range) => {
       if (range.start !== cells.delayed) return tx.range(range)

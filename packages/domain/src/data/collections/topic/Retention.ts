@@ -3,10 +3,10 @@
  *
  * Messages usually expire in the order in which they were published, so they are removed from the front. After the time
  * to live was shortened, the messages at the front are *long-lived*: they expire after later messages. Those later
- * messages would then stay in the store. So a *sweep*, which here means a scan of the topic, skips the long-lived
- * messages, and removes the expired messages behind them.
+ * messages would then stay in the store. So a scan of the topic skips the long-lived messages, and removes the expired
+ * messages behind them.
  *
- * A reader learns that it has missed messages when it finds an expired message. So a sweep leaves the last message of
+ * A reader learns that it has missed messages when it finds an expired message. So the scan leaves the last message of
  * each run of expired messages.
  */
 import * as Effect from "effect/Effect"
@@ -23,21 +23,24 @@ import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
 export const maxPageMessages = 256
 
 /**
- * A sweep starts over when a long-lived message that it has skipped expires. It must then read all skipped messages
+ * A scan starts over when a long-lived message that it has skipped expires. It must then read all skipped messages
  * again. To limit that cost, it waits at least this many milliseconds for each skipped message.
  */
 const restartMillisPerMessage = 1
 
-/** The progress of a sweep. */
+/** The progress of a scan for expired messages behind long-lived ones. */
 interface Sweep {
   readonly from: Key
   readonly startedMillis: number
-  /** The number of long-lived messages that the sweep has skipped, and when the first of them expires. */
+  /** The number of long-lived messages that the scan has skipped, and when the first of them expires. */
   readonly skipped: number
   readonly skippedExpiryMillis: number
 }
 
-/** What a step of an eviction returns. `nextMillis`: when the next step is due. */
+/**
+ * What a step of an eviction returns. `nextMillis`: when the next step is due. `sweep`: the progress of its scan, if it
+ * has one.
+ */
 interface Step {
   readonly nextMillis: number
   readonly sweep?: Sweep | undefined
@@ -56,7 +59,7 @@ export class Retention {
   private readonly base: Collection<any>
   /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
   private readonly removedKey: Key
-  /** The sweep of each engine. */
+  /** The scan of each engine. */
   private readonly sweeps = new WeakMap<object, Sweep | undefined>()
 
   constructor(base: Collection<any>) {
@@ -119,7 +122,7 @@ export class Retention {
     return this.sweep(tx, continues ? last : fresh, Math.max(2, limit))
   }
 
-  /** Advances a sweep by a page, up to the first message that is neither expired nor long-lived. */
+  /** Advances a scan by a page, up to the first message that is neither expired nor long-lived. */
   private sweep(tx: TxView, before: Sweep, limit: number): Step {
     const now = tx.nowMillis()
     const found = this.page(tx, before.from, limit)

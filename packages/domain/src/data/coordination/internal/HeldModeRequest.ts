@@ -114,7 +114,7 @@ export class HeldCustomMode<Id> extends HeldModeRequest<Id> {
     this.grantsFollowers = grantsFollowers
   }
 
-  /** The token follows from the version of the granting commit. */
+  /** Waits until a commit grants the request. The fencing token is computed from the version of that commit. */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
     return Effect.flatMap(this.tryGrant(false), (found) => {
       if (found === "granted") return Effect.void

@@ -77,7 +77,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private readonly maxWaiters: number
   private readonly nameInReports: () => string
   /**
-   * The stores in which this process's last request for permits has found other requests ahead of it. See `appendOf`.
+   * The stores in which this process's last request for permits has found other requests ahead of it. See
+   * `enqueueStepOf`.
    */
   private readonly shared = new WeakSet<Engine>()
 

@@ -2,8 +2,9 @@
  * Implements the latches, barriers and leader elections of `Coordination.ts`. `CoordinationTypes.ts` documents their
  * methods.
  *
- * A latch is a counter of the steps so far. A barrier has a cell for each party that has arrived, which the last party
- * replaces by a *release* cell. An election is a write lock, and a cell that describes the *term* of the latest leader.
+ * A latch is a counter of how far it has been counted down. A barrier has a cell for each party that has arrived, which
+ * the last party replaces by a *release* cell. An election is a write lock, and a cell that describes the *term* of the
+ * latest leader.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -255,8 +256,8 @@ export class StoreElection<Id> implements Election<Id> {
         })
       })
       // If an outage ends the session after the lock was granted, but before the term has begun, the work has not
-      // started. The candidate then simply asks again. Not so if it has a timeout, or is a client of a server, which
-      // asks again by itself.
+      // started. The candidate then simply asks again. It does not if it has a timeout, or if it is a client of a
+      // server, which asks again by itself.
       const runsAgain = () =>
         electedIn?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
       const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)

@@ -155,7 +155,7 @@ export const requestPermits = (
 
 /**
  * Returns the earlier requests for a semaphore, or `undefined` if the cleanup action is gone. Costs one round trip, or
- * more if many of them fit into the permits together.
+ * more if there are enough permits for many of these requests together.
  */
 export const ticketsAhead = (tx: TxView, queue: Key, actionKey: Key, own: Demand): TicketsAhead | undefined => {
   const range = { start: queue, end: queue + stampOf(actionKey), limit: firstLimit(own), reverse: true }
@@ -251,7 +251,8 @@ const versionOfAttempt = oncePerAttempt((tx) => tx.version)
  */
 const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<StoredRequest>): void => {
   const last = holders.at(-1)!
-  // Decide how many requests to read, by guessing that they are like the last holder. So a full lock reads no more.
+  // Decide how many requests to read, by guessing that they are like the last holder. So nothing more is read if the
+  // lock has no capacity left.
   const limit = countGrantable(holders, new Array(maxFollowers).fill(withRule(queue, last)))
   const cells = tx.range({
     start: successor(queue.prefix + last.stamp),

@@ -53,7 +53,10 @@ export class HeldLock<Id> extends HeldRequest<Id> {
   private readonly requested: Unlock
   /** The name of the latest upgrade, which is unique in the session. */
   private latestUpgrade = ""
-  /** Its position among the writers of its session, if these wait for each other in the process. */
+  /**
+   * This request's position among the write requests of its session, if they wait for each other in memory
+   * (`localWaiters.ts`).
+   */
   private readonly local: LocalWaiter | undefined
 
   constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock, local?: LocalWaiter) {
@@ -81,7 +84,8 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       if (!isProbablyNext) return this.readAhead(tx)
       this.engine.workBudget.spendWakeUp()
       if (lockOps.isSurelyGranted(tx, this.actionKey, prefix, this.nodes)) return noneAhead
-      // A wait must not watch the ranges of that check, because later requests would wake it.
+      // The request must wait. If the ranges of `isSurelyGranted` stayed in the read set, each later request would wake
+      // it. So it starts over, and reads only the tickets ahead.
       isProbablyNext = false
       return tx.startOver()
     }
@@ -97,7 +101,10 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     super.markLost()
   }
 
-  /** Wakes the session's next writer after a commit that gives up tickets. A failed one may have taken effect, too. */
+  /**
+   * Wakes the session's next writer after a commit that gives up tickets. It does so even if the commit fails, because
+   * that commit may have taken effect.
+   */
   private thenWakeNext<A, E>(commit: Effect.Effect<A, E, Id>): Effect.Effect<A, E, Id> {
     const { local } = this
     return local === undefined ? commit : Effect.onExitPrimitive(commit, () => void local.leave())

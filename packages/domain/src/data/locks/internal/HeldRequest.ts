@@ -109,13 +109,13 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
   }
 
   /**
-   * Returns whether the request is granted. If it is not, and `mayWait` returns true, this waits for the grant. It does
-   * so by striking off the tickets ahead as commits remove them (`TicketsAhead.ts`). The fencing token is computed from
-   * the version of the read that shows the grant, or of the commit that has removed the last obstacle.
+   * Returns whether the request is granted. If it is not, and `mayWait` returns true, this waits for the grant.
+   * Meanwhile it tracks in memory which tickets ahead of it commits have removed (`TicketsAhead.ts`). The fencing token
+   * is computed from the version of the read that shows the grant, or of the commit that has removed the last obstacle.
    *
-   * A grant lasts as long as its session. So it needs no confirmation by the store, even if it was seen in an outdated
-   * cache, or in the report of an old commit. The exception is a process that was paused beyond its lease. It asks the
-   * store, because another process may hold the lock by now.
+   * A grant lasts as long as its session. So the store need not confirm a grant, even if this process has seen it in an
+   * outdated cache, or in the notification of an old commit. The exception is a process that was paused beyond its
+   * lease. Such a process asks the store, because another process may hold the lock by now.
    */
   protected checkGrant(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
     let grantedAt: Version | undefined

@@ -1,13 +1,13 @@
 /**
- * Records what a lock tree or a coordination tool was made with. A server and its clients generate the RPC group of a
- * handle from this description.
+ * Records the options with which a lock tree or a coordination primitive was made. A server and its clients generate
+ * the RPC group of a handle from this description.
  */
 import type { Compatible } from "../../../core/locks/ModeRules.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { PathSchema, RequestOptions } from "../LockTree.ts"
 import { descriptionsOf } from "../../../backend/copies.ts"
 
-/** One coordination tool. */
+/** One coordination primitive, with its options. */
 export type Tool = { readonly name: string } & (
   | { readonly kind: "mutex" | "readWriteLock"; readonly request: RequestOptions | undefined }
   | { readonly kind: "semaphore"; readonly permits: number }
@@ -30,7 +30,7 @@ export interface TreeDescription extends InStore {
 
 export interface CoordinationDescription extends InStore {
   readonly kind: "coordination"
-  /** Without it, the handle has the functions that make all tools. */
+  /** The primitive. Absent for the result of `Coordination.make`, which has the functions that make primitives. */
   readonly tool?: Tool | undefined
 }
 
@@ -42,5 +42,5 @@ const descriptions = /* @__PURE__ */ descriptionsOf<LockDescription>("lock")
 export const withLockDescription = <A extends object>(handle: A, description: LockDescription): A =>
   descriptions.set(handle, description)
 
-/** Returns the description of a lock tree or a coordination tool, or `undefined` for anything else. */
+/** Returns the description of a lock tree or a coordination primitive, or `undefined` for anything else. */
 export const lockDescriptionOf = (handle: unknown): LockDescription | undefined => descriptions.get(handle)

@@ -31,6 +31,7 @@ export class RequestDeadline {
     return Math.max(0, this.endMillis - monotonicMillis(this.clock))
   }
 
+  /** Sleeps until the deadline. */
   readonly passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
 
   /**

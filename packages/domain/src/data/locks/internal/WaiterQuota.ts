@@ -95,7 +95,7 @@ const counted = <A, E, Id>(
 
 const quotas = sharedByCopies("waiterQuotas", () => new WeakMap<Sessions.Session, Map<Key, WaiterQuota<any>>>())
 
-/** How many queues a session has a quota of. */
+/** The number of queues for which a session has a quota in memory. */
 export const countQuotas = (session: Sessions.Session): number => quotas.get(session)?.size ?? 0
 
 const quotaOf = <Id>(queue: LimitedQueue<Id>, session: Sessions.Session): WaiterQuota<Id> => {
@@ -115,7 +115,7 @@ class WaiterQuota<Id> {
   private count = 0
   /** The highest number of waiters since the last check for unused reservations. */
   private peak = 0
-  /** Waiters that this process has reserved, as far as it knows. */
+  /** The number of waiters for which this process has a reservation, as far as it knows. */
   private size = 0
   /** Set if the response to a commit was lost. The reservation in the store may then be larger than `size`. */
   private isUnsure = false
@@ -150,7 +150,7 @@ class WaiterQuota<Id> {
     if (this.isTrimming || !this.hasUnused) return Effect.void
     this.isTrimming = true
     return Effect.map(this.queue.store, (shape: StoreShape) => {
-      // The cast is right, because the store is the only service that `trimming` requires.
+      // The cast is right, because the store is the only service that `trimLoop` requires.
       engine.fork(outsideLocks(Effect.provideService(this.trimming, this.queue.store, shape) as Effect.Effect<void>))
     })
   }

@@ -15,7 +15,10 @@ import type { AnyLock } from "../LockTree.ts"
 
 type Methods<Id> = Pick<AnyLock<Id>, "withLock" | "withLockIfFree">
 
-/** `nameOf` is called after the work. If it returns `undefined`, nothing is counted. */
+/**
+ * `nameOf` returns the lock's name in reports, and is called after the work. If it returns `undefined`, nothing is
+ * counted.
+ */
 export const countedLock = <Id>(
   store: StoreKey<Id>,
   nameOf: () => string | undefined,
@@ -42,7 +45,8 @@ export const countedLock = <Id>(
         // a stuck holder.
         const isSkipped = !hasBegun && (Exit.isSuccess(exit) || isEndOfWait(Cause.squash(exit.cause)))
         const tally = reporter.tally(isSkipped ? "skip" : "lock", name)
-        // For a client, the call ends with the grant. Its time says nothing of the work.
+        // If a server takes the lock for a client, the call ends with the grant. Its duration is not that of the work,
+        // so it is not recorded.
         const isTimed = Context.get(context, ClientRequests.Current) === undefined
         if (countExit(tally, exit) && isTimed) tally.time(monotonicMillis(clock) - beganMillis)
       })

@@ -2,8 +2,8 @@
  * Keeps `withLockIfFree` from skipping its work because a dead process still has the lock.
  *
  * Usually a long-running process notices the death, and releases that lock. If all processes are short-lived, as those
- * of a cron job are, none would, and each would skip its work. So if a holder's session is suspect, the request waits
- * until its death is certain, and then tries once more.
+ * of a cron job are, none would, and each would skip its work. So if a holder has sent no heartbeat for a lease, the
+ * request waits until that holder's death is certain, and then tries once more.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -14,7 +14,10 @@ import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { LockError } from "../LockTree.ts"
 import type { Asking } from "./requestUnderSession.ts"
 
-/** `holders` returns the sessions that were in the way of `request`. Call this in an uninterruptible region. */
+/**
+ * Runs `request`, and runs it once more if a holder turns out to be dead. `holders` returns the ids of the sessions
+ * that have blocked `request`. Call this in an uninterruptible region.
+ */
 export const despiteDeadHolders = <A, E, Id>(
   store: StoreKey<Id>,
   { deadline, restore }: Asking,

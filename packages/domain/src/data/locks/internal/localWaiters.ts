@@ -3,13 +3,13 @@
  * Tickets, their order and each grant stay in the store. So a request that wakes too early just keeps waiting there.
  *
  * - A semaphore grants strictly in order. So its request watches an earlier local request, and sleeps until that one
- *   has stopped waiting. The watched request is chosen so that the local requests after it would take all permits, with
- *   `maxReadingAhead` more to follow. That is early enough to finish the read before a permit is free. Without this
- *   sleep, each request would read twice as many requests as can hold permits, and would have to repeat that read
+ *   has stopped waiting. It watches the latest request after which enough local requests follow to take all permits,
+ *   plus `maxReadingAhead` more. So it wakes early enough to read the queue before a permit is free for it. Without
+ *   this sleep, each request would read twice as many requests as can hold permits, and would have to repeat that read
  *   later.
- * - A writer of a path sleeps until the previous writer of its session has given the path up, and then reads once. In
- *   memory, that takes a third of the CPU time of watching the tickets ahead. It doesn't read ahead, so over a network
- *   each grant would take another round trip.
+ * - A writer of a path sleeps until the previous writer of its session has given the path up, and then reads once. With
+ *   a store in memory, that takes a third of the CPU time of watching the tickets ahead. Over a network this is not
+ *   used: the writer doesn't read in advance, so each grant would take another round trip.
  */
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../../../backend/copies.ts"
@@ -32,7 +32,10 @@ interface WaitQueue {
   watched: LocalWaiter | undefined
 }
 
-/** By the key prefix of their queue. A large `Map` gets slow if one key is deleted and added again and again. */
+/**
+ * The wait queues, by the key prefix of their queue in the store. This is not a `Map`, because a large `Map` gets slow
+ * if one key is deleted and added again and again.
+ */
 type WaitQueues = Record<Key, WaitQueue | undefined>
 
 const waitQueuesByOwner = sharedByCopies("localWaiters", () => new WeakMap<Engine | Session, WaitQueues>())
@@ -58,13 +61,13 @@ const add = (waitQueue: WaitQueue, waiter: LocalWaiter, readingAhead: number): L
   return waitQueue.watched
 }
 
-/** A request among those of its process. Later ones may sleep until it calls `leave`. */
+/** A request in the wait queues of its process. Later requests may sleep until it calls `leave`. */
 export class LocalWaiter {
   readonly demand: Demand
   private readonly waitQueues: WaitQueues
   private readonly queues: ReadonlyArray<Key>
   private readonly stamp: Key
-  /** The latest of the requests that it may wait for in its wait queues. */
+  /** The earlier request that this request waits for. If it is in several wait queues, the latest such request. */
   private watched: LocalWaiter | undefined = undefined
   private hasLeft = false
   private sleepers: Set<() => void> | undefined = undefined

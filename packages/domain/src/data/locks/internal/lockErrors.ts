@@ -117,7 +117,7 @@ const waiterLimitError = (limit: string, what: string, max: number): StoreError 
     { limit: "maxWaiters", max }
   )
 
-/** The least and the greatest value of the number that each of these tools is made with. */
+/** The least and the greatest value of the number that a semaphore, a latch and a barrier are made with. */
 const countRanges: Record<"permits" | "count" | "parties", [number, number?]> = {
   permits: [1],
   count: [0],

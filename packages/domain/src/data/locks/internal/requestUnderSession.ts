@@ -99,8 +99,8 @@ export const enqueue = <Id, Other extends string | undefined>(
 /**
  * Makes the `append` for `enqueue`, for a request that waits if its lock is taken.
  *
- * If `checks` is true, `request` must check whether the lock is free, so that the same commit can grant it. That is
- * only so in the first attempt. After a conflict the request just queues, without that read. This keeps simultaneous
+ * If `checksIfFree` is true, `request` must check whether the lock is free, so that the same commit can grant it. It is
+ * true only in the first attempt. After a conflict the request just queues, without that read. This keeps simultaneous
  * requests from starving each other.
  */
 export const checkingOnce = (

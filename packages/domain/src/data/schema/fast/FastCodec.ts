@@ -35,8 +35,8 @@ import { unionCodec } from "./unions.ts"
 import { maxLoopBytes, Writer } from "./Writer.ts"
 
 /**
- * A small value is kept without its bytes, which are written again when a store needs them. That is cheaper only if the
- * value has at most this many strings, structs and other values that are stored with a size.
+ * A small value is serialized lazily ("late"), when a store needs its bytes. That is cheaper only if the value has at
+ * most this many length-prefixed parts, such as strings and structs.
  */
 const maxLateSizeCount = 12
 
@@ -178,9 +178,9 @@ export class FastCodec implements LateEncoder {
 }
 
 /**
- * Whether `SchemaBinary` may treat a node differently in a delegated field than in the whole value. It limits the depth
- * of a recursive value from the root. And how it chooses among overlapping members depends on whether any other node
- * has a check or a transformation.
+ * Whether `SchemaBinary` may treat a node differently in a delegated field than in the whole value. `SchemaBinary`
+ * counts the depth of a recursive value from the root. And its choice among overlapping union members depends on
+ * whether any other node has a check or a transformation.
  */
 const dependsOnWhole = (ast: SchemaAST.AST): boolean => {
   if (ast._tag !== "Union") return ast._tag === "Suspend"
@@ -191,7 +191,7 @@ const codecOf: CodecOf = (ast, position) => {
   try {
     return directCodecOf(ast, position)
   } catch {
-    // A union can't tell which values a transformed member takes. So the parser gets the whole union.
+    // A union can't tell which values a transformed member accepts. So Effect's parser gets the whole union.
     return isTransformed(ast) && position !== "member" ? parsedCodec(ast, position, codecOf) : decline()
   }
 }

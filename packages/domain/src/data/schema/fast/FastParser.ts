@@ -1,10 +1,10 @@
 /**
  * Runs a Schema in either direction with plain closures, for the tools that convert all values of a collection to JSON
- * or back. Effect's parser costs them more than reading the store.
+ * or back. With Effect's parser, that conversion takes longer than reading the store.
  *
- * Invariant: it returns what Effect's parser returns, or nothing. In that case it has declined, and the caller falls
- * back on Effect, which also says what is wrong. `test/data/schema/fastParser.test.ts` compares both on generated
- * Schemas, values and JSON.
+ * Invariant: it returns what Effect's parser returns, or it declines (gives up). The caller then falls back on Effect,
+ * which also says what is wrong. `test/data/schema/fastParser.test.ts` compares both on generated Schemas, values and
+ * JSON.
  *
  * It knows nothing of JSON. It runs the transformations and checks of the Schema that it is given, and gives each node
  * that it does not support to Effect's parser. So one unusual field does not slow down the others.
@@ -116,8 +116,8 @@ class Compiler {
   }
 
   /**
-   * Declines a node with a transformation that may add or remove its key, such as a default. Only the struct or array
-   * around that node can do so, and `container` gives it to Effect.
+   * Declines a node with a transformation that may add or remove its key, such as a default. Only the enclosing struct
+   * or array can add or remove a key, so `container` leaves all of it to Effect's parser.
    */
   readonly parserOf = (ast: AST): Parser => {
     const parse = this.done.get(ast) ?? andThen(this.encoding(ast.encoding), withChecks(this.node(ast), ast))

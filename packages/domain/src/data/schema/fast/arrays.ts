@@ -114,7 +114,10 @@ const readDecimal = (reader: Reader): number => {
   return toSigned(Math.floor(code / 16)) / (powers[code % 16] ?? decline())
 }
 
-/** An array of numbers begins with a byte that names one form for all of them: the shortest that fits each. */
+/**
+ * An array of numbers begins with a byte that selects one encoding for all of them: the shortest that can represent
+ * each.
+ */
 const packedNumbers = (codec: NodeCodec): Elements => ({
   write: (writer, numbers: ReadonlyArray<number>) => {
     const { decimal, float64, varint } = NumbersMode

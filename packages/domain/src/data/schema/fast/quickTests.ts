@@ -6,8 +6,8 @@ import { checksOf } from "./NodeCodec.ts"
 const types: Partial<Record<SchemaAST.AST["_tag"], string>> = { String: "string", Number: "number", Boolean: "boolean" }
 
 /**
- * Returns a test for a string, a number, a boolean or a literal, or `undefined` for other Schemas. After `false`, ask
- * the Schema.
+ * Returns a test for a string, a number, a boolean or a literal, or `undefined` for other Schemas. If the test returns
+ * `false`, the caller must fall back on Effect's parser.
  */
 export const quickTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) | undefined => {
   if (ast.encoding !== undefined || fixedWidthOf(ast) !== undefined) return undefined
@@ -24,8 +24,8 @@ export const quickTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) |
 }
 
 /**
- * Returns an encoder for keys whose Schema has a quick test, or is a tuple of such Schemas. It returns the encoded form
- * of a valid key. After `undefined`, ask the Schema.
+ * Returns an encoder for keys whose Schema has a quick test, or is a tuple of such Schemas. The encoder returns the
+ * encoded form of a valid key, or `undefined` if the caller must fall back on Effect's parser.
  */
 export const quickKeyOf = (ast: SchemaAST.AST): ((input: unknown) => unknown) | undefined => {
   const isValid = quickTestOf(ast)

@@ -60,8 +60,8 @@ interface Parsers {
 }
 
 /**
- * Converts the most common such field, a primitive with a default, without Effect's parser. Returns `undefined` for
- * other fields. The caller validates the encoded side.
+ * Converts a primitive field with a default, which is the most common case, without Effect's parser. Returns
+ * `undefined` for other fields. The caller validates the encoded side.
  */
 const primitiveDefaultOf = (field: SchemaAST.AST): Parsers | undefined => {
   const [{ to, transformation }, ...further] = field.encoding!
@@ -79,7 +79,9 @@ const primitiveDefaultOf = (field: SchemaAST.AST): Parsers | undefined => {
   }
 }
 
-/** Only a struct can tell Effect's parser that a field is absent. But the parser of the field alone is faster. */
+/**
+ * Effect's parser sees that a field is absent only inside a struct. A present field is decoded alone, which is faster.
+ */
 const fieldParsersOf = (field: SchemaAST.AST): Parsers => {
   const inStruct = parsersOf(Schema.Struct({ field: strictSchemaOf(field) }))
   const decodeAny = onField(inStruct.decode)

@@ -1,6 +1,6 @@
 /**
  * Sends the calls of a process to the location where its store is now (docs/internals/MOVES.md). `Store.layer` wraps
- * its backend in this one, unless the store is in memory or follows moves by itself.
+ * its backend in this decorator, unless the store is in memory or follows moves by itself.
  *
  * A *mover* is the program that moves the store. It announces each step in the *fence*, a cell of the old location
  * (`core/MoveCells.ts`). Two rules keep a process from using a location that the store has left, and neither costs a
@@ -99,7 +99,8 @@ class Forwarding {
   private readonly locator: StoreLocator
   /**
    * The client ids of this process's commits that a move has rejected. The commits of these clients can only be in
-   * locations that this process has been to. So for them, `outcome` need not look for moves that it has missed.
+   * locations that this process has used. So for these clients, `outcome` need not look for moves that this process has
+   * missed.
    */
   private readonly ownClients = new Set<string>()
 
@@ -186,7 +187,7 @@ class Forwarding {
   /**
    * Returns the outcome of a commit. Outcomes don't move with the store, and a location returns `Rejected` for an id
    * that another location has committed. So this asks each location in which the store has been since the id was made.
-   * If this process has not been to one of them, the result is `Forgotten`.
+   * If this process has never opened one of these locations, the result is `Forgotten`.
    */
   private outcome(id: AskedId, location: Location): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -202,8 +203,8 @@ class Forwarding {
         followed.add(arrivalKey(at.origin.mover))
       }
       if (isCommitted(outcome) || this.ownClients.has(id.client)) return outcome
-      // The id may be that of another process, which has followed a move that this process has not noticed. Each move
-      // leaves an *arrival* cell in the store, so these tell whether a location was left out.
+      // The id may be that of another process, which has followed a move that this process has not noticed. Each
+      // completed move leaves an *arrival* cell in the store, so these cells tell whether a location was not asked.
       const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
       if (this.locator.location !== location) return yield* this.outcome(id, this.locator.location)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
@@ -240,9 +241,9 @@ const readWithFence = (location: Location, request: ReadRequest) =>
   })
 
 /**
- * Returns a read cache that stands for that of the current location. It counts as empty in an epoch in which the fence
- * was not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before any
- * reply does.
+ * Returns a read cache that delegates to the cache of the current location. It counts as empty in an epoch in which the
+ * fence was not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before
+ * any reply does.
  */
 const readCacheOf = (locator: StoreLocator): ReadCache => {
   const cache = () => locator.location.backend.readCache

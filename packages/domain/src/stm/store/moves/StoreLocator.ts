@@ -3,7 +3,7 @@
  *
  * A *mover* is the program that copies the store to a new location, the *target*. It announces each step in the
  * *fence*, a cell of the old location (`core/MoveCells.ts`). This class polls the fence, and acts on its state.
- * `Forwarding.ts` asks for that only when a reply is from another epoch, or shows that the fence has changed.
+ * `Forwarding.ts` asks for a poll only when a reply is from another epoch, or shows that the fence has changed.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"

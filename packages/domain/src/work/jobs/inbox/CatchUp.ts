@@ -44,7 +44,7 @@ interface Known {
   state: "unknown" | "relayed" | "forbidden"
   /** How many relays in a row the probes after the body have caused. `maxFurtherRelays` limits this. */
   furtherRelays: number
-  /** The last attempt for which `probeAgain` has run. It prepares a new probe only once for each attempt. */
+  /** The last attempt for which `probeAgain` has run. `probeAgain` prepares a new probe only once for each attempt. */
   checkedIn?: TxView
 }
 
@@ -152,7 +152,8 @@ export class CatchUp implements CatchesUp {
   }
 
   /**
-   * Waits until a relay has succeeded that began after this call. One that is running already may miss the newest rows.
+   * Waits until a relay has succeeded that began after this call. A relay that is running already may miss the newest
+   * rows.
    */
   private nextRelay(engine: object): Effect.Effect<void, StoreError, any> {
     const relays = this.relays.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }

@@ -1,7 +1,7 @@
 /**
  * Lets a transaction *probe* a range for a cell that appeared without a commit: a row that SQL has added to an inbox
  * (`core/InboxCells.ts`). `CatchUp.ts` uses it. No cache of the engine would know of such a cell, so a probe goes
- * directly to the store. It is in no read set, and later attempts of the transaction reuse its result.
+ * directly to the store. A probe is in no read set, and later attempts of the transaction reuse its result.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -128,7 +128,7 @@ export class InboxProbe {
     // probe nor the snapshot shows. So the snapshot must be checked against the store.
     if (root.version < exit.value.version) {
       // A held snapshot stays old on purpose, so it would fail that check each time. But it still has the rows that
-      // were relayed since, so this looks there.
+      // were relayed since, so this looks for rows in the snapshot.
       if (root.snapshot.state === "held") return root.peek({ ...range, limit: 1 }).length > 0
       root.snapshot.doubt()
     }

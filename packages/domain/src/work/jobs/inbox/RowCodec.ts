@@ -24,7 +24,7 @@ import { fingerprintOf } from "./schemas.ts"
 import { readableEncoder } from "../../../data/schema/readBack.ts"
 
 /**
- * A row can't have children. Each queue relays its own rows, so a child could be done and gone before its parent
+ * A row can't have children. Each queue relays its own rows, so a child could complete and be deleted before its parent
  * arrives.
  */
 type RowOptions = Omit<AddOptions, "children" | "onChildFailure">

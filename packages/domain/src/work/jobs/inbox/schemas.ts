@@ -1,7 +1,7 @@
 /**
- * Finds the Schema under which a job in the inbox was encoded. The statement of `toSql` may run much later than it was
- * made, and a restore or an import may give the Schema another number meanwhile. So the job names its Schema by a
- * *fingerprint*, a hash of its shape.
+ * Finds the Schema under which a job in the inbox was encoded. The SQL statement that `toSql` returns may be executed
+ * much later, and a restore or an import may give the Schema another schema number meanwhile. So the job names its
+ * Schema by a *fingerprint*, a hash of its shape.
  */
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import type { Shape } from "../../../core/values/Shape.ts"
@@ -16,7 +16,7 @@ export const fingerprintOfRegistered = ({ text }: RegisteredSchema): number =>
 
 /**
  * Returns the numbers of the Schemas under which a queue may still get values, by their fingerprints. `fenced`: `migrate`
- * has converted the values of that Schema, so a further value with it needs a migration.
+ * has converted the values of that Schema, so a value that still arrives under that Schema needs a migration.
  */
 export const schemasInUse = (tx: TxView, queue: string): ReadonlyMap<number, number | "fenced"> => {
   const { history, registered } = readStored(tx, queue)

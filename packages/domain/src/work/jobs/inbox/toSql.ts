@@ -37,10 +37,11 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const encode = base.operation("toSql", (tx) => {
     const { trace } = checkOptions(queue, tx, options)
     const encoded = base.values.encode(tx, value, queue.cells.jobs)
-    // An unchanged value of a newer version keeps its bytes, and so its Schema.
+    // A value that was read from a newer release and is unchanged keeps its bytes. The row must then name that newer
+    // Schema.
     const number = schemaNumberOf(encoded.bytes)
     const newer = number === base.values.registerSchema(tx) ? undefined : base.registration.schemaWithTag(tx, number)
-    // The relay does not decode the value, so the row must have the name.
+    // The relay does not decode the value, so the row must carry the job's default name: the `_tag` of the value.
     const named = { ...options, name: options.name ?? tagOf(value) }
     return encodeOptions(
       named,

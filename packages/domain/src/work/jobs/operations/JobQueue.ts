@@ -15,7 +15,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 
-/** The parts that need no Schema. */
+/** The parts of a queue that need no Schema: the codec of its ids, and its cells. */
 export interface JobIds {
   readonly ids: KeyOf<string>
   readonly cells: JobStates
@@ -70,9 +70,9 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
 }
 
 /**
- * Like `findJob`, for a caller that wants the id for a new job or schedule. A job that can no longer start by its
- * deadline must not stand in the way, so this makes it dead first. The job that waits to run after it, with the same
- * id, may have expired, too.
+ * Like `findJob`, for a caller that wants the id for a new job or schedule. A job that has missed its deadline must not
+ * block its id, so this marks it as dead first. The job that waits to run after it, with the same id, may have expired,
+ * too.
  */
 export const findRival = (queue: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   const job = findJob(queue, tx, id)

@@ -1,8 +1,9 @@
 /**
- * Waits for the result of a job. The caller means the newest job that has the id now, and gets the outcome of that job
- * or of the one that replaces it (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
+ * Waits for the result of a job. The id refers to the newest job that has it at the time of the call. The caller gets
+ * the outcome of that job, or of the job that replaces it (`outcomes.ts`). The wait reads only cells of this id, so
+ * other jobs don't wake it.
  *
- * A row of the inbox is newer than any job with its id. So the caller first waits until that row is relayed.
+ * A row of the inbox is newer than any job with its id. So the caller first waits until that row has become a job.
  *
  * Jobs with the same id are told apart by their *serial*, a number that grows with each of them.
  */
@@ -42,7 +43,10 @@ const newestOutcome = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.O
   throw needsCommit(`${nameOf(queue, id)} cannot end`, adviceIn(tx, "Wait for it after the transaction."))
 }
 
-/** Waits for the outcome of the job with this serial, or of the one that replaces it. */
+/**
+ * Waits for the outcome of the job with this serial, or of the job that replaces it. Returns `"late"` if so many newer
+ * jobs have ended that the outcome is no longer kept.
+ */
 const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome | "late" => {
   const { cells } = queue
   cells.prefetchId(tx, id, [Outcomes.rangeFrom(cells, id, serial)])

@@ -27,7 +27,10 @@ export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, nu
  */
 const maxPriorities = 16
 
-/** `oldestAge` reads at most this many permits, and then the wait queues of the groups with the oldest holders. */
+/**
+ * `oldestAge` reads at most this many permits, and then the wait queues of the `maxGroups` groups whose permits are
+ * held by the oldest jobs.
+ */
 const maxPermits = 2_048
 const maxGroups = 128
 
@@ -37,7 +40,8 @@ const maxGroups = 128
  */
 const oldestInGroups = (tx: TxView, cells: JobCells, permits: Range): number => {
   const all = peekWithOwnWrites(tx, permits).map((item) => cells.groups.permitAt(item))
-  // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.
+  // Paused groups are left out. A group, such as that of one customer, may be paused for weeks. If its jobs counted,
+  // they would hide that the other jobs are late.
   const paused = new Set(
     all.flatMap(({ group, heldSince, place }) => (heldSince !== undefined && place[0] === "blocked" ? [group] : []))
   )

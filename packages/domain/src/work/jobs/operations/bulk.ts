@@ -2,14 +2,15 @@
  * Runs one step of `retryAll`, `cancelAll` or `removeAll`. `bulkSteps.ts` asks for one step after the other, and hands
  * on a cursor.
  *
- * A step first reads a stretch of one state's list of jobs: as many entries as fit one read (`findJobs.ts`). A second
- * transaction then reads the jobs that matched by their keys, tests them again, and changes them. That set is fixed,
- * and each job that a worker takes drops out of it. So the conflicts of a step come to an end.
+ * A step first reads a stretch (one page) of one state's list of jobs (`findJobs.ts`). A second transaction then reads
+ * the jobs that matched by their keys, tests them again, and changes them. That set of keys is fixed, and each job that
+ * a worker takes drops out of it. So a step can't conflict with the workers forever.
  *
- * Cancels and removals go through a list backwards. They then move away from where jobs arrive, and meet the workers
- * only at the end. They also reach a parent before its children, and the blocked jobs of a group before the jobs that
- * block them. Retries must keep the order of their jobs, so they go forwards, up to the key that was the last when the
- * call began. A parent that comes before its children is left for another pass through the lists.
+ * Cancels and removals go through a list backwards. They then move away from the end at which jobs arrive, and reach
+ * the head, where workers take jobs, only last. They also reach a parent before its children, and the blocked jobs of a
+ * group before the jobs that block them. Retries must keep the order of their jobs, so they go forwards, up to the key
+ * that was the last when the call began. A parent that comes before its children is left for another pass through the
+ * lists.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -33,7 +34,10 @@ import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues }
 import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import { changeFlow, type RequireQueues } from "./wholeFlow.ts"
 
-/** The states to which each action applies. They are in the order in which jobs pass them, so few jobs slip past. */
+/**
+ * The states to which each action applies. They are in the order of a job's life cycle, so a job that changes state
+ * during the call usually moves to a list that is still to be read.
+ */
 const statesOf: Record<BulkAction, ReadonlyArray<State>> = {
   retry: ["delayed", "completed", "dead", "cancelled"],
   cancel: ["delayed", "blocked", "waiting", "active"],
@@ -158,8 +162,8 @@ class Bulk<A> {
    * The times in the job's metadata are not proof enough, because the clock that set them may have been ahead. So the
    * job's entry must also have been written at a later version than the call's start.
    *
-   * An entry that the current transaction has written has no version yet. Such a job is late only if its time lies
-   * between the start of the call and now, as the times that this call sets do.
+   * An entry that the current transaction has written has no version yet. Such a job counts only if its timestamp lies
+   * between the start of the call and now, as do the timestamps that this call sets.
    */
   private isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
     if (!this.hasArrived(job, since, Infinity)) return false
@@ -167,12 +171,15 @@ class Bulk<A> {
     return this.hasArrived(job, since, Math.max(startMillis(tx), since))
   }
 
-  /** The snapshot of a transaction may move forward, but all commits that it sees come before the whole transaction. */
+  /**
+   * Whether an entry was written after the call began. Never true if the whole call is one transaction: its snapshot
+   * may move forward, but all commits that it sees are ordered before it.
+   */
   private isCommittedAfter(tx: TxView, key: Key, start: Cursor["version"]): boolean {
     return !this.isAtomic && tx.versionOf(key) > start
   }
 
-  /** Whether the times of a job say that it has arrived in this period. */
+  /** Whether the timestamps of a job show that it has entered the filter's states between `since` and `until`. */
   private hasArrived({ metadata }: StoredJob, since: number, until: number): boolean {
     const isWithin = (millis: number) => millis > since && millis <= until
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = metadata

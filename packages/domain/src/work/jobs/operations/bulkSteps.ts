@@ -17,7 +17,10 @@ import { undefinedSelection } from "../../../backend/selections.ts"
 
 const Period = Schema.Struct({ from: Schema.optional(Schema.Finite), before: Schema.optional(Schema.Finite) })
 
-/** A `Filter` without its predicate, or a flow. Times are in milliseconds since 1970. */
+/**
+ * The serializable form of a selection: a `Filter` without its `where`, or the id of a flow's root job. Times are in
+ * milliseconds since 1970.
+ */
 export const Criteria = Schema.Struct({
   state: Schema.optional(Schema.Array(State)),
   name: Schema.optional(Schema.String),

@@ -13,8 +13,8 @@ import { changeOptionNames } from "../types/optionNames.ts"
 import { findAddedJob, type JobQueue } from "./JobQueue.ts"
 
 /**
- * Gives a job the new `metadata`, with the state and the time of `time`. A job that was due must get a time in the
- * future. It leaves its group, which it would otherwise hold up until then.
+ * Gives a job the new `metadata`, with the state and the time of `time`. If the job was due, the new time must be in
+ * the future. The job then leaves its group, because it would otherwise block the group's other jobs until that time.
  */
 const reschedule = (tx: TxView, cells: JobStates, job: StoredJob, metadata: JobMetadata, time: JobMetadata): void => {
   const { delayedAt, ready, state } = time

@@ -1,21 +1,22 @@
 /**
  * Implements the transaction of `declareSchedules`, which decides which version of an application's schedules is in
- * force. A *set* is the list of schedules that a process passes to `declareSchedules`.
+ * force (active). A *set* is the list of schedules that a process passes to `declareSchedules`.
  *
  * During a deploy, old and new processes start and restart concurrently. If each start wrote its set, the schedules
  * would flap. No clock can tell which set is meant either, because a rollback brings back an older one. So one cell
  * remembers the digests of the latest sets, and the rules are:
  * - A set that the cell does not know is new, and takes effect when its process starts.
- * - A process with a set that was replaced opens a *challenge*. Any process with the set in force responds to it.
+ * - A process with a set that was replaced opens a *challenge*. Any process that has declared the active set responds,
+ *   which closes the challenge.
  * - If a challenge has had no response for some time, the challenger's set takes effect (`keepDeclared.ts`).
  * - After `deployMillis` without a change or a new challenge, the deploy is over, and earlier sets count as new. For
- *   example, a release that deletes the schedule that was added last has an earlier set again. Its processes may not
- *   live long enough to win a challenge.
+ *   example, a release that deletes the schedule that was added last declares an earlier set again, and its processes
+ *   may not live long enough to win a challenge.
  *
  * While all processes agree, they only wait for the cell to change.
  *
- * These rules need long-running processes, but a tenant may be closed during a whole release. So a tenant of a
- * directory accepts only the empty set, which needs no challenge there.
+ * These rules need long-running processes, but a tenant may be closed during a whole release. So a tenant in a
+ * directory (`tenants/Directory.ts`) accepts only the empty set, which takes effect there without a challenge.
  */
 import { invalidInput } from "../../../backend/errors.ts"
 import { fromBytes, type Key } from "../../../core/keys/Key.ts"

@@ -33,7 +33,7 @@ interface IdChange {
   /** By their *serials*: the numbers that tell the jobs of one id apart. */
   readonly jobs: Map<number, JobChange>
   failure?: StoredFailure
-  /** The outcomes of the jobs that have ended and made room for a newer one, by their serials. */
+  /** The outcomes of the jobs that have ended, and whose id a newer job has now, by their serials. */
   readonly outcomes: Map<number, Outcomes.Outcome>
 }
 
@@ -90,7 +90,8 @@ const lastEvent = (
     return others.some(({ cancel }) => cancel === undefined) ? [] : [{ _tag: "Removed" }]
   }
   if (before.cancel !== undefined) return [{ _tag: before.cancel === "removed" ? "Removed" : "Cancelled" }]
-  // A job that is followed by another with its id stores an outcome when it ends. Without one, it was replaced.
+  // A job that is followed by another with its id stores an outcome when it ends. If there is no outcome, the job was
+  // replaced.
   return before.hasNext === true && outcome === undefined ? [] : [{ _tag: "Completed" }]
 }
 

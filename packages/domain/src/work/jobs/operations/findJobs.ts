@@ -1,6 +1,7 @@
 /**
  * Finds the jobs that match a filter, for `list` and for `bulk.ts`. One transaction that read a long list of jobs would
- * keep conflicting with the workers. So a search reads the list in *stretches*, each with one read of the store.
+ * keep conflicting with the workers. So a search reads the list in *stretches*: pages that each take one read of the
+ * store, in a transaction of their own.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -67,7 +68,7 @@ export const foundAt = (tx: TxView, cells: JobCells, criteria: Criteria, key: Ke
 
 /**
  * Reads a stretch. `last` is its last key, or `undefined` if the range ends within it. `nextLimit` is how many entries
- * the next stretch may have, judged by the size of these.
+ * the next stretch may have, judged by the size of this stretch's entries.
  */
 export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, range: Range & { limit: number }) => {
   const entries = tx.range(range)
@@ -124,7 +125,7 @@ export const findJobs = Effect.fnUntraced(function* <A, J>(
       const { found, last, nextLimit } = yield* inSmallSteps(entries, read)
       const some = pageOf(found, where === undefined ? limit - page.length : entries, ({ bytes }) => bytes)
       // A second transaction reads the jobs that were found, with their values, and tests them again. Workers may take
-      // these jobs meanwhile. But the set of keys is fixed and taken jobs drop out, so the conflicts come to an end.
+      // these jobs meanwhile. But the set of keys is fixed and taken jobs drop out, so this can't conflict forever.
       const open = base.operation("list", (tx) => {
         const keys = some.map(({ key }) => key)
         tx.prefetch([...keys, ...cells.valueKeys(some.map(({ job }) => job))], [])

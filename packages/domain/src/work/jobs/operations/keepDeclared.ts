@@ -1,6 +1,6 @@
 /**
- * The caller's side of `declareSchedules`. It declares a set of schedules, and waits until another process contests
- * it. While they disagree, it polls every 15 seconds whether its set is in force.
+ * The caller's side of `declareSchedules`. It declares a set of schedules, and waits until another process declares a
+ * different set. While processes disagree, each polls every 15 seconds whether its own set is in force (active).
  *
  * If another set is in force, the process opens a *challenge*, which it wins unless a process with that other set
  * responds. `declaredSchedules.ts` has the rules.
@@ -58,8 +58,8 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     uncontested = last.challenge !== undefined && last.challenge === before.challenge ? uncontested + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })
-  // While the store is down, the other processes can't respond either. So the count begins anew. The next poll is the
-  // retry, and workers log the outage.
+  // While the store is down, the other processes can't respond either. So the count of uncontested polls restarts. The
+  // next poll is the retry, and workers log the outage.
   const despiteErrors = Effect.catch(again, (error) => {
     uncontested = 0
     if (error.isOutage) return Effect.void

@@ -72,7 +72,7 @@ class Flow {
     return [first, states.nextOf(tx, first)].find((job) => job !== undefined && isLinked(job))
   }
 
-  /** Runs a transaction for one batch of the items after the other, and returns what these have returned. */
+  /** Runs one transaction for each batch of the items, in order, and concatenates the results. */
   private inBatches<A, B>(items: ReadonlyArray<A>, run: (tx: TxView, batch: ReadonlyArray<A>) => ReadonlyArray<B>) {
     return Effect.gen({ self: this }, function* () {
       const results: Array<B> = []

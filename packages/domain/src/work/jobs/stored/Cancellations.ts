@@ -1,4 +1,7 @@
-/** How the store names cancelled runs (`CancelledRuns.ts`). Clients of a server use this too, so it imports nothing. */
+/**
+ * The type and the names by which a worker learns which of its runs were cancelled (`CancelledRuns.ts`). Clients of a
+ * server use this too, so it imports nothing.
+ */
 
 /** The runs of a session that are cancelled and have not ended, at a version of the store. */
 export interface Cancellations {

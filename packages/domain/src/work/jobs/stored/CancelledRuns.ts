@@ -1,7 +1,8 @@
 /**
  * Notifies a process of its runs that were cancelled. Each cancelled run has a cell until it ends. Waiting for a range
- * of such cells would make the process follow all commits of the store. So a cancel also writes a wake key
- * (`WakeKeys.ts`) for the run's session. The process waits only for that wake key, and then reads the cells.
+ * of such cells would make the process follow all commits of the store. So a cancel also writes a wake key for the
+ * run's session: a key with a narrow channel, which is cheap to watch (`WakeKeys.ts`). The process waits only for that
+ * wake key, and then reads the cells.
  */
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"

@@ -2,9 +2,9 @@
  * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run
  * concurrently. Each of these has a permit, and the others are in the group's *wait queue*.
  *
- * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` keeps them in step with
- * the jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the
- * cell with its pause and its rate limit.
+ * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` updates them with each
+ * change of a job, so a group without unfinished jobs has none of these cells. This file also has the key of each
+ * group's *gate*: the cell with its pause and its rate limit.
  */
 import type { Range } from "../../../core/commits/Commit.ts"
 import type { Key } from "../../../core/keys/Key.ts"
@@ -23,6 +23,7 @@ export interface Permit {
   readonly group: string
   readonly permit: number
   readonly id: string
+  /** Where the job's entry is: its list, and its position there (`JobKeys.ts`). */
   readonly place: SortKey
   readonly concurrency: number
   readonly added: number
@@ -44,8 +45,8 @@ export class GroupCells {
   /** `(name, null, "gate", group)`: the controls of a group, and its latest starts (`gates.ts`). */
   readonly gates: Key
   /**
-   * `(name, null, "lapse", time, group)`: an index of the gates by when their hold and their recorded starts are over,
-   * so that these can be deleted.
+   * `(name, null, "lapse", time, group)`: an index of the gates by their expiry time, at which their timed pause and
+   * their recorded starts are over and can be deleted.
    */
   readonly lapses: Key
   /** `(name, null, "queued", group)`: the length of a group's wait queue. */
@@ -64,7 +65,7 @@ export class GroupCells {
     this.outsidePrefix = others + encodePart("outside")
   }
 
-  /** The prefixes of the cells that follow from the entries alone. */
+  /** The prefixes of the cells that can be rebuilt from the entries of the jobs. */
   get derivedPrefixes(): ReadonlyArray<Key> {
     return [this.permits, this.lengths, this.outsidePrefix]
   }
@@ -98,7 +99,7 @@ export class GroupCells {
     return { ...keysAfter(this.permits + encodePart(group)), reverse: true }
   }
 
-  /** Returns the permits of a group that jobs have, by their numbers. */
+  /** Returns the permits of a group that are taken, in the order of their numbers. */
   permitsOf(tx: TxView, group: string): ReadonlyArray<Permit> {
     return tx
       .range(this.permitRange(group))
@@ -115,7 +116,10 @@ export class GroupCells {
     return this.decoded.set(value, { ...(jsonOf(value) as Permit), group: group.part as string, permit }).get(value)!
   }
 
-  /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
+  /**
+   * Updates the permit and the length of the wait queue after a job has changed. `before` is missing for a new job, and
+   * `after` for a deleted one.
+   */
   update(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
     const [from, to] = [this.permitKey(before), this.permitKey(after)]
     if (from !== undefined && from !== to) tx.delete(from)

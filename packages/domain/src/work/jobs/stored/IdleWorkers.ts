@@ -1,10 +1,10 @@
 /**
  * Lets a new job wake one idle worker instead of all. An idle worker puts a cell into a list, and waits until that cell
- * is gone. A transaction that makes a job ready lets the store delete the first cell of the list. That needs no read,
- * so it never conflicts.
+ * is gone. A transaction that makes a job ready deletes the first cell of the list by a take, which the store performs
+ * at the commit. That needs no read, so it never conflicts.
  *
- * Each wake-up must lead to a take, or its job would wait although other workers are idle. So a worker that leaves the
- * list without taking wakes another worker. So does the cleanup after a worker that has died.
+ * A woken worker must try to take a job, or the job would wait although other workers are idle. So a worker that leaves
+ * the list without doing so wakes another worker. So does the cleanup after a worker that has died.
  */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"

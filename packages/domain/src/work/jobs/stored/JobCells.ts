@@ -64,7 +64,7 @@ const maxInlineBytes = 4_096
 export const maxTakenJobs = 128
 
 /**
- * Returns how many attempts a job has had. `failures` and `crashes` count those that have ended badly. An active or
+ * Returns how many attempts a job has had. `failures` and `crashes` count the unsuccessful attempts. An active or
  * completed job has one more.
  */
 export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobMetadata): number =>
@@ -181,7 +181,7 @@ export class JobCells extends JobKeys {
     else tx.prefetch([locator, first], [...ranges, this.runsOf(first)])
   }
 
-  /** Returns the next job with this job's id, if there is any. */
+  /** Returns the next job (see `getJob`) that waits to run after this job, if there is any. */
   nextOf(tx: TxView, { id, metadata }: Omit<StoredJob, "value">): StoredJob | undefined {
     return metadata.hasNext === true ? this.nextWithId(tx, id) : undefined
   }
@@ -318,7 +318,10 @@ export class JobCells extends JobKeys {
     )
   }
 
-  /** Lets the store make the first `count` waiting jobs active, at the commit. With `priority`, it takes only those. */
+  /**
+   * Lets the store make the first `count` waiting jobs active, at the commit. With `priority`, it takes only jobs of
+   * that priority.
+   */
   take(tx: TxView, count: number, session: string, started: number, priority?: number): void {
     const part = priorityPart(priority)
     tx.take(this.lists.waiting + part, count, this.lists.active + part, runSuffix(session, started))

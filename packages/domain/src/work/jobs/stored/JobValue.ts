@@ -218,7 +218,9 @@ class JobValue extends Value {
 /** Makes the value of a job. The metadata must not change afterwards. */
 export const encodeJob = (content: JobContent): Value => new JobValue(content)
 
-/** Jobs in a row often have the same short metadata, such as only a name. Comparing it is cheaper than parsing it. */
+/**
+ * Consecutive jobs often have the same short metadata, such as only a name. Comparing it is cheaper than parsing it.
+ */
 let lastParsed = { bytes: new Uint8Array(0), metadata: plainMetadata }
 const maxComparedBytes = 64
 

@@ -27,9 +27,11 @@ export const sentId = (target: number, nowMillis: number, unique: string): strin
 export const isSentId = (id: string): boolean => idPattern.test(id)
 
 export class OutboxCells {
-  /** `(name, null, "outbox", id)`: the value of each job that waits to be relayed. */
+  /** `(name, null, "outbox", id)`: the value of each job that waits to be delivered to its partition. */
   readonly jobs: Key
-  /** `(name, null, "receipt", source)`: the ids of the last batch that has arrived from a partition. */
+  /**
+   * `(name, null, "receipt", source)`: the ids of the last batch of jobs that has arrived from the partition `source`.
+   */
   readonly receipts: Key
 
   constructor(name: string) {

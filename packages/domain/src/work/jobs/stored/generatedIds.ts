@@ -11,8 +11,8 @@ export interface Position {
 }
 
 /**
- * The times of jobs differ by at least one such step. A time of this century needs 42 of the 53 bits of a float64, which
- * leaves 11.
+ * The resolution of a job's time, in steps per millisecond. The times of jobs differ by at least one step. The
+ * milliseconds of this century need 42 of the 53 bits of a float64, which leaves 11 for the fraction.
  */
 export const stepsPerMilli = 2 ** 11
 
@@ -33,7 +33,7 @@ const timeText = (steps: number): string => {
   return text
 }
 
-/** Returns the end of an id that has this position. A time before 1970 or in the far future has none. */
+/** Returns the end of an id that has this position. Returns `undefined` for a time before 1970 or in the far future. */
 export const idSuffix = ({ priority, ready }: Position): string | undefined => {
   const steps = ready * stepsPerMilli
   if (!Number.isSafeInteger(steps) || steps < 0) return undefined
@@ -41,7 +41,7 @@ export const idSuffix = ({ priority, ready }: Position): string | undefined => {
   return priority === 0 ? time : `${time}_${priority}`
 }
 
-/** Returns the beginning of an id whose end is this position, or `undefined` for any other id. */
+/** Strips the suffix for this position from an id. Returns `undefined` if the id does not end with that suffix. */
 export const idWithout = (id: string, position: Position): string | undefined => {
   const dot = id.indexOf(".")
   if (dot < 0 || id.length - dot < timeLength) return undefined

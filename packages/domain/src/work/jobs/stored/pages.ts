@@ -9,10 +9,13 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 /** A page ends with the item that brings it to this many bytes: 4 MiB. */
 export const maxPageBytes = 4 * 1024 * 1024
 
-/** Cells of the first read. Their size is not known yet. */
+/** How many cells the first read asks for. It is small, because their size is not known yet. */
 const firstRead = 16
 
-/** Yields the cells of a range, at most `limit`. Each read is about as large as a page at most, judged by the read before. */
+/**
+ * Yields the cells of a range, at most `limit`. Each read asks for about `maxPageBytes` at most, estimated from the
+ * largest cell of the previous read.
+ */
 export function* readInSteps(tx: TxView, { end, limit = Number.POSITIVE_INFINITY, start }: Range): Generator<Item> {
   let [from, left, wanted] = [start, limit, Math.min(firstRead, limit)]
   while (wanted > 0) {

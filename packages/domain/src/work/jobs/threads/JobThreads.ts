@@ -1,6 +1,6 @@
 /**
- * `JobThreads`: runs the handlers of a job queue in threads. A CPU-bound handler then neither blocks its
- * process nor costs it the lease.
+ * `JobThreads`: runs the handlers of a job queue in threads. A CPU-bound handler then doesn't block its process, which
+ * could otherwise miss its heartbeats and lose its lease.
  *
  * ```ts
  * // In the file of the thread:

@@ -4,8 +4,8 @@
  *
  * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the
  * ends of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has
- * ended, because the next job of its group must not run concurrently with it. The call is interrupted when all its jobs
- * are.
+ * ended, because the next job of its group must not run concurrently with it. The call itself is interrupted only when
+ * all its jobs have been interrupted.
  *
  * The queue's pause, its limits and the job's deadline were checked when the job was taken. But the job may then wait
  * for its call. So each job that waits is *rechecked* (`recheckBeforeStart.ts`), twice. The first recheck comes soon
@@ -145,7 +145,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     this.clock = Context.get(context, Clock.Clock)
   }
 
-  /** Runs a job in the next call, and ends as its outcome says. */
+  /** Runs a job in the next call, and ends with the `Exit` that the handler returns for that job. */
   run(value: A, run: Run, recheck: Recheck, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
     return Effect.flatMap(HolderSessions, (sessions) =>
       Effect.callback<B, unknown>((end) => {
@@ -162,8 +162,8 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   }
 
   /**
-   * Called when the fiber of a job is interrupted. A job that is in a call waits for its end. The last one interrupts
-   * it.
+   * Called when the fiber of a job is interrupted. A job that is in a call waits for the end of that call. The last job
+   * to leave interrupts the call.
    */
   private leave(member: Member<A, B, Run>): Effect.Effect<void> {
     const { call } = member

@@ -1,8 +1,8 @@
 /**
- * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must wait for a wake key in the
- * store (`CancelledRuns.ts`), which costs round trips. Most jobs end before a cancel could reach them. So the process
- * watches only while some handler has run for a while. Clients of a server use this too, so it imports nothing of the
- * engine.
+ * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must watch a key in the store
+ * that each cancel writes (`CancelledRuns.ts`), which costs round trips. Most jobs end before a cancel could reach
+ * them. So the process watches only while some handler has run for a while. Clients of a server use this too, so it
+ * imports nothing of the engine.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -154,7 +154,10 @@ export class CancelWatch<S extends AnySession> {
     return Effect.withFiber((fiber) => (this.of(session).add(id, started, fiber) ? handler : Effect.interrupt))
   }
 
-  /** Fails with `LeaseLost` if a cancel has interrupted a handler. `ended` waits for the fiber in which `run` runs it. */
+  /**
+   * Fails with `LeaseLost` if a cancel has interrupted a handler. `ended` awaits the fiber in which `run` runs that
+   * handler.
+   */
   failIfCancelled<A, E, R>(
     { id, session, started }: Cancellable<S>,
     ended: Effect.Effect<A, E, R>

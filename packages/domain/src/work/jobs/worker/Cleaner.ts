@@ -1,6 +1,7 @@
 /**
  * Removes what a `DJobs` queue no longer needs: the jobs that are done, by their age and by their number, and the
- * controls of groups that are over. If the queue has no worker, a sweep removes the old jobs (`retention.ts`).
+ * expired pauses and rate-limit records of groups. If the queue has no worker, a sweep removes the old jobs
+ * (`retention.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

@@ -28,9 +28,10 @@
  * and the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the
  * dispatches of different workers can conflict.
  *
- * In an active period without ticks (`runWorker.ts`), jobs are rare, and their main cost is the commits. So a dispatch
- * reads the waiting list first, and takes only if a job waits. The first take also opens the session, and the last
- * completion closes it. An `idle` worker then waits for the waiting list itself, and joins no idle workers.
+ * An active period is the time between two parkings of a worker. While jobs are rare, it runs without ticks
+ * (`runWorker.ts`), and the main cost of a job is its commits. So a dispatch then reads the waiting list first, and
+ * takes only if a job waits. The first take also opens the session, and the last completion closes it. An `idle` worker
+ * then waits for the waiting list itself, and joins no idle workers.
  *
  * The least busy worker should get a new job. So a busy worker delays its take (`TakeDelay.ts`), and an `idle` worker
  * joins the idle workers again if its position among them no longer matches its jobs.
@@ -194,8 +195,8 @@ export class Dispatcher<A, B> {
   /** How many running jobs that key shows. */
   private listedJobs = 0
   /**
-   * The session of the last take, while it is pinned. It has the cleanup action of this queue. A take under any other
-   * session writes that action, and so conflicts with a commit that closes the session.
+   * The session of the last take, while it is pinned (kept from closing). It has the cleanup action of this queue. A
+   * take under any other session writes that action, and so conflicts with a commit that closes the session.
    */
   private session: Sessions.Session | undefined
   /** Ends the pin on the session, without which another worker of this process might close it. */
@@ -240,8 +241,8 @@ export class Dispatcher<A, B> {
     period: ActivePeriod
   ) {
     const { base, limits } = queue
-    // After an error other than an outage, the result is `false`, so a lender gives up. If the error lasts, the next
-    // dispatch reports it.
+    // After an error other than an outage, the result is `false`, so a handler that has lent its slot (`LentSlots.ts`)
+    // gives up. If the error lasts, the next dispatch reports it.
     const ask = (step: (tx: TxView) => boolean) =>
       despiteOutages(base.store, base.operation("worker.lend", step)).pipe(
         Effect.orElseSucceed(() => false),
@@ -641,7 +642,8 @@ export class Dispatcher<A, B> {
     // `onWait` when the wait begins.
     const onWait = () => void (hasWaited = true)
     const delayed = Effect.flatMap(Effect.provideService(woken, OnWait, onWait), () => this.delay.wait(this.load))
-    // The key was written before the worker knew how many jobs it would get, so it may be ahead of less busy workers.
+    // The key was written before the worker knew how many jobs it would get, so it may sort before the keys of less
+    // busy workers.
     const isAhead = () => this.running.size > this.listedJobs + 1
     const untilRejoin = () => Effect.flatMap(Effect.sleep(rejoinDelay), () => (isAhead() ? Effect.void : Effect.never))
     this.idleUntil(session, isAhead() ? Effect.raceFirst(delayed, untilRejoin()) : delayed)
@@ -650,13 +652,14 @@ export class Dispatcher<A, B> {
   /**
    * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next dispatch is then sent
    * in the same batch as that commit, which saves two round trips. If the dispatch comes too early, it finds nothing,
-   * and the worker is idle again. A worker with several jobs leaves the choice to the list of idle workers.
+   * and the worker is idle again. A worker that runs several jobs keeps waiting, so that a less busy idle worker gets
+   * the new jobs.
    */
   readonly expectJobs = (): void => {
     if (this.state === "idle" && this.controls !== "limited" && this.load <= 1) this.waiter?.interruptUnsafe()
   }
 
-  /** Has the next dispatches take these jobs, which were set aside. */
+  /** Makes the next dispatches take these jobs, which another process could not read and has set aside. */
   readonly recall = (keys: ReadonlyArray<Key>): void => {
     this.recalls = keys
     if (keys.length > 0 && this.state === "idle") this.waiter?.interruptUnsafe()
@@ -679,7 +682,8 @@ export class Dispatcher<A, B> {
     let isNew = false
     const startable = base.operation("worker.idle", (tx) => {
       tx.prefetch([encodePart(cells.name), limits.controls], [first])
-      // This read makes the wait share its channel with that of `Parker.ts`.
+      // This read makes the wait follow the same channel as the wait in `Parker.ts`, so that they share one stream of
+      // changes.
       tx.get(encodePart(cells.name))
       const isEmpty = tx.range(first).length === 0
       if (!isEmpty && limits.countStartable(tx, 1) > 0) return

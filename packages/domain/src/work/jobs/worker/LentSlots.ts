@@ -2,8 +2,8 @@
  * Lets a handler that only waits *lend* its slot in its worker's `concurrency` to another job. A workflow does so
  * during a short sleep, if a suspension would cost a long replay. The job stays active meanwhile.
  *
- * Only the dispatcher gives slots back, and only between two dispatches. So a lender and a job that is being taken
- * never get the same slot. While both want slots, they take turns, so neither starves the other.
+ * Only the dispatcher gives slots back, and only between two dispatches. So a returning lender and a job that is being
+ * taken never get the same slot. While both want slots, they alternate, so neither starves the other.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -20,8 +20,8 @@ const maxReturnMillis = 3_000
 
 /**
  * Lends the handler's slot until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
- * can't stay: no slot is free within `maxReturnMillis`, the worker stops or has `maxLentSlots`, or the queue is paused
- * or has a limit. The handler then has no slot, and must end without further work.
+ * can't continue in this worker: no slot is free within `maxReturnMillis`, the worker stops or has `maxLentSlots`, or
+ * the queue is paused or has a limit. The handler then has no slot, and must end without further work.
  *
  * A handler that would lose work by leaving passes `pinnedUntil`. It waits for a slot, and for the end of a pause,
  * until that effect ends or the worker stops. Beyond `maxLentSlots`, it keeps its slot.
@@ -89,7 +89,10 @@ export class LentSlots {
     this.returning.delete(slot)
   }
 
-  /** Gives up to `free` slots back, unless the dispatcher `wantsJobs` and has the turn. Returns how many are left. */
+  /**
+   * Gives up to `free` slots back, unless the dispatcher `wantsJobs` and is next in the alternation. Returns how many
+   * free slots are left.
+   */
   giveBack(free: number, wantsJobs: boolean): number {
     if (free <= 0) return 0
     const slots = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []

@@ -22,11 +22,17 @@ import type { JobLimits } from "../stored/limits/JobLimits.ts"
  */
 type Kind = "running" | "sleeping" | "awaiting"
 
-/** A close stops takes for at most this many milliseconds, because a finalizer may wait until a queue is empty. */
+/**
+ * While a tenant closes, workers take no jobs, but for at most this many milliseconds, because a finalizer may wait
+ * until a queue is empty.
+ */
 const maxClosingMillis = 15_000
 
 export class LocalWork {
-  /** The limits of each queue that has had a worker here. Those from the queue's options are not stored. */
+  /**
+   * The limits of each queue that has had a worker here. The limits in a queue's options are not stored, so only its
+   * workers know them.
+   */
   readonly limits = new Map<string, JobLimits>()
   /**
    * Work other than jobs adds a check here as the tenant closes. These run after the last write, and each returns the
@@ -38,6 +44,7 @@ export class LocalWork {
   readonly takesStopped = Latch.makeUnsafe(false)
   /** Set by a take of `process`, which may wait for long and so can't count as running. The tenant resets it. */
   hasTaken = false
+  // `draining`: the tenant takes no new job, so that it can close to make room for another tenant (`waking.ts`).
   state: "open" | "draining" | "closing" = "open"
   private readonly counts = { running: 0, sleeping: 0, awaiting: 0 }
 
@@ -46,7 +53,9 @@ export class LocalWork {
     return this.counts.running > 0 || this.hasTaken
   }
 
-  /** Whether something runs that doesn't only sleep, or the tenant has drained and is about to close. */
+  /**
+   * Whether a handler or a commit is running and not just sleeping, or the tenant has drained and is about to close.
+   */
   get isBusy(): boolean {
     return this.counts.running > this.counts.sleeping || (this.state === "draining" && this.counts.running === 0)
   }

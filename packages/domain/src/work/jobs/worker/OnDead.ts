@@ -98,7 +98,7 @@ export class OnDead<A> {
     this.definition = definition
   }
 
-  /** Handles some deaths that are due. Returns whether more may be. */
+  /** Handles some deaths that are due. Returns whether more may be due. */
   get step(): Effect.Effect<boolean, StoreError, any> {
     const due = this.base.operation("deaths", (tx) => {
       this.queue.announce(tx)

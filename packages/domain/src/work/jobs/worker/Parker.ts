@@ -7,7 +7,8 @@
  * (`IdleWorkers.ts`).
  *
  * The first job starts three round trips after its `add` began: one until the worker is notified, and two for the take
- * that opens a session. To save a fourth, the wait trusts the change notification, and does not read the queue again.
+ * that opens a session. To save a fourth round trip, the wait trusts the change notification, and does not read the
+ * queue again.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -89,7 +90,7 @@ export class Parker {
     return Effect.suspend(() => this.wait({ isNew }))
   }
 
-  /** Waits until the queue has other work than a waiting job. */
+  /** Waits until the queue has work other than a waiting job. */
   get untilTimedWork(): Effect.Effect<WakeReason, StoreError, any> {
     return this.wait({ ignoresJobs: true })
   }
@@ -116,8 +117,8 @@ export class Parker {
     const look = this.operation((tx, clock): WakeReason | undefined => {
       if (isNotifiedOfJob) return "job"
       this.prefetch(tx, isNew ? [cells.scheduler] : [])
-      // While all workers are parked, any process sweeps by the stored retention times. These may be those of a worker
-      // that has left.
+      // While all workers are parked, any process removes old jobs by the stored retention times. A worker that has
+      // left may have stored them, so this worker updates them first.
       if (cleaner.mustRemind(tx, isNew && !hasStored)) {
         cleaner.remind(tx, isNew && !hasStored)
         return undefined
@@ -133,7 +134,8 @@ export class Parker {
       if (hasJob && mayStart) return "job"
       isNew = false
       tx.wakeAt(Math.min(dutyMillis, dueMillis))
-      // No cell has this key. Its read makes the wait follow the one channel of the whole queue, instead of eight.
+      // No cell has this key. Its read makes the wait follow the one channel of the whole queue, instead of eight
+      // narrower channels.
       tx.get(encodePart(cells.name))
       const bringsJob = (key: Key) =>
         hasJob ? key === limits.controls : mayStart && key.startsWith(cells.lists.waiting)

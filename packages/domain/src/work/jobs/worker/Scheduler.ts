@@ -43,7 +43,10 @@ import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
  */
 const removalIntervalMillis = 1_000
 
-/** A job that has waited for this many milliseconds shows a backlog. A younger one may only wait for a `TakeDelay`. */
+/**
+ * A job that has waited for this many milliseconds shows a backlog. A younger job may just be waiting for a worker's
+ * `TakeDelay`.
+ */
 const backlogMillis = 100
 
 /** During a backlog, the scheduler looks for new delayed jobs this often, in milliseconds. */
@@ -149,6 +152,8 @@ export class Scheduler {
         retentionKey(cells.name)
       ]
       const reply = yield* engine.backend.read({ keys, ranges })
+      // `lapse` is the first expiry time of a group's gate (`limits/gates.ts`). `heads` are the first keys of the other
+      // ranges.
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const delayed = reply.ranges[3]![0]
       const kept = cleaner.keptUnder(retentionOf(reply.cells[4]?.value))
@@ -179,7 +184,7 @@ export class Scheduler {
 
   /**
    * One tick of a worker: takes the role of the scheduler if needed, and does the scheduler's work if the worker has
-   * that role. `isNew` is set in the worker's first tick under this name. `last` is the result of the one before.
+   * that role. `isNew` is set in the worker's first tick under this name. `last` is the result of the previous tick.
    */
   private tick(
     session: Sessions.Session,
@@ -260,13 +265,14 @@ export class Scheduler {
       if (next < untilMillis) tx.wakeAt(next)
       throw retry
     })
-    // A transaction that ends by itself asks the store whether its reads are still valid. An idle worker saves that call.
+    // The timeout is outside the transaction. If the transaction ended normally, it would validate its reads with the
+    // store, which would cost an idle worker a call.
     return Effect.raceFirst(changed, sleep)
   }
 
   /**
-   * Makes the loops that run these ticks, as the scheduler or standing by. `claimsRole` is set for a new worker, and
-   * not for one that was parked.
+   * Makes the loops that run a worker's ticks, as the scheduler or standing by. `claimsRole` is set for a new worker,
+   * and not for one that was parked.
    */
   loops(claimsRole: boolean, taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const { base, cells, onDead, relay } = this.queue

@@ -10,7 +10,7 @@ import type { JobStates } from "../stored/states/JobStates.ts"
 import { retentionKey } from "../stored/states/retention.ts"
 import type { Cleaner } from "./Cleaner.ts"
 
-/** What this needs of its queue. */
+/** The parts of a queue that `promoteDueJobs` needs. */
 interface Promoted {
   readonly base: Collection<any>
   readonly cells: JobStates

@@ -1,7 +1,7 @@
 /**
- * Records when a queue's rate limit lets its first waiting job start, so a closing tenant can set its wake-up. Only
- * a process with the queue's worker knows the limit, so it stores that time for the others. The time holds until
- * another job is first, or `setLimits` is called.
+ * Records when a queue's rate limit lets its first waiting job start. A tenant whose store closes needs that time to
+ * schedule its next opening. Only a process with the queue's worker knows the limit, so it stores that time for the
+ * others. The time holds until another job is first, or `setLimits` is called.
  */
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode } from "../../../core/keys/KeyCodec.ts"
@@ -16,7 +16,7 @@ import { localWork } from "./LocalWork.ts"
 const minStoredMillis = 5_000
 
 interface StoredEnd {
-  /** A hash of the first job and of the controls. */
+  /** A hash of the first job's key and of the version of the queue's controls, which `setLimits` changes. */
   readonly state: number
   readonly atMillis: number
 }

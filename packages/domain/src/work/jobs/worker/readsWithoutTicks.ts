@@ -17,7 +17,10 @@ export const backlogJobs = 16
  */
 const maxAttempts = 2
 
-/** `attempts` collects the attempts of one dispatch. */
+/**
+ * Whether this attempt may still make the reads that can conflict. Adds it to `attempts`, the set of this dispatch's
+ * attempts.
+ */
 export const mayRiskConflict = (tx: TxView, attempts: Set<object>): boolean => attempts.add(tx.root).size <= maxAttempts
 
 const firstWaiting = (cells: JobStates) => ({ ...cells.waitingRange(undefined), limit: backlogJobs })
@@ -40,6 +43,7 @@ export const prefetchWithoutTicks = (
 /** Returns how many jobs wait, up to `backlogJobs`. */
 export const countWaiting = (tx: TxView, cells: JobStates, attempts: Set<object>): number => {
   const { length } = tx.peek(firstWaiting(cells))
-  // All parked workers race for a lone job. All but one conflict, instead of opening a session for nothing.
+  // All parked workers race for a lone job. With a validated read, all but one of them conflict, instead of opening a
+  // session for nothing.
   return length <= 1 && mayRiskConflict(tx, attempts) ? tx.range(firstWaiting(cells)).length : length
 }

@@ -30,7 +30,10 @@ const jobLost = (queue: string, { id, label }: HeldJob): LeaseLost => {
 
 const mayNeedEscape = /[^\w.-]/
 
-/** Each run makes a key, and the test is several times faster than an escape that changes nothing. */
+/**
+ * Escapes a part of an idempotency key. Each run makes such a key, and the regex test is several times faster than a
+ * needless escape.
+ */
 const escaped = (part: string): string => (mayNeedEscape.test(part) ? encodeURIComponent(part) : part)
 
 /**
@@ -69,6 +72,7 @@ class RunCalls<A> {
     })
   }
 
+  // Runs `step` in a transaction if the job still belongs to this run. Otherwise fails with `LeaseLost`.
   whileOurs<C>(label: string, step: Step<C>) {
     const { job, queue } = this
     const { base, cells } = queue

@@ -113,13 +113,13 @@ export const signalItself = Effect.fnUntraced(function* (
   // final, so no resume may repeat them. If the race has failed, they are stored with its failure.
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
-    // A signal that is not a race only forwards the latest failure. A resume that deletes that failure must delete the
-    // signal, too.
+    // A failed signal that is not a race only forwards the coroutine's latest failure. A resume that deletes that
+    // failure must delete the signal, too.
     if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
     else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
   }
   // A replay normally skips a race that has a stored winner. With `mustReplay` it runs the race again, to register the
-  // compensations inside. That is also set if compensations are missing now: a broken deploy may have skipped one
+  // compensations inside. The flag is also set if compensations are missing now: a broken deploy may have skipped one
   // inside the race, and a replay after the rollback must find it.
   const mustReplay =
     race === undefined
@@ -145,6 +145,7 @@ export const signalItself = Effect.fnUntraced(function* (
 /** The latest time that a `Date` can have, in milliseconds. */
 const endOfTime = 8.64e15
 
+/** Records when a durable sleep ends, unless the journal has that time already. */
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
   const name = keyOf(run, clock.deferred.name)
   // A transaction can't sleep durably. `deferredResult`, which Effect calls next, refuses that.

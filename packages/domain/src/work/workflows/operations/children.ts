@@ -49,8 +49,8 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
 })
 
 /**
- * Records that a child was refused because it ran with another payload, and returns the message. A job cuts the middle
- * out of a long error message, so the advice comes last.
+ * Records that a child was refused because it ran with another payload, and returns the message. A job truncates a long
+ * error message in the middle, so the advice comes last.
  */
 const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string => {
   const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. First check ${listOf(work)}. Nothing ran again. To keep that payload, resume with --keep-payload (keepPayload). To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys`

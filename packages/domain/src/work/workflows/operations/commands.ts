@@ -41,7 +41,10 @@ const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
 export const sendOnce = <E, R>(run: WorkflowRun | undefined, what: string, command: Effect.Effect<unknown, E, R>) =>
   Effect.asVoid(once(run, what, Effect.succeed(Effect.as(command, null))))
 
-/** A refusal is a response, too, so that each replay gets it. */
+/**
+ * The stored response to a resume. A refusal is stored, too, so that each replay gets it. `idle` says why nothing was
+ * repeated.
+ */
 type Response = { readonly isResumed: boolean; readonly idle?: string; readonly refusal?: string }
 
 export const resumeOnce = (run: WorkflowRun, ref: Ref, request?: Resume.Request) => {

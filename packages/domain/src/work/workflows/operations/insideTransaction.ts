@@ -29,8 +29,8 @@ const AbortStep = Context.Reference<Abort>("@weft/domain/WeftWorkflow/AbortStep"
 })
 
 /**
- * Wraps the code of a transactional step. If a nested step meets an outage or is refused, that is not an outcome of the
- * step, and must not lead to a fallback. So it fails the whole transaction, even if that code catches it.
+ * Wraps the code of a transactional step. An outage or a refusal in a nested step is not an outcome, and must not
+ * trigger a fallback. So such an error fails the whole transaction, even if the outer step catches it.
  */
 export const abortable = Effect.fnUntraced(function* <A, E, R>(body: Effect.Effect<A, E, R>) {
   let aborted: Cause.Cause<unknown> | undefined
@@ -44,7 +44,7 @@ const abort: Abort = (cause) => AbortStep.use((abortStep) => abortStep(cause))
 
 const refuse = (run: WorkflowRun, text: string) => Effect.orDie(abort(Cause.die(new Error(run.refuse(text)))))
 
-/** Stops the execution if the caller is in a `withCompensation` inside a step. */
+/** Stops the execution as failed if the caller is in a `withCompensation` inside a step, which no replay would find. */
 export const refuseCompensation = (run: WorkflowRun): Effect.Effect<void> =>
   Effect.withFiber((fiber) => {
     const coroutine = run.coroutineOf(fiber)

@@ -1,7 +1,8 @@
 /**
  * Decides whether an execution runs a step that a deploy has added (`WeftWorkflow.patched`). Say the deploy adds
  * step B before step C. An execution skips B if an earlier run had begun C. The decision is stored,
- * because later replays find C begun either way. `run/Patches.ts` makes code without the patch respect it.
+ * because later replays find C begun either way. `run/Patches.ts` keeps older code, which lacks the patch, from
+ * ignoring that decision.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -45,7 +46,9 @@ const faultOf = (before: Next): string | undefined => {
 const refuse = (run: WorkflowRun, name: string, text: string) =>
   Effect.die(new Error(run.refuse(`patched(${JSON.stringify(name)}) ${text}. Deploy, and resume`)))
 
-/** Decides a patch that has no stored decision. */
+/**
+ * Returns whether the new step runs, for a patch that has no stored decision. `next` has the wait names in `before`.
+ */
 const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
   const { answered, asked, begun, reached } = run.patches
   // Children of different workflows often share a key, such as the id of an order. An earlier child with that key would
@@ -57,8 +60,9 @@ const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next
     return yield* refuse(run, name, text)
   }
   if (!next.some((each) => answered.has(each)) && !(yield* begun.hasAny(next))) return true
-  // One deploy adds B before C, and the next adds A with only B in `before`. An execution that began C before both
-  // deploys never began B, so it wrongly runs A. That shows only here, at B. Stop before a loop repeats the mistake.
+  // Say one deploy adds step B before step C, and the next deploy adds step A with only B in `before`. An execution
+  // that began C before both deploys never began B, so it wrongly runs A. The mistake can only be detected here, when B
+  // is skipped. Stop before a loop repeats the mistake.
   const wrong = [...asked].find(([, it]) => it.isFirstYes && it.next.includes(`step ${name}`))
   if (wrong === undefined) return false
   const text = `is skipped, but the new step ${JSON.stringify(wrong[0])} before it was not. Let that one also name the ${next.join(" and the ")}`

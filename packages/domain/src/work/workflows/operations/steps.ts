@@ -88,7 +88,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
       Effect.flatMap((value) => encodeExit(activity, Exit.succeed(value))),
       Effect.flatMap(entryOf)
     ),
-    // The casts are right: the context of an activity has the services of its transaction, or that dies.
+    // The casts are right: the context of an activity has the services of its transaction, or else the transaction
+    // dies.
     transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) =>
       Effect.provideContext(
         transactor(body) as Effect.Effect<A, unknown, any>,
@@ -103,8 +104,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   // has stored them before the step began.
   const isAlone = !run.hasRivals
   // The step's own code runs first, and the reads that protect its commit come afterwards. A step that calls `Tx.retry`
-  // without having read anything could never wake, and is refused. If the engine had read something before, that
-  // mistake would go unnoticed.
+  // without having read anything could never wake, and is refused. If the engine's own reads came first, that mistake
+  // would go unnoticed.
   const attempt = Effect.gen(function* () {
     // A step that waits for data runs again when the data comes. The execution may have been interrupted by then.
     if (!allowsWork(run, wait)) return yield* Effect.fail(refused)
@@ -129,7 +130,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
  * failure instead would keep its compensation from running, so the execution waits for an operator.
  */
 const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
-  // An interrupt of the execution need not run a step without a compensation again, because nothing needs its result.
+  // If the step has no compensation, nothing needs its result after an interrupt of the execution, so it need not run
+  // again then.
   if (wait.compensations.length === 0) run.giveUp(wait)
   const text = `The step "${activity.name}" has run, but its result can't be stored. Fix it, and resume. ${String(defect)}`
   return { _tag: "paused", fault: text }
@@ -195,7 +197,7 @@ const forSteps = (workflow: Workflow.Any): Workflow.Any => {
 
 /**
  * Returns the longest sleep inside a step that does not suspend the execution. A suspension would start the step again,
- * and repeat its calls. So a step gets at least Effect's default, whatever holds for the code around it.
+ * and repeat its calls. So a step gets at least Effect's default threshold, even if the code around it has a lower one.
  */
 const thresholdInside = (outside: Context.Context<any>): Duration.Duration =>
   Duration.max(Context.get(outside, InMemoryThreshold), InMemoryThreshold.defaultValue())

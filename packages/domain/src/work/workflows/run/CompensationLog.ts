@@ -1,6 +1,6 @@
 /**
- * Keeps the journal's list of work that must be compensated, and compares it with the compensations that the present
- * code registers. After a deploy, these may differ. Each `WorkflowRun` has one such object.
+ * Keeps the journal's list of work that must be compensated, and compares it with the compensations that the current
+ * code registers. After a deploy, the two may differ. Each `WorkflowRun` has one such object.
  *
  * Effect registers a compensation only if its step returns to a fiber that is not interrupted. But a step may succeed
  * after its coroutine has lost a race, or after another coroutine has failed. So inside `withCompensation` an
@@ -106,7 +106,7 @@ export class CompensationLog {
     )
   }
 
-  /** Notes that the present code has come to a wait inside `withCompensation`. */
+  /** Notes that the current code has reached a wait inside `withCompensation`. */
   asked({ coroutine, compensations, label }: Wait): void {
     if (compensations.length === 0) return
     this.reached.add(label)

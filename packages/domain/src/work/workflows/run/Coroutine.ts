@@ -45,7 +45,7 @@ export interface Race {
   mustReplay: boolean
 }
 
-/** Why a coroutine is interrupted: another has won its race, or has failed. */
+/** Why a coroutine is interrupted: it has `lost` a race, or another coroutine has `failed`. */
 export type Interruption = "lost" | "failed"
 
 export class Coroutine {
@@ -117,7 +117,7 @@ export class Coroutine {
     return this.parent === undefined || (this.isJoined && this.parent.isAwaited)
   }
 
-  /** Makes each replay run the races around this coroutine. Effect would only return their stored winners. */
+  /** Makes each replay rerun the races around this coroutine, instead of just returning their stored winners. */
   replayRaces(): void {
     for (let race = this.race; race !== undefined; race = race.outer) race.mustReplay = true
   }
@@ -125,6 +125,6 @@ export class Coroutine {
 
 /**
  * Passed to `Effect.callback` when a fiber waits for the run. The fiber then reports that it is blocked on
- * `Effect.never`, so `Coroutines.ts` does not count it as absent.
+ * `Effect.never`, so `Coroutines.ts` does not count it as blocked in memory.
  */
 export const onRun = { blockedOn: Effect.never }

@@ -42,8 +42,8 @@ export class Coroutines implements Supervisor.Supervisor {
   /** The coroutines whose interruption is deferred. */
   readonly deferred = new Set<Coroutine>()
   /**
-   * The reason for the next interruption of a coroutine. Effect does not say, but it interrupts them right
-   * after the end of the fiber that has won a race or has failed. So the latest end tells the reason.
+   * The reason for the next interruption of a coroutine. Effect gives no reason, but it interrupts coroutines right
+   * after a fiber has won a race or has failed. So the reason follows from the exit of the last fiber that ended.
    */
   reason: Interruption = "lost"
   /** Whether an absent coroutine of the function has woken up since the run's last event. */

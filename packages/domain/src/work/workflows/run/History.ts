@@ -131,7 +131,7 @@ export class History {
     return !isInOrder
   }
 
-  /** Lets a wait end in another way than its stored event says. */
+  /** Discards the stored event of a wait, so that the wait may end differently. */
   discard(id: string): void {
     this.eventOf(id)!.state = "taken"
   }
@@ -157,8 +157,8 @@ export class History {
   }
 
   /**
-   * Called when the run comes to a step or a race. A replay may skip the code inside, and would then miss a second use
-   * of the names there.
+   * Called when the run comes to a step or a race. Reserves the labels that earlier runs have used inside it. A replay
+   * may skip the code inside, and would otherwise not detect that other code reuses these labels.
    */
   reserveNamesInside(path: Path): void {
     for (const label of this.givenInside(idOf(path))) this.reserved.set(label, path)

@@ -1,10 +1,11 @@
 /**
- * Detects a call of `WeftWorkflow.patched` whose `before` is wrong, as after a typo. It returns `true` (the patch is
- * taken) although the execution is past that point, so a loop would run the new step for each past iteration.
+ * Detects a call of `WeftWorkflow.patched` whose `before` is wrong, as after a typo. `before` names what follows a step
+ * that a deploy has added. A wrong call returns `true` (the patch is taken) although the execution is past that point,
+ * so a loop would run the new step for each past iteration.
  *
- * The sign is that the same fiber then comes to a step which had finished before the patch was taken. That step may only
- * have been moved. So the replay continues, and the patch is right if the run comes to what `before` names. The
- * execution stops if it would first begin other work, take another patch, suspend or end.
+ * A patch is suspect if the same fiber then reaches a step that had finished before the patch was taken. But the deploy
+ * may just have moved that step. So the replay continues, and the patch is correct if the run reaches what `before`
+ * names. The execution stops as failed if it would first begin other work, take another patch, suspend or end.
  */
 import * as Effect from "effect/Effect"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"

@@ -17,9 +17,15 @@ export class OwnedWork {
   /** For each child, how many living coroutines have started it without waiting. */
   private readonly holders = new Map<string, number>()
   private readonly releasedByFailure = new Set<string>()
-  /** The items that coroutines have offered, by the names of the signals that they will wait for. */
+  /**
+   * The items that coroutines have offered to a `DurableQueue`, keyed by the name of the signal that brings each item's
+   * outcome.
+   */
   readonly offers = new Map<string, Request>()
-  /** The children that this run has not started again, because of their payloads. `text` is the message. */
+  /**
+   * The children that this run has refused to restart, because their stored payloads differ. `text` is the error
+   * message.
+   */
   readonly refusals: Array<{ readonly child: Ref; readonly difference: string; readonly text: string }> = []
 
   constructor(run: RunState) {

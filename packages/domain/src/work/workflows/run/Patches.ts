@@ -3,8 +3,9 @@
  * taken such a patch if the stored decision is `true`.
  *
  * Say a patch adds an approval before a payment. In a rolling deploy or after a rollback, old code would pay although
- * the approval was refused. So a run that has not reached a taken patch does not begin what follows it, and leaves the
- * execution to another worker. `bypassedPatches.ts` has the exception after a resume.
+ * the approval was refused. So if a run has not called `patched` for a taken patch, it does not begin the work that
+ * follows the patch. It fails its job, which leaves the execution to another worker. `bypassedPatches.ts` has the
+ * exception after a resume.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -26,7 +27,10 @@ interface Run extends RunState {
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never>
 }
 
-/** Returns the labels of the waits that an entry shows to have been reached, whether or not they have had an effect. */
+/**
+ * Returns the labels of the waits that an earlier run has reached, according to this journal entry. They need not have
+ * had an effect.
+ */
 const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
   const signal = labelOf("signal", name)
   if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
@@ -128,7 +132,8 @@ export class Patches {
       const [here, around] = [new WaitNames([label]), this.around(coroutine)]
       for (const [name, { bypass, next, within }] of this.unknown) {
         if (bypass !== undefined && this.known.has(name)) continue
-        // A replay does not run a step, a race or a compensation that has ended. So even new code misses a patch inside.
+        // A replay does not run a step, a race or a compensation that has ended. So even new code does not reach a
+        // patch inside it.
         if (within !== undefined && !around.includes(within)) continue
         const named = yield* Effect.findFirst(next, (each) => here.hasAny([each]))
         if (Option.isNone(named)) continue

@@ -54,11 +54,11 @@ export type StepState =
   | { readonly _tag: "paused"; readonly fault?: string }
 
 /**
- * The time that a step has lost because no run was there to start it.
+ * The time that a step has lost because no worker was running its execution.
  *
  * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
- * time (`cameMillis`), but a run delivers it only after the limit (`givenMillis`). The limit would then win
- * immediately. So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
+ * time (`cameMillis`), but a run delivers it only after the limit (`givenMillis`). The timeout would then win
+ * immediately. So the run delays the timeout, and the step gets the time that it would have had (`headStart.ts`).
  */
 export interface HeadStart {
   readonly cameMillis: number
@@ -74,7 +74,10 @@ export interface Wait extends Request, OuterStep {
   /** Whether an earlier run may have started this step, and have ended before it could store that (`progress.ts`). */
   readonly mayHaveRun: boolean
   state: StepState
-  /** The names of the children that the step leaves to its coroutine. */
+  /**
+   * The names of the children that the step has started without waiting. Its coroutine takes them over when the step
+   * ends.
+   */
   readonly children: Set<string>
   /** The fiber of the step's code. */
   fiber: AnyFiber | undefined

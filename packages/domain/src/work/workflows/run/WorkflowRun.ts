@@ -89,7 +89,8 @@ export class WorkflowRun implements RunState {
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
   /**
-   * `false` if the run has lent its slot in the worker, and won't get it back. It then ends, as if the worker stopped.
+   * `false` if the run has lent its concurrency slot to another execution while it slept, and won't get it back. The
+   * run then ends, as if the worker stopped.
    */
   hasSlot = true
   /** Whether the run has suspended although it had more to do. The next run is then due immediately. */
@@ -112,8 +113,8 @@ export class WorkflowRun implements RunState {
   /** The pending waits by their ids, the oldest first. */
   readonly waits = new Map<string, Wait>()
   /**
-   * The steps that were waiting for signals inside their own code when the last run suspended. This run must start such
-   * a step again before it asks for its signal, so the step gets a head start (`headStart.ts`).
+   * The steps that were waiting for signals inside their own code when the last run suspended. This run must restart
+   * such a step before the step can wait for its signal again, so the step gets a head start (`headStart.ts`).
    */
   readonly resumed = new Map<string, HeadStart>()
   /**
@@ -125,7 +126,7 @@ export class WorkflowRun implements RunState {
   readonly uses = new Map<string, number>()
   /** The original defects of the steps that have run in this run. Their copies in the journal have no stack trace. */
   readonly defects = new Map<string, unknown>()
-  /** The store's time at the run's start, and at its latest move. */
+  /** The store's time at the run's start, and at the latest iteration of its main loop. */
   readonly startMillis: number
   nowMillis: number
   /**
@@ -169,6 +170,7 @@ export class WorkflowRun implements RunState {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
   }
 
+  // Whether the run must end soon, and leave the execution to a later run.
   get mustLeave(): boolean {
     return this.stopped.isOpen() || !this.hasSlot
   }
@@ -223,13 +225,16 @@ export class WorkflowRun implements RunState {
     return text
   }
 
-  /** Like `refuse`, but the journal gets the halt, so that a resume can resolve it. */
+  /**
+   * Like `refuse`, but also stores the failure in the journal (as the entry `halt`), so that a resume can resolve it.
+   */
   halt(fault: string): string {
     if (!this.mustEnd && this.state._tag !== "closed") this.state = { _tag: "closed", fault }
     this.changed()
     return fault
   }
 
+  /** Whether the execution is being interrupted, so that an error must not keep it from ending. */
   private get mustEnd(): boolean {
     return this.journal.has("interrupt") && this.state._tag !== "finalizing"
   }
@@ -350,7 +355,8 @@ export class WorkflowRun implements RunState {
     const path = given ?? this.history.newPath(coroutine.path, label)
     if (!coroutine.isDoomed) this.failures.asked(label, coroutine, compensations.length > 0)
     const isFirstTime = this.lastEvent.isNew === true && !this.coroutines.hasReturned
-    // If the execution has something to compensate, each plain step has its entry before it starts (`drive.ts`).
+    // If the execution has something to compensate, each plain step gets an entry `begun` before it starts
+    // (`drive.ts`).
     const isUnmarked = isPlainStep({ kind, name, work }) && compensations.length === 0 && !this.compensationLog.hasWork
     const wait: Wait = {
       kind,
@@ -483,7 +489,7 @@ export class WorkflowRun implements RunState {
       this.journal.put("begun", wait.name, { at, value }, "later")
   }
 
-  /** In a child, notes that an earlier run may have begun a step that this run has not reached. */
+  /** In a child workflow, records that an earlier run may have begun a step that this run has not reached. */
   noteUnknownStep(): void {
     if (this.journal.has("parents") && !this.compensationLog.hasWork)
       this.journal.put("begun", unknownStep, { at: this.nowMillis, value: "cutOff" }, "later")

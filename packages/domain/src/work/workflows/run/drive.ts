@@ -32,7 +32,10 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  */
 const listenAfterMillis = 1_000
 
-/** A dry run waits this many milliseconds for a promise or a timer in the function. */
+/**
+ * A dry run (a replay that starts and stores nothing) waits this many milliseconds for a promise or a timer in the
+ * function.
+ */
 const maxDryWaitMillis = 1_000
 
 /** The moves that neither start work nor use the store. */
@@ -127,7 +130,7 @@ const watchInbox = ({ storage }: WorkflowRun): Action => {
 
 /**
  * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
- * `listenAfterMillis`, this first stores all changes, and starts to watch the inbox.
+ * `watchAfterMillis`, this first stores all changes, and starts to watch the inbox.
  */
 const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run

@@ -36,7 +36,7 @@ import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 export interface Halted extends Question, Repair {
   readonly _tag: "Halted"
   readonly error?: unknown
-  /** Has the stack frames of `error`. */
+  /** The cause of `error`, kept for its stack frames. */
   readonly cause?: Cause.Cause<unknown>
   readonly isInCompensation: boolean
 }
@@ -86,7 +86,9 @@ const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
     choices: Object.assign({}, ...halts.map(({ choices }) => choices))
   }
 
-/** Says what a run that has just closed is waiting for. */
+/**
+ * Returns the `Result` of a run that has closed before the execution's end: what it waits for, or why it has halted.
+ */
 const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
   const { journal, nowMillis, state } = run
   const waits = [...run.waits.values()]
@@ -220,7 +222,10 @@ const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
   return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
 })
 
-/** Runs the finalizers that belong to this run, not to the execution. `finalizers` have left the scope already. */
+/**
+ * Runs the finalizers that belong to this run, not to the execution. `finalizers` are those that were already taken out
+ * of the workflow's scope.
+ */
 const releaseResources = (run: WorkflowRun, finalizers: ReadonlyArray<Finalizer>) =>
   Effect.suspend(() => {
     const { compensationLog, instance } = run
@@ -269,7 +274,8 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     ])
   )
 
-  // The process may be killed before its grace period ends, so the steps are also stored when that period begins.
+  // The process may be killed before its grace period ends, so the steps in flight are also recorded when that period
+  // begins.
   const onStop = () =>
     Effect.andThen(
       Effect.sync(() => run.changed()),

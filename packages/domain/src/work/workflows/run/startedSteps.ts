@@ -1,7 +1,8 @@
 /**
- * Stores which plain (non-transactional) steps are in flight when their worker stops. Such a step usually has no entry
- * before its end. If the shutdown interrupts it, `patched` would let the next release replace it: two payment providers
- * might charge one order. A child workflow that was interrupted in such a step would also accept another payload.
+ * Stores which plain (non-transactional) steps are in flight when their worker stops. Such a step usually has no
+ * journal entry before its end, so after a shutdown it would look as if it had never begun. `WeftWorkflow.patched`
+ * would then let the next release run a replacement step: two payment providers might charge one order. And a child
+ * workflow that was interrupted in such a step could be restarted with a different payload.
  */
 import * as Effect from "effect/Effect"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
@@ -20,7 +21,8 @@ export const storeStartedSteps = ({ journal, nowMillis: at, ref, stopped, storag
   const started = [...waits.values()].filter(({ fiber }) => fiber !== undefined)
   if (started.length === 0) return Effect.void
   const plain = started.flatMap(({ path, work }) => (work?._tag === "plain" ? path.map(labelIn) : []))
-  // A short sleep or a signal just before a step is only stored with that step's outcome.
+  // A short sleep or a signal just before a step would only be stored with that step's outcome, so record these as
+  // begun, too.
   const unsaved = storage.unsaved.flatMap(({ entry, kind, name }) =>
     entry ? begunBy([[[...ref, kind, name], entry]]) : []
   )

@@ -28,7 +28,7 @@ export interface Change {
   readonly isFromInbox: boolean
 }
 
-/** The maximum number of events in one entry. */
+/** The maximum number of history events (`History.ts`) in one entry. */
 const maxEvents = 50
 
 /** The kinds of entries that `maxJournalEntries` counts. Entries of the other kinds only add details to these. */

@@ -19,7 +19,10 @@ const read = Effect.fnUntraced(function* (schema: Schema.Constraint, json: Schem
   return { decoded, encoded: Secrets.unlabelled(yield* encode(decoded)) }
 })
 
-/** A part of a payload. `encoded` is `undefined` if its JSON has no part of that name. */
+/**
+ * A payload or one of its fields, in two forms: decoded, and as JSON. `encoded` is `undefined` if the JSON has no such
+ * field.
+ */
 interface Forms {
   readonly decoded: unknown
   readonly encoded: unknown
@@ -55,8 +58,8 @@ const changedFields = (old: Forms, next: Forms): Array<string> =>
   )
 
 /**
- * Also names the fields inside structs and arrays, with `*` for each index. Otherwise an operator who expects a new time
- * there would miss a new amount.
+ * Returns the paths of the changed fields, also inside structs and arrays, with `*` for each index. With only the outer
+ * name, an operator who expects a changed timestamp in a struct would overlook a changed amount.
  */
 const changedPaths = (old: Forms, next: Forms): Array<string> =>
   changedFields(old, next).flatMap((field) => {

@@ -1,6 +1,7 @@
 /**
- * Finds waits by the names that the workflow's code has given them, for `patched`. A *wait name* is a kind and such a
- * name, as in `sleep month 3` or `child A17`.
+ * A set of waits (steps, sleeps, signals, races, children and queued items) that `WeftWorkflow.patched` searches by the
+ * names that the workflow's code has given them. It is built from labels, the names of journal entries (`entries.ts`).
+ * A *wait name* is a kind and such a name, as in `sleep month 3` or `child A17`.
  *
  * The label of a child or a queued item has only a hash of its idempotency key. So a search hashes the key for each
  * workflow or queue that the set knows.
@@ -29,7 +30,10 @@ const partsOf = (label: string): readonly [WaitKind, string] => {
 
 export const waitNameOf = (label: string): string => partsOf(label).join(" ")
 
-/** In a compensation, Weft appends to a name which work is compensated. A user's own name may end in the same way. */
+/**
+ * Returns a name with and without the suffix ` (for LABEL)` that Weft appends inside a compensation. Both are needed,
+ * because a user's own name may end in the same way.
+ */
 const withPlainName = (name: string) => [name, name.replace(/ \(for (step|signal|owned|detached|finalizers) .*\)$/, "")]
 
 /** Returns the id that Effect gives to a child of this workflow, or to an item of this queue. */
@@ -64,7 +68,10 @@ export class WaitNames {
     return this.names.has(waitNameOf(label))
   }
 
-  /** Whether the set has any of these wait names. A child or an item goes by `KEY`, `GROUP/KEY`, or its id. */
+  /**
+   * Whether the set has any of these wait names. A child or an item is named by `KEY`, by `GROUP/KEY` (the group is its
+   * workflow or queue), or by its id.
+   */
   hasAny(waitNames: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
       if (waitNames.some((name) => this.names.has(name))) return true
@@ -77,7 +84,10 @@ export class WaitNames {
     })
   }
 
-  /** Returns the workflow of a child, or the queue of an item, that this wait name gives by its key alone. */
+  /**
+   * If this wait name is the bare key of a child or an item in the set, returns that child's workflow or that item's
+   * queue.
+   */
   groupOf(waitName: string) {
     const [kind, key] = splitLabel(waitName)
     return Effect.findFirst(this.groups.get(kind) ?? [], (group) => this.hasKey(kind, group, key))

@@ -1,12 +1,12 @@
 /**
  * Handles a taken patch (`WeftWorkflow.patched` has returned `true`) that a resume may *bypass*. Say the patch is in
- * the fallback of a failed step, and that step now succeeds. New code then never calls the patch, and looks like old
- * code, which must stop (`run/Patches.ts`). Pure.
+ * the fallback of a failed step. An operator resumes the execution, and that step now succeeds. Even new code then
+ * never calls `patched`, so it looks like old code, for which the execution stalls (`run/Patches.ts`). Pure.
  *
  * So a resume marks such patches, and keeps the failures that have led to them. A worker continues past a marked patch
- * if its code is known to have it, because one of its runs has called it. If none has, the worker first makes a *dry
- * run*: a replay with the old failures, which starts and stores nothing. If that shows nothing either, the execution
- * stalls, and an operator may waive the patch.
+ * if any run in that worker has called `patched` with its name, which proves that the code has the patch. Otherwise the
+ * worker first makes a *dry run*: a replay with the old failures, which starts and stores nothing. If the dry run does
+ * not reach the patch either, the execution stalls, and an operator may waive the patch.
  */
 import { choiceOf, type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
 import { Journal } from "./Journal.ts"
@@ -20,8 +20,8 @@ export const bypassedPatches = (journal: Journal): ReadonlyArray<Taken> =>
   takenPatches(journal).filter(([, { value }]) => value.bypass === "possible")
 
 /**
- * Call this before the journal forgets these failures. A child that starts again also repeats the work that was
- * compensated, so it may bypass any patch.
+ * Marks the patches that a resume may bypass, and keeps a copy of `failures`. Call this before `Journal.forget` deletes
+ * these failures. A child that starts again also repeats the work that was compensated, so it may bypass any patch.
  */
 export const markBypassed = (journal: Journal, failures: ReadonlyArray<string>): void => {
   // The code of a step may handle failures of which the journal knows nothing.
@@ -47,7 +47,7 @@ export const withOldFailures = (journal: Journal): Journal => {
   const copy = new Journal(journal.loaded)
   for (const [label, entry] of journal.all("superseded")) {
     const [kind, name] = splitLabel(label)
-    // A race without an outcome is entered, so the dry run finds the patches inside.
+    // Remove the outcome of a race, so that the dry run enters the race and finds the patches inside.
     copy.learn(kind, name, name.startsWith(prefixes.race) ? undefined : entry)
   }
   return copy

@@ -48,10 +48,10 @@ export const Repair = Schema.Struct({
 export type Repair = typeof Repair.Type
 
 /**
- * Why an execution has failed and stopped. With `isChosen`, an operator has set `forget`.
+ * Why an execution has failed and stopped. `isChosen`: an operator has named the steps in `forget`.
  *
- * Only with `isResumed` does the next run repeat anything. The halt is stored before the job is dead, so a crash or a
- * stop between the two leads to a next run, too.
+ * The next run repeats failed work only if `isResumed` is set. The flag is needed because a run can also follow without
+ * a resume: after a crash between storing the halt and marking the job as dead.
  */
 export type Halt = Repair & {
   readonly defect: Schema.Json
@@ -90,8 +90,9 @@ export type Path = ReadonlyArray<string>
 export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
 /**
- * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` names
- * the step, race or compensation around the call of `patched`.
+ * A call of `patched` that has returned `true`, so that the execution runs the step which a deploy has added. `next`
+ * has the wait names (`WaitNames.ts`) of what follows it, and `within` names the step, race or compensation around the
+ * call of `patched`.
  */
 export type TakenPatch = {
   readonly next: ReadonlyArray<string>
@@ -153,13 +154,13 @@ export interface Values {
   readonly detached: Ref
   /** The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`). */
   readonly sent: Schema.Json
-  /** Its name is the label of what the compensation undoes. */
+  /** The state of a compensation. The entry's name is the label of the work that it undoes. */
   readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
   readonly finalizers: number
   /** A chunk of the history. Its name is its number. */
   readonly events: ReadonlyArray<HistoryEvent>
-  /** An unsafe interrupt has a second entry, with the name "unsafe". */
+  /** A request to interrupt the execution. `interruptUnsafe` adds a second entry, with the name "unsafe". */
   readonly interrupt: null
   /** Stored before the first compensation runs. From then on the execution can only end with this failure. */
   readonly undo: Outcome

@@ -22,7 +22,10 @@ const maxLateMillis = 60_000
 
 const maxSleepMillis = 3_600_000
 
-/** Deletes some of what has expired, also of workflows that no process has any more. Returns when more may expire. */
+/**
+ * Deletes some of what has expired, also of workflows that no process has any more. Returns the time at which to call
+ * it again.
+ */
 export const expireSome = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
   const { ended } = executions
   const limit = (yield* now) - keepMillis
@@ -42,9 +45,9 @@ export const expireSome = Effect.fnUntraced(function* (executions: Executions, k
 })
 
 /**
- * Makes the deletion a cleanup task of this process, until `scope` closes. If a later run of the task finds that no
- * execution has ended, it waits for one instead of running again. The first run does not wait, so that a short-lived
- * process need not subscribe to changes.
+ * Makes the deletion a cleanup task of this process, until `scope` closes. If a later run of the task finds no ended
+ * execution, the task waits until an execution ends, instead of polling. The first run does not wait, so that a
+ * short-lived process need not subscribe to changes.
  */
 export const startExpiry = Effect.fnUntraced(function* (
   executions: Executions,

@@ -1,10 +1,11 @@
 /**
- * Says from the journal whether a step may have taken effect. Each rule that depends on that asks here. Pure.
+ * Says from the journal whether a step may have taken effect. All code that needs to know this uses these functions.
+ * Pure.
  *
  * A step *may have taken effect* if it has an outcome, even a failure, or an entry `begun`. That entry costs a commit,
- * so it precedes a non-transactional step only if the execution has something to compensate. Any other step gets it
- * when it is interrupted. After a crash nobody knows whether such a step had started, so it counts as begun
- * (`Wait.mayHaveRun`).
+ * so it is written before a non-transactional step only if the execution has something to compensate. Otherwise it is
+ * written only when the step is interrupted. After a crash, it is unknown whether a step without the entry had started,
+ * so it counts as begun (`Wait.mayHaveRun`).
  */
 import { type Entry, isFailure, labelOf, type Stored, type Values } from "./entries.ts"
 import type { Journal } from "./Journal.ts"

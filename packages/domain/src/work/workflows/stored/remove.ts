@@ -21,7 +21,10 @@ const maxOrphans = 200
 
 const nameOf = ([workflow, id]: Ref) => `${id} of workflow ${JSON.stringify(workflow)}`
 
-/** Whether a parent waits for an operator, and has no outcome of this child, as after a refused payload. */
+/**
+ * Whether a parent has failed, and has no outcome of this child. That happens when the child's restart was refused
+ * because its payload differs.
+ */
 const canStartAnew = Effect.fnUntraced(function* (executions: Executions, parent: Ref, child: Ref) {
   const { job } = yield* executions.find(parent)
   const owned = yield* executions.entry(parent, "owned", childSignal(child))
@@ -85,7 +88,10 @@ const makeOrphan = Effect.fnUntraced(function* (executions: Executions, owner: R
   yield* executions.setParents(it.child, parents.all, owner, { isUndone })
 })
 
-/** Lets the parents start a child anew, if they run again. Without this mark, they refuse, as after its expiry. */
+/**
+ * Marks a child as removed in its parents' journals, so that they may start it anew. Without this mark, they would
+ * treat the child as expired, and refuse to start it.
+ */
 const markRemoved = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
   const name = childSignal(ref)
   for (const parent of (yield* executions.parents(ref)).all) {

@@ -104,8 +104,8 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
   const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
-  // to no step, a person who has undone by hand what no compensation did, and the stop of a child that a step had
-  // started.
+  // to no step, an operator who has undone work by hand because no compensation did, and the interruption of a child
+  // that a step had started.
   const doubts = [
     ...[...undoing].flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : [])),
     ...notUndone(journal),

@@ -1,6 +1,6 @@
 /**
- * Resumes a failed or stalled workflow execution, for an operator or an application. A resume concerns only the failure
- * that its caller could have seen, and says why if it repeats nothing.
+ * Resumes a failed or stalled workflow execution, for an operator or an application. A resume repeats only the failure
+ * that its caller could have seen, never a later one. If it repeats nothing, it returns the reason.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -67,18 +67,21 @@ export interface Request {
   readonly failureId?: string | undefined
 }
 
-/** `idle` is a message. It is set if the execution has not ended, but has nothing to repeat. */
+/**
+ * The result of a resume. If the execution has not ended, but has nothing to repeat, `idle` is a message that says why.
+ */
 export interface Resumed {
   readonly isResumed: boolean
   readonly idle?: string
 }
 
 /**
- * Waives the bypassed patches whose `before` has one of these names, so that code without them may continue. Returns
- * whether there are any.
+ * Waives the bypassed patches (`bypassedPatches.ts`) whose `before` names one of `steps`, so that code without these
+ * patches may continue. Returns whether there are any.
  */
 const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref, steps: ReadonlyArray<string>) {
-  // The name of a step that had failed only repeats the earlier resume, and says nothing about the workers' code.
+  // Ignore the names of steps that had failed. An operator who passes such a name is only repeating the earlier resume,
+  // and does not mean to waive a patch.
   const failed = (yield* journal.keys({ prefix: [...ref, "superseded"] })).map(([, , , label]) => choiceOf(label))
   const names = steps.filter((step) => !failed.includes(step))
   const patches = bypassedPatches(new Journal(yield* journal.entries({ prefix: [...ref, "patch"] })))
@@ -122,8 +125,8 @@ const resumeSeen = Effect.fnUntraced(function* (
   if (result !== undefined) return { isResumed: false }
   const idle = whyIdle(job, failureId)
   if (idle !== undefined) {
-    // A replay lets deployed code continue, for example past a sleep that it no longer has. A run in progress gets no
-    // further run, because that would repeat a failure which nobody has seen.
+    // A replay lets deployed code continue, for example past a sleep that it no longer has. A running execution is not
+    // woken, because the extra run could repeat a failure that nobody has seen.
     yield* executions.wake(ref)
     return { isResumed: false, idle: because(idle) }
   }

@@ -26,7 +26,7 @@ const append = (plus: number) => ({ op: "append", key: "q", plus }) as const
 const takeFirst = { op: "takeFirst", key: "q" } as const
 const orElse = (left: Body, right: Body) => ({ op: "orElse", left, right }) as const
 
-/** Each of one to three steps. */
+/** Each body has one to three steps. */
 export const bodies: ReadonlyArray<Body> = [
   [read("x1"), write("x2", 1000)],
   [read("x2"), write("x1", 2000)],
@@ -62,7 +62,9 @@ export const bodies: ReadonlyArray<Body> = [
 export const pairs = (): ReadonlyArray<ReadonlyArray<Body>> =>
   bodies.flatMap((a, i) => bodies.slice(i).map((b) => [a, b]))
 
-/** Bodies of at most two plain steps, three at a time: every third of all, so that each body occurs. */
+/**
+ * Triples of the bodies that have at most two plain steps. Only every third triple is used, and each body still occurs.
+ */
 export const triples = (): ReadonlyArray<ReadonlyArray<Body>> => {
   const short = bodies.filter((body) => body.length <= 2 && body.every((step) => step.op !== "orElse"))
   const all: Array<ReadonlyArray<Body>> = []

@@ -68,7 +68,7 @@ export const turnsOf = (server: Backend["Service"]) => {
   return Effect.runSync(Effect.cached(Scope.provide(withTurns({ ...server, commit }), Scope.makeUnsafe())))
 }
 
-/** The result opens a connection to the store. */
+/** Returns a function that opens a connection to the store. */
 export const farConnections = (server: Backend["Service"], turns = turnsOf(server)) =>
   Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1, wrap = (same) => same }: Link = {}) {
     const served = yield* turns
@@ -77,7 +77,10 @@ export const farConnections = (server: Backend["Service"], turns = turnsOf(serve
     const far = <A, E>(call: Effect.Effect<A, E>) => FarStore.send(() => call, route)
     const plain = FarStore.delayed(server, route)
     const cache = new ReadCache()
-    /** Of a process with a cache: its calls, and about how many bytes it has received in responses and streams. */
+    /**
+     * Counted only for a process with a cache: its calls, and about how many bytes it has received in responses and
+     * streams.
+     */
     const counts = { calls: 0, bytes: 0 }
     const received = <A>(message: A): A => {
       counts.bytes += bytesOf(message)
@@ -114,7 +117,7 @@ export const farConnections = (server: Backend["Service"], turns = turnsOf(serve
     return { backend: faulty ?? backend, counts }
   })
 
-/** Makes a store. The result opens a process. */
+/** Makes a remote store, and returns a function that opens a process on it. */
 export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
   Effect.fnUntraced(function* (link: Link = {}) {
     const { backend, counts } = yield* farConnections(server, turns)(link)

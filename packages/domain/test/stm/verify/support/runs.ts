@@ -16,7 +16,7 @@ export interface RunOptions {
   /** Transactions of each client. */
   readonly transactions: number
   readonly attempts?: Workloads.Attempts | undefined
-  /** Faults that shall come while the clients run: not when the store is opened and filled, nor at the last reads. */
+  /** Faults to inject while the clients run. They are off during the setup and the final reads. */
   readonly faults?: Faults | undefined
 }
 

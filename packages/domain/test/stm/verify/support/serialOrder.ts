@@ -1,4 +1,4 @@
-/** The slow and certain checker of small histories: tries all serial orders that real time allows. */
+/** A brute-force reference checker for small histories. It tries all serial orders that real time allows. */
 import type { History, Op } from "../../../../testing/History.ts"
 
 type State = ReadonlyMap<string, ReadonlyArray<number>>

@@ -1,7 +1,8 @@
 /**
  * Random histories of jobs with delays, priorities, groups, flows, shared ids, limits, time limits, cancels and pauses,
- * while workers are killed and interrupted, clocks are wrong and jump, and the store is slow. The short form plays 50,
- * `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * while workers are killed and interrupted, clocks are wrong and jump, and the store is slow. `History.ts` checks them
+ * against a model. It plays 50 by default, and 20,000 with `WEFT_SCALE=full`. `WEFT_SEED` and `WEFT_HISTORIES` choose a
+ * range of seeds.
  */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -15,7 +16,7 @@ import { isFullScale } from "../../../../testing/scale.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 50))
 const first = chooseSeed()
-/** Seeds that have found a fault which the short form misses. 1431: the clock goes back between a take and its start. */
+/** Seeds that have found a bug which the default run misses. 1431: the clock goes back between a take and its start. */
 const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1431] : []
 /** A long run continues after a fault, until this many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 20)

@@ -1,6 +1,6 @@
 /**
  * Compares a job queue with `Table`, its plain JavaScript model, after each of many random steps: values that share
- * ids, with groups, flows and waiters. The short form plays 25 histories, `WEFT_SCALE=full` 5,000.
+ * ids, with groups, flows and waiters. It plays 25 histories by default, and 5,000 with `WEFT_SCALE=full`.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -68,7 +68,7 @@ class Steps {
     const [isUnique, keepsResult] = [random.chance(0.04), random.chance(0.3)]
     const given: Given = { id, value: this.values++, group, isDelayed, isUnique, keepsResult, maxAttempts }
     const [uniqueFor, keepResult] = [isUnique ? 1e9 : undefined, keepsResult ? 1e9 : undefined]
-    // Some values are too large for their entries.
+    // Some values are too large to be stored inline.
     const value = String(given.value).padEnd(random.pick([0, 5_000]))
     return { given, value, options: { id, group, maxAttempts, uniqueFor, keepResult, delay: isDelayed ? 1e9 : 0 } }
   }

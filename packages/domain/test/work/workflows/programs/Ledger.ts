@@ -6,9 +6,9 @@ import { Schema } from "effect"
 import * as DSet from "../../../../src/data/collections/DSet.ts"
 
 export type What =
-  // A run begins. Its value is the payload. Or it comes to a node that a deploy has changed.
+  // `runs`: a run begins, and the value is its payload. `differs`: a run reaches a node that a deploy has changed.
   | ("runs" | "differs")
-  // A run comes to a node, or leaves it.
+  // A run enters a node of the program, or leaves it by a result, an error or an interruption.
   | ("enters" | "returns" | "throws" | "stops")
   // A run has acquired a lock.
   | "locks"
@@ -27,8 +27,8 @@ export type What =
   | "calls"
   // The operator has done something.
   | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
-  // The operator has aborted an execution (`forced`: although no failure advised that). Or a child has `kept` its
-  // payload.
+  // `aborted`: the operator has aborted an execution. `forced`: the same, although no error message advised it. `kept`:
+  // a child has kept its old payload.
   | ("aborted" | "forced" | "kept")
   // The operator has seen an execution in a state. The value of `shows` is a `Report`.
   | ("halted" | "ended" | "shows" | "stalled" | "hangs" | "spins")

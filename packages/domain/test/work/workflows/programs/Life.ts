@@ -37,7 +37,7 @@ export class Life {
   private constructor(start: Start, events: ReadonlyArray<Event>, all: ReadonlyArray<Life>) {
     this.start = start
     const own = events.filter(({ life }) => life === start.life)
-    // A child that keeps its payload continues its life, so an earlier end does not count.
+    // A child that restarts with `keepPayload` continues its life, so an earlier end does not count.
     const kept = own.findLast(({ what }) => what === "kept")?.at ?? 0
     this.events = own.filter(({ at, what }) => what !== "ended" || at > kept)
     this.visits = visitsOf(start.program)
@@ -76,7 +76,7 @@ export class Life {
     return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
-  /** This life, and the earlier ones of the same child. An execution that was removed leaves nothing. */
+  /** This life, and the earlier ones of the same child. Lives before a removal don't count. */
   get sofar(): ReadonlyArray<Life> {
     if (this.start.node === undefined) return [this]
     const lives = this.allLives
@@ -117,7 +117,7 @@ export class Life {
     return this.allLives.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
   }
 
-  /** The children that are not detached, and those that these wait for at their own end. */
+  /** The children that are not detached and, recursively, those of each child that has not succeeded. */
   get owned(): ReadonlyArray<Life> {
     return ownNodes(this.start.program)
       .flatMap((node) => (is(node, "child", "discarded") ? this.childrenAt(node) : []))

@@ -22,7 +22,8 @@ export type Kind =
   | ("signal" | "sleep" | "fail")
   // A loop of sleeps with the index in their names. A deploy adds a step to it by `patched`, and replaces another.
   | "iterations"
-  // A card and its patched fallback fail. After the resume, the card succeeds, and a sleep and a shipment follow.
+  // A card payment and its patched fallback step fail. After the resume, the payment succeeds, and a sleep and a
+  // shipping step follow.
   | "fallback"
   // A sleep with a long journal, and then a step.
   | "poll"
@@ -30,7 +31,7 @@ export type Kind =
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
   | ("limit" | "retry" | "child" | "discarded" | "detached" | "lock" | "loop")
-  // These have a body and a handler. After that of `wrap`, the function fails with an error of its own.
+  // These have a body and a handler. After the handler of `wrap`, the workflow fails with a new error.
   | ("wrap" | "compensate" | "catch" | "catchCause" | "onError" | "ensuring")
 
 export interface NestedStep {
@@ -53,7 +54,7 @@ export interface Node {
   readonly concurrency?: number
   /** A sleep stays in its worker. */
   readonly inMemory?: true
-  /** A plain step spends its time in a `DurableClock.sleep`. With `stored`, the journal has even a short one. */
+  /** A plain step spends its time in a `DurableClock.sleep`. With `stored`, even a short sleep is in the journal. */
   readonly naps?: true | "stored"
   /** A step runs these before its own work. */
   readonly nested?: ReadonlyArray<NestedStep>
@@ -68,7 +69,8 @@ export interface Node {
 }
 
 /**
- * New code has a step before a node, lacks the node, throws before it, or can't read its result.
+ * What a deploy changes: the new code adds a step before a node, lacks the node, throws before it, or can't read its
+ * result.
  */
 export interface Change {
   readonly kind: "add" | "remove" | "throw" | "retype"
@@ -83,7 +85,10 @@ export interface Change {
 export interface Incident {
   readonly kind: "kill" | "outage" | "interrupt" | "force" | "resume" | "deploy" | "stop" | "patch"
   readonly commits: number
-  /** Delays the incident until a commit at this edge. With `isLost`, that commit never reaches the store. */
+  /**
+   * Delays the incident until a commit at this point of a worker's session (`sessionEdges.ts`). With `isLost`, that
+   * commit never reaches the store.
+   */
   readonly edge?: SessionEdge
   readonly isLost?: true
   readonly delay?: number
@@ -103,8 +108,8 @@ export interface Scenario {
   readonly twoWorkers?: true
   readonly hasUnequalLoad?: true
   /**
-   * Leases and the grace period of a stop are short, and reports are off. Otherwise all has the defaults that users
-   * get.
+   * Leases and the grace period of a stop are short, and reports are off. Without this, all options have their
+   * defaults.
    */
   readonly hurries?: true
   /** The maximum one-way latency to the store. Default: 1. */

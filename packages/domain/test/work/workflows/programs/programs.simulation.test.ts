@@ -13,12 +13,12 @@ import { simulate } from "./simulate.ts"
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 70))
 const first = chooseSeed()
 /**
- * Seeds that have found bugs. 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code
+ * Seeds that have found bugs. 1701: after a resume, each replay restarted a child and interrupted it. 3103: broken code
  * decides a race. 293026612: an outage cuts off a step before it asks for its signal. 6251: data comes for a step while
  * an interrupt waits for another. 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a
  * compensation around the start of a child has undone its steps. 123: a step with a compensation is cut off while it
  * waits for a signal. 729, 913: a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step.
- * 1000095: after a rollback, a step that the newer code had not reached ran during the undoing.
+ * 1000095: after a rollback, a step that the newer code had not reached ran during compensation.
  */
 const knownSeeds =
   process.env["WEFT_HISTORIES"] === undefined

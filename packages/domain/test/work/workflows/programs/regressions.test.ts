@@ -21,7 +21,7 @@ const checkLaws = (program: Node, incident?: Omit<Incident, "commits">, options?
 }
 
 it(
-  "a compensation around a race of timers runs after a replay",
+  "the compensation of a race against a timeout still runs if the workflow fails after a replay",
   checkLaws(thenFails(compensable(lasting(3, node("limit", node("fail"))))))
 )
 

@@ -6,7 +6,7 @@
  */
 import type { Attempt } from "@weft/domain/internal"
 
-/** The SQLSTATE of the check. */
+/** The SQLSTATE that the check raises if it fails. */
 export const unseenRollback = "WF012"
 
 /** The counter is the length of this string. */
@@ -18,9 +18,12 @@ const changesOf = (attempt: Attempt | undefined): number =>
 export class RollbackCheck {
   /** What the counter of the SQL transaction must be. */
   private count = 0
-  /** The count at each of Weft's own savepoints. The store follows these, so they may undo increments. */
+  /**
+   * The count at each of Weft's own savepoints. A rollback to one of them also undoes the writes to the store, so it
+   * may legitimately undo increments.
+   */
   private readonly counts = new Map<string, number>()
-  /** The changes of the store before the last query. */
+  /** The number of writes to the store that the attempt had made before the last query. */
   private changes: number | undefined = undefined
 
   /** Returns Weft's statements for savepoints, and an increment if the next query of `attempt` needs one. */

@@ -18,7 +18,10 @@ const element = (bytes: Uint8Array | null): string =>
 interface CallAsText {
   /** The statements of the earlier message. */
   readonly staging: ReadonlyArray<string>
-  /** A `FROM` list with the result as `r`. It is empty if the body has ended the transaction, and with it the setting. */
+  /**
+   * A `FROM` list that makes the call, with its result as `r`. It yields no row if the body has ended the transaction,
+   * because the setting is then gone.
+   */
   readonly source: string
 }
 
@@ -46,7 +49,9 @@ export const callAsText = ([sql, params]: Call): CallAsText => {
   }
 }
 
-/** Reads the result of `to_json(r)`. Its only strings are bytes, and numbers that JSON lacks. */
+/**
+ * Reads the result of `to_json(r)`. A string in it is either hex-encoded bytes, or a number that JSON can't represent.
+ */
 export const rowFromJson = (json: string): CommitRow =>
   JSON.parse(json, (_, value: unknown) => {
     if (typeof value !== "string") return value

@@ -1,4 +1,7 @@
-/** Runs each attempt of `PostgresTx.transactOn` in a transaction of the driver. */
+/**
+ * Implements `PostgresTx.transactOn`: runs each attempt in a SQL transaction of the user's client, such as Drizzle or
+ * Prisma (`Driver.ts`).
+ */
 import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
 import { withoutPromise } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -88,8 +91,8 @@ const runAttempt = <T>(
   })
 
 /**
- * Waits for the promise of a query. If the caller is interrupted, the promise still has the connection, and its
- * conflict still counts.
+ * Waits for the promise of a query. If the caller is interrupted, the query keeps the connection until it ends, and a
+ * deadlock or serialization failure of it is still recorded.
  */
 const runQuery = <A>(attempt: JointAttempt, start: () => Promise<A>): Effect.Effect<A, SqlError> =>
   Effect.callback((resume) => {

@@ -110,8 +110,8 @@ export class JobLimits {
 
   /**
    * Returns the store's time until which the rate limit lets no job start, so that no worker is needed. After the clock
-   * was set back, the time advances only while the store is open (`FutureTimes.ts`). The result is then always 1 ms
-   * from now.
+   * was set back, the rate limit's own time advances only while the store is open (`FutureTimes.ts`). The result is
+   * then always 1 ms from now, so that the store stays open.
    */
   nextStartMillis(tx: TxView): number {
     const { rate } = this.current(tx)

@@ -2,16 +2,17 @@
  * Enforces the pause, the *hold* (a pause until a time) and the rate limit of one group of jobs. Workers take jobs
  * without knowing of groups, so these controls act earlier: a job of a group enters the waiting list only through the
  * group's *gate*. A job comes to the gate when it has a permit (`groups.ts`). If it may not start, it keeps its permit
- * and is *held*. It is blocked during a pause, and else delayed until the gate may open. Then it tries the gate again.
+ * and is *held*. A held job is in the state `blocked` during a pause. During a hold or at the rate limit, it is
+ * `delayed` until the gate may open. Then it tries the gate again.
  *
  * A gate is one cell, which most groups don't have. Each transaction that lets a job through reads that cell. And a
  * change of the controls takes the group's jobs back out of the waiting list (`JobStates.applyGate`). So no job of the
  * group starts once a pause is committed.
  *
- * For the rate limit, the gate records when jobs have started. A take can't write that, so a start is recorded only
- * when its run ends. Until then, a waiting or active job is counted through its permit. A job passes only if the starts
- * within the last period and the starts still to come are together fewer than `max`. So no period gets more than `max`
- * starts, whenever the workers take these jobs.
+ * For the rate limit, the gate records when jobs have started. A worker's take can't write the gate, so a start is
+ * recorded only when its run ends. Until then, a waiting or active job is counted through its permit. A job passes only
+ * if the starts within the last period and the starts still to come are together fewer than `max`. So no period gets
+ * more than `max` starts, whenever the workers take these jobs.
  */
 import * as Schema from "effect/Schema"
 import type { Range } from "../../../../core/commits/Commit.ts"
@@ -59,7 +60,10 @@ type Starts = NonNullable<Gate["starts"]>["times"]
  */
 const maxTimes = 64
 
-/** The lapse is set this many milliseconds later than needed. So a busy group need not move it at each start. */
+/**
+ * A gate's expiry time (`lapse`) is set this many milliseconds later than needed. So a busy group need not update it at
+ * each start.
+ */
 const lapseStepMillis = 2_000
 
 const gatesPerRead = 4_096
@@ -92,7 +96,7 @@ export const read = (tx: TxView, cells: JobCells, group: string): Gate => {
 
 const lapseKey = ({ groups }: JobCells, time: number, group: string): Key => groups.lapses + encode([time, group])
 
-/** Stores a gate that `read` has returned, with changes. Deletes a gate that says nothing. */
+/** Stores a gate that `read` has returned, with changes. Deletes the cell if the gate is empty. */
 export const write = (tx: TxView, cells: JobCells, group: string, gate: Gate): void => {
   const key = cells.groups.gateKey(group)
   const { heldUntil, lapse: before, starts } = gate
@@ -256,11 +260,12 @@ export const controlled = (tx: TxView, { groups: { gates } }: JobCells, limit: n
   return found.slice(0, limit)
 }
 
-/** Returns the time of a cell in the list of lapses. */
+/** Returns the expiry time in a key of the index of gates (`GroupCells.lapses`). */
 export const lapseAt = ({ groups }: JobCells, key: Key): number => decode(key.slice(groups.lapses.length))[0] as number
 
 /**
- * Cleans up to `max` gates whose lapse has come, so that an idle group leaves no cells. Returns whether more are due.
+ * Cleans up to `max` gates whose expiry time has come, so that an idle group leaves no cells. Returns whether more are
+ * due.
  */
 export const removeLapsed = (tx: TxView, cells: JobCells, max: number): boolean => {
   const { lapses } = cells.groups

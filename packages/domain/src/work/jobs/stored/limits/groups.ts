@@ -31,7 +31,7 @@ import * as Gates from "./gates.ts"
 /** The maximum number of jobs in the first read of a wait queue, when several permits may be free. */
 const maxFirstRead = 16
 
-/** The fields of a job that has left its group. */
+/** Spread this into a job's metadata to clear the fields of its membership in a group. */
 export const outside = { position: undefined, permit: undefined, isHeld: undefined, since: undefined }
 
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
@@ -55,7 +55,7 @@ export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
   }
 }
 
-/** Returns what these jobs read of their groups when they should wait again, for a prefetch. */
+/** Returns the cells of their groups that are read when these jobs become waiting again, for a prefetch. */
 export const readsOfStarts = (cells: JobCells, jobs: ReadonlyArray<JobMetadata>) => {
   const grouped = jobs.filter(({ group }) => group !== undefined)
   const joins = readsOfJoins(
@@ -113,7 +113,8 @@ export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMet
 
 /**
  * Gives a permit to a job of the wait queue. A job that has missed its deadline keeps its time, so that a worker soon
- * ends it. At the end of the waiting list, each such job would hold up its group for a whole round.
+ * ends it. If it went to the end of the waiting list, it would block its group until all jobs ahead of it had been
+ * taken.
  */
 const admit = (tx: TxView, cells: JobCells, job: StoredJob, permit: number): void => {
   const since = job.metadata.ready

@@ -1,7 +1,8 @@
 /**
  * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
  *
- * An *outcome* is the cell for a job whose id a newer job has taken.
+ * These three are a job's outputs. An *outcome* is the cell that says how a job has ended, once a newer job has taken
+ * its id.
  *
  * | output | is in |
  * |---|---|

@@ -24,7 +24,10 @@ const maxCheckpointCharacters = 16_000
 /** Returns how many of a job's processes have died since its last new checkpoint. */
 export const crashesInARow = ({ crashes = 0, forgiven = 0 }: JobMetadata): number => crashes - forgiven
 
-/** A Schema that encrypts gives other JSON each time, so different JSON is also compared by what it decodes to. */
+/**
+ * Whether two checkpoints are equal. A Schema that encrypts gives different JSON each time, so if the JSON differs, the
+ * decoded values are compared.
+ */
 const isSameOutput = <C>(tx: TxView, outputs: Outputs<C>, id: string, a: Output, b: Output): boolean => {
   if (JSON.stringify(a.value) === JSON.stringify(b.value)) return true
   const compare = () => isSameValue(outputs.decode(tx, id, a), outputs.decode(tx, id, b), "exact")

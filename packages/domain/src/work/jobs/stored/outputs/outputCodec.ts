@@ -1,4 +1,6 @@
-/** The JSON in which the cells of jobs have the outputs of a handler: its result, error, checkpoint and progress. */
+/**
+ * Defines the JSON form in which a job stores what its handler produces: its result, error, checkpoint and progress.
+ */
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { invalidInput, undecodable } from "../../../../backend/errors.ts"
@@ -9,8 +11,8 @@ export const Output = Schema.Struct({ schema: Schema.Int, value: Schema.Json })
 export type Output = typeof Output.Type
 
 /**
- * Stands for the Schema of results in a process that does not know that Schema, such as the command line. It returns
- * the stored JSON as it is, including the type tags of `JsonCodec`.
+ * A placeholder for the Schema of results in a process that does not know that Schema, such as the command line. It
+ * returns the stored JSON as it is, including the type tags of `JsonCodec`.
  */
 export const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 

@@ -1,10 +1,11 @@
 /**
- * Stores a *death* for each job that has become dead, until the queue's option `onDead` has run for it
- * (`worker/OnDead.ts`).
+ * Stores a *death*, a pending notification, for each job that has become dead, until the queue's option `onDead` has
+ * run for it (`worker/OnDead.ts`).
  *
- * A job can die in a process that never made its queue: in the cleanup of a session, or when its child is cancelled.
- * That process doesn't know the option. So a cell says that the queue has an `onDead`, and the commit that ends the job
- * records its death. The dead job may be replaced or removed immediately, so a death has a copy of its value.
+ * A job can die in a process that never called `DJobs.make` for its queue: in the cleanup of a session, or when its
+ * child is cancelled. That process doesn't know the option. So a cell says that the queue has an `onDead`, and the
+ * commit that ends the job records its death. The dead job may be replaced or removed immediately, so a death has a
+ * copy of its value.
  */
 import * as Schema from "effect/Schema"
 import type { Key } from "../../../../core/keys/Key.ts"
@@ -20,7 +21,7 @@ import type { JobMetadata } from "../JobValue.ts"
 import { uniqueSeed } from "../newJob.ts"
 
 export const Death = Schema.Struct({
-  /** Tells all deaths of a queue apart. */
+  /** The unique id of this death within its queue. */
   tag: Schema.String,
   job: Schema.Struct({
     id: Schema.String,
@@ -54,7 +55,7 @@ export class OnDeadQueue {
   readonly wanted: Key
   /** `(prefix, true, dueMillis, diedMillis, tag)`: each `Death`. */
   readonly list: Key
-  /** `(prefix, false, tag)`: the value of its job. */
+  /** `(prefix, false, tag)`: the copy of each dead job's value. */
   readonly values: Key
   /** Whether this handle of the queue has an `onDead`. */
   private readonly hasOnDead: boolean
@@ -72,6 +73,7 @@ export class OnDeadQueue {
     if (this.hasOnDead && tx.get(this.wanted) === undefined) tx.set(this.wanted, marker)
   }
 
+  // Whether deaths must be recorded for this queue.
   areWanted(tx: TxView): boolean {
     return this.hasOnDead || getUsuallyAbsent(tx, this.wanted) !== undefined
   }

@@ -6,14 +6,14 @@
  * and has the child's outcome, so the child itself may be deleted.
  *
  * A parent waits for a job, not for an id: the link is in the metadata of the job that had the id when the parent was
- * added. A job that replaces that one inherits its links.
+ * added. A job that replaces that child inherits its links.
  *
  * The metadata of a child names its parents, which may be in other queues. A user who may write the child's queue could
  * forge such a link. So a child changes only a pending cell that names this child.
  *
- * A child that ends must find out whether it was the last. A counter would make all children conflict. Instead the
- * child reads the *last* pending cell. Children mostly end in their order, so that cell changes rarely. Children exist
- * before their parent, so there are no cycles.
+ * A child that ends must find out whether any sibling is still pending. A counter would make all children conflict.
+ * Instead the child reads the pending cell with the highest index. Children mostly end in their order, so that cell
+ * changes rarely. Children exist before their parent, so there are no cycles.
  */
 import * as Schema from "effect/Schema"
 import type { Range } from "../../../../core/commits/Commit.ts"
@@ -57,7 +57,9 @@ export interface Children {
   readonly onFailure: OnChildFailure
 }
 
-/** A parent of which a child has just ended. If `failure` is set, the parent must not start, and this says why. */
+/**
+ * The link to a parent whose child has just ended. If `failure` is set, the parent must not start, and this says why.
+ */
 export interface Settled extends ParentLink {
   readonly failure: string | undefined
 }
@@ -117,7 +119,8 @@ export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): Re
     const failed = ended.find(({ failure }) => failure !== undefined)
     if (failed !== undefined) return [failed]
     const parent = ended[0]!
-    // `peek` ignores this transaction's own writes. So it finds the child that was the last pending one before them.
+    // `peek` ignores this transaction's own writes. So it finds the child that was the last pending child before these
+    // writes.
     const [last] = tx.peek(lastPending(parent, 2))
     if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
     // This transaction has settled the last pending child, and perhaps those before it. To find another pending child,

@@ -1,13 +1,14 @@
 /**
  * Keeps the outcome of a job for the callers of `awaitResult`, after a newer job has taken its id.
  *
- * If callers keep adding an id, its newest job is never done. So a waiter notes the *serial* of the job that it means:
- * a number that grows with each job of an id. A job that is replaced leaves no outcome, so the waiter takes the first
- * outcome from that serial on. Each outcome has a cell, which is deleted when it is `maxOutcomes` serials old, or with
- * the last trace of its id.
+ * If callers keep adding an id, its newest job is never done. So a waiter notes the *serial* of the job that it waits
+ * for: a number that grows with each job of an id. A job that is replaced leaves no outcome, so the waiter takes the
+ * first outcome from that serial on. Each outcome has a cell, which is deleted when it is `maxOutcomes` serials old, or
+ * when the id's last job is deleted.
  *
- * An id may be added again after its last trace has gone. A late waiter must not take that job for its own. So the jobs
- * that follow each other under an id form a *line*, and each line begins at a random serial.
+ * An id may be added again after all its cells were deleted. A slow waiter must not mistake that new job for the job
+ * that it waits for. So the jobs that follow each other under an id without such a break form a *line*, and each line
+ * begins at a random serial.
  */
 import type { Range } from "../../../../core/commits/Commit.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
@@ -25,13 +26,17 @@ export interface Outcome extends Pick<JobMetadata, "failure" | "result"> {
   readonly state: "completed" | "dead" | "cancelled" | "gone"
 }
 
-/** Returns the highest serial for which a job stands. */
+/**
+ * Returns the highest serial that gets this job's outcome: its own, or that of a successor that was cancelled with it.
+ */
 export const lastSerialOf = ({ lastSerial, serial = 0 }: JobMetadata): number => lastSerial ?? serial
 
 /** The distance between the first serials of two lines. */
 const lineSerials = 2 ** 20
 
-/** Returns the first of 2^28 possible serials for a line. The line of a generated id begins at 0, and needs none. */
+/**
+ * Returns the first serial of a new line, one of 2^28 possible values. The line of a generated id simply begins at 0.
+ */
 export const firstSerial = (seed: string): number => ((murmur3(seed) >>> 4) + 1) * lineSerials
 
 export const isSameLine = (one: number, other: number): boolean => Math.abs(one - other) < lineSerials
@@ -71,7 +76,7 @@ export const keep = (tx: TxView, keys: JobKeys, id: string, outcome: Outcome): v
   tx.set(keyOf(keys, id, outcome.serial), jsonValue(outcome))
 }
 
-/** Called when a job leaves nothing under its id. The first job of a line has no outcomes before it. */
+/** Deletes the outcomes of an id when its last job is deleted. If that job is the first of its line, there are none. */
 export const forget = (tx: TxView, keys: JobKeys, { id, metadata }: StoredJob): void => {
   const last = lastSerialOf(metadata)
   if (last % lineSerials > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, last + 1))

@@ -14,7 +14,7 @@ import type { TimedState } from "../JobKeys.ts"
 import * as Gates from "../limits/gates.ts"
 import { JobStates } from "./JobStates.ts"
 
-/** A state of jobs that are done, and how long they are kept, in milliseconds. */
+/** A finished state, and how long jobs in that state are kept, in milliseconds. */
 export type Kept = readonly [TimedState, number]
 
 /** How often some process checks whether a queue still has a worker, in milliseconds. */
@@ -55,7 +55,7 @@ export const storedRetention = (tx: TxView, name: string): ReadonlyArray<Retenti
 export const storeRetention = (tx: TxView, name: string, all: ReadonlyArray<Retention>): void =>
   tx.set(retentionKey(name), jsonValue(rowsOf(all)))
 
-/** Whether this is what is stored. */
+/** Whether the stored retention equals `all`. */
 export const hasRetention = (tx: TxView, name: string, all: ReadonlyArray<Retention>): boolean =>
   JSON.stringify(rowsOf(storedRetention(tx, name))) === JSON.stringify(rowsOf(all))
 
@@ -70,8 +70,8 @@ export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kep
 const firstIn = (tx: TxView, start: Key): Key | undefined => tx.peek({ start, end: prefixEnd(start), limit: 1 })[0]?.key
 
 /**
- * Removes old jobs, and the holds and recorded starts of groups that are over, unless the queue has a scheduler.
- * Returns when more is due.
+ * Removes old jobs, and the expired pauses and rate-limit records of groups (`gates.ts`). Does nothing if the queue has
+ * a scheduler, the worker that would do this. Returns the time of the next sweep.
  */
 export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const cells = new JobStates(name)

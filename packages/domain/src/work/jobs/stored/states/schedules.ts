@@ -1,4 +1,7 @@
-/** Adds the jobs of schedules, for `JobStates.ts`. A schedule is stored as a delayed job, whose time is its next one. */
+/**
+ * Adds the jobs of schedules, for `JobStates.ts`. A schedule is stored as a delayed job that is due at the schedule's
+ * next time.
+ */
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { isDone, type JobCells } from "../JobCells.ts"
 import type { Given, StoredJob } from "../JobKeys.ts"
@@ -48,13 +51,17 @@ export const runSchedule = (tx: TxView, cells: States, job: StoredJob): boolean 
   return hasEndedLast || failing !== undefined
 }
 
-/** Ends the last job of a schedule if it has expired, so that it skips no time. Returns whether it has done so. */
+/**
+ * Ends the last job of a schedule if it has missed its deadline, so that the schedule skips no time because of it.
+ * Returns whether it has done so.
+ */
 const endExpiredLast = (tx: TxView, cells: States, schedule: StoredJob): boolean =>
   isBusy(tx, cells, schedule) && endExpired(tx, cells, lastOf(schedule)!)
 
 /**
- * A job may wait for the last attempt of the one before it (`giveLastAttempt`). If it ended first, the schedule's new job
- * could run concurrently with that attempt. So this begins with the earlier job. Returns whether it has ended any.
+ * Ends a scheduled job if it has missed its deadline. The job may be waiting for the last attempt of its predecessor
+ * (`giveLastAttempt`). If the job ended first, the schedule's new job could run concurrently with that attempt. So the
+ * predecessor must expire first. Returns whether any job has ended.
  */
 const endExpired = (tx: TxView, cells: States, id: string): boolean => {
   const job = cells.peekJob(tx, id)
@@ -108,7 +115,7 @@ const addScheduled = (tx: TxView, cells: States, schedule: StoredJob, ready: num
   const job = { id, metadata, value }
   const before = cells.getJob(tx, id)
   // The id of a scheduled job contains its time. `retry` of the schedule may come in the same millisecond as an
-  // existing job. If that job runs, the new job follows it. If it still waits, it serves for both.
+  // existing job. If that job runs, the new job follows it. If it still waits, no second job is added.
   if (before?.metadata.state === "active") cells.putNext(tx, before, job)
   else if (before === undefined || isDone(before.metadata)) cells.put(tx, before, job, after)
 }

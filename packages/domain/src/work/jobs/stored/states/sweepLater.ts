@@ -1,6 +1,6 @@
 /**
- * Sets the reminder that asks any process to remove the old finished jobs of a queue. It is apart from `retention.ts`,
- * which does the removal, because the reminders import that file.
+ * Sets the reminder that asks any process to remove the old finished jobs of a queue. `retention.ts` does the removal.
+ * This is a separate file to avoid an import cycle, because the code of reminders imports `retention.ts`.
  */
 import { encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { remind } from "../../../../data/expiry/reminders.ts"

@@ -10,8 +10,8 @@ export const missesDeadline = ({ checkpoint, startBy }: JobMetadata, millis: num
   startBy !== undefined && Math.floor(millis) > startBy && checkpoint === undefined
 
 /**
- * Whether a job has *expired*: it has yet to start, and can no longer do so by its deadline. A job that was set aside
- * can be recalled at any time, so its delay does not count.
+ * Whether a job has *expired*: it has yet to start, and can no longer do so by its deadline. A job that is delayed only
+ * because a process could not read it (`setAside`) can be taken at any time, so its delay does not count.
  */
 export const isExpired = (metadata: JobMetadata, nowMillis: number): boolean => {
   const { ready, setAside, state } = metadata
@@ -26,7 +26,10 @@ export const isExpired = (metadata: JobMetadata, nowMillis: number): boolean => 
 export const missedDeadline = ({ failure, startBy }: JobMetadata): string =>
   `It did not start by ${new Date(startBy!).toISOString()}, the end of its \`startWithin\`${failure === undefined ? "" : `. Its last error: ${failure}`}`
 
-/** Whether the time of a job that has not started has come. Its group, its children or its id may still block it. */
+/**
+ * Whether an unstarted job has reached its start time. Its group, its children or an earlier job with its id may still
+ * block it.
+ */
 export const isDue = ({ follows, isHeld, state }: JobMetadata): boolean =>
   follows === undefined ? state !== "delayed" || isHeld === true : follows.isDelayed !== true
 
@@ -38,7 +41,10 @@ export const withTime = (metadata: JobMetadata, ready: number): JobMetadata => (
     metadata.startBy === undefined ? undefined : metadata.startBy - Math.floor(metadata.ready) + Math.floor(ready)
 })
 
-/** Returns the metadata of a debounced job, which is due at the latest when the job that it `replaces` had to be. */
+/**
+ * Returns the metadata of a debounced job. It is due no later than its own `dueBy`, or the `dueBy` of the job that it
+ * `replaces`.
+ */
 export const debounced = (metadata: JobMetadata, replaces: JobMetadata | undefined): JobMetadata => {
   if (metadata.dueBy === undefined) return metadata
   const dueBy = Math.min(metadata.dueBy, replaces?.dueBy ?? Number.POSITIVE_INFINITY)

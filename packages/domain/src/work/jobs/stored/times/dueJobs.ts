@@ -13,7 +13,10 @@ import { entryOf, mayOvertake, type StoredJob } from "../JobKeys.ts"
 /** Each priority costs a round trip, so a batch checks at most this many priorities. */
 const maxPriorities = 16
 
-/** How many of the jobs that became due last are searched for those of the default priority, which have no index. */
+/**
+ * Jobs of the default priority are not in the index. To find some, this many of the most recently due jobs are
+ * searched.
+ */
 const maxLatestJobs = 64
 
 /**
@@ -34,8 +37,8 @@ const growthOf = ({ name }: JobCells, job: StoredJob): number => {
 }
 
 /**
- * Returns the keys of up to `max` due jobs whose priority `overtakes` accepts, the most urgent first. They are only
- * hints.
+ * Returns the keys of up to `max` due jobs whose priority `overtakes` accepts, the most urgent first. The keys are read
+ * outside the read set, so they are only hints.
  */
 const urgentKeys = (tx: TxView, cells: JobCells, overtakes: (priority: number) => boolean, max: number): Array<Key> => {
   const { lists, urgent } = cells
@@ -64,7 +67,7 @@ const urgentKeys = (tx: TxView, cells: JobCells, overtakes: (priority: number) =
   return found.toSorted((a, b) => a.priority - b.priority).map(({ key }) => key)
 }
 
-/** Returns the due jobs that should come before the `front` of the delayed list, and then that front. */
+/** Returns the due jobs that should come before the `head` of the delayed list, and then the jobs of that head. */
 const withUrgent = (tx: TxView, cells: JobCells, front: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
   const priorities = front.map(({ metadata }) => metadata.priority)
   const [best, worst] = [Math.min(...priorities), Math.max(...priorities)]

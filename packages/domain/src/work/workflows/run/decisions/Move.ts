@@ -4,7 +4,10 @@ import type { Coroutine } from "../Coroutine.ts"
 import type { Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 
-/** `give` ends a wait with its outcome, and `drop` ends a cancelled one without. `isLogged`: the history may record it. */
+/**
+ * `give` ends a wait with its outcome, and `drop` ends a cancelled wait without an outcome. `isLogged`: the history may
+ * record an event for this.
+ */
 type EndWait =
   | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
   | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
@@ -26,7 +29,10 @@ type InterruptExecution =
 
 type Advance = { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> } | { readonly _tag: "readInbox" }
 
-/** Stays in this process until something changes. With `lend`, another execution may use the run's slot meanwhile. */
+/**
+ * Stays in this process until something changes. With `lend`, another execution may use the run's concurrency slot
+ * meanwhile.
+ */
 type Stay = { readonly _tag: "wait" | "lend"; readonly untilMillis: number }
 
 /** Ends the run. After `handOver`, the next run is due immediately. */

@@ -19,8 +19,9 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
     const mustFinish = isPlainStep(wait) && interruption !== "lost" && (isInFlight(run, wait) || mustWakeUp(run, wait))
     return mustFinish ? undefined : { _tag: "abort", wait }
   }
-  // The wait has broken a rule (`fault`). Losing a race must not hide that, so only an interrupt of the execution drops
-  // it. A journal entry with its name is not used either, because that may belong to another wait.
+  // The wait has broken a rule for workflows (`fault`). Losing a race must not hide the fault, so the wait is dropped
+  // only if the whole execution is interrupted. A journal entry with the wait's name is ignored, because it may belong
+  // to another wait.
   if (state._tag === "paused" && state.fault !== undefined)
     return run.journal.has("interrupt") && !mustRunAgain(run, wait) ? drop : undefined
   const entry = run.journal.get(wait.kind, name)
@@ -34,8 +35,8 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
 }
 
 /**
- * Returns the next move for the first cancelled wait that has one, the innermost first. A step whose own race has just
- * ended would otherwise seem to wait only for the loser, and be interrupted.
+ * Returns the next move for the first cancelled wait that has one, the innermost first. The order matters if a race
+ * inside a step has just ended. The step would seem to be blocked on the loser's wait, and would be interrupted.
  */
 export const cancelWaits = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
   for (const wait of waits.filter(isCancelled).sort((a, b) => b.path.length - a.path.length)) {

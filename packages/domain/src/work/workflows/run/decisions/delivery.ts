@@ -63,7 +63,7 @@ const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
 
 /**
  * Whether the function or a step has received a signal from outside, or has ended a sleep, after the interrupt of its
- * execution. That interrupt was not too late, so the execution must not succeed.
+ * execution. The interrupt then came before the function's end, so the execution must not succeed.
  */
 export const hasPassedInterrupt = ({ history, journal }: WorkflowRun): boolean => {
   const at = journal.get("interrupt")?.at
@@ -83,8 +83,8 @@ export const deliverSignal = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   })
   if (wait === undefined) return undefined
   const entry = outcomeOf(run, wait)!
-  // Wait while a transactional step is committing. If the arrival won a race against that step now, the step would
-  // write although it has lost.
+  // Wait while a transactional step is committing. If the signal or timer won a race against that step now, the step
+  // would write although it has lost.
   if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
   const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (ahead[0] !== undefined) {
@@ -100,8 +100,8 @@ export const deliverSignal = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
 }
 
 /**
- * Reads the inbox if an awaited signal may be there. Also does so before a timer fires, because a signal may be
- * earlier.
+ * Reads the execution's inbox of new signals if an awaited signal may be there. Also reads it before a timer fires,
+ * because a signal may have come earlier.
  */
 export const checkInbox = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const { inbox, knownMillis } = run.storage

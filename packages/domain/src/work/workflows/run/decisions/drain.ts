@@ -1,6 +1,7 @@
 /**
- * Winds down a run whose worker is shutting down, or that has lost its slot. Running steps may finish, and may start
- * the steps nested in them. No other step starts, and the run hands the execution over as soon as it can.
+ * Winds down a run whose worker is shutting down, or that has lost its concurrency slot in the worker. Running steps
+ * may finish, and may start the steps nested in them. No other step starts, and the run ends as soon as it can, so that
+ * another run can continue the execution.
  */
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { preventsSuspension } from "./blockedFibers.ts"

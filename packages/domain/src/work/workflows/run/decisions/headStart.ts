@@ -2,8 +2,8 @@
  * Keeps an overdue timeout from beating a step that had no chance to run.
  *
  * Suppose that a signal came in time, but no worker ran the execution until its timeout had passed, too. The step that
- * follows the signal would lose immediately. So the timeout is held back, and the step gets about as much time as it
- * had between the signal and the timeout.
+ * follows the signal would lose immediately. So the timeout is delayed, and the step gets a head start: about the time
+ * between the signal and the timeout.
  */
 import { type Entry, isTimer, labelOf } from "../../stored/entries.ts"
 import type { HeadStart, Wait } from "../Wait.ts"
@@ -12,9 +12,9 @@ import { fiberWaitMillis } from "./blockedFibers.ts"
 import { canStart, isInFlight } from "./waitStatus.ts"
 
 /**
- * Returns a head start for a step that a crash may have interrupted. The step may have been waiting for a signal before
- * the journal recorded that. So if an unused signal came before `at`, when `timer` ended, the step gets time to ask for
- * it.
+ * Returns a head start for a step that a crash may have interrupted. The step may have been waiting for a signal
+ * without the journal having recorded that wait. `at` is the time at which `timer` ended. If an unused signal came
+ * before then, the step gets time to wait for that signal again.
  */
 const headStartAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
   const { history, journal, startMillis } = run

@@ -3,7 +3,7 @@
  * winner.
  *
  * The history has an event only where the order could differ. A sequential step, which ran while nothing else was
- * pending, has none. After a deploy, the code may also ask for other waits than the history has.
+ * pending, has none. After a deploy, the code's waits may also differ from those in the history.
  */
 import { labelOf, type Path } from "../../stored/entries.ts"
 import { idOf, type StoredEvent } from "../History.ts"
@@ -51,10 +51,10 @@ export const replayNextEvent = (run: WorkflowRun): Move | undefined =>
   run.history.next && replayEvent(run, run.history.next)
 
 /**
- * Called when no fiber is ready for the next event of the history. Its fiber may be blocked in memory. Or it may wait
- * for a step without an event: a sequential step, or one that a deploy has added. The run first waits for that fiber,
- * or finishes that step, and holds back the later events meanwhile. If neither helps, it skips the events that the
- * current code does not ask for.
+ * Called when no fiber is ready for the next event of the history. The fiber that the event belongs to may be blocked
+ * on a promise or a timer. Or that fiber may wait for a step without an event: a sequential step, or one that a deploy
+ * has added. The run first waits for that fiber, or finishes that step, and holds back the later events meanwhile. If
+ * neither helps, it skips the events that the current code does not ask for.
  */
 export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
@@ -62,8 +62,9 @@ export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<W
   const later = earliest(stored, (event) => replayEvent(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return replayEvent(run, later)
   if (history.next === undefined) return undefined
-  // If the next event is `asked`, wait for its fiber before delivering any step without an event. Such a step ended
-  // after that fiber woke up. Otherwise the two would have been concurrent, and the step would have an event.
+  // If the next event is `asked` (a fiber began a wait after a promise or a timer), wait for that fiber before
+  // delivering any step without an event. Such a step ended after that fiber woke up. Otherwise the two would have been
+  // concurrent, and the step would have an event.
   const ready =
     (history.next.how === "asked" ? waitForFibers(run) : undefined) ??
     cancelWaits(run, unrecorded, later === undefined) ??

@@ -11,8 +11,8 @@ import { canStart } from "./waitStatus.ts"
 export const startWork = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const wanted = waits.filter((wait) => canStart(run, wait))
   if (wanted.length === 0) return undefined
-  // A refused wait has no fiber. If it blocked another wait with the same name, a step around both would count as in
-  // flight forever.
+  // Count only waits whose work has a fiber. A wait that was refused for breaking a rule has none. If it blocked
+  // another wait with the same name, a step around both would count as in flight forever.
   const begun = [...run.waits.values()].filter(({ fiber, state }) => fiber !== undefined && state._tag !== "idle")
   const names = new Set(begun.map(({ name }) => name))
   // Keep a wait only if its name is new: adding the name makes the set grow.

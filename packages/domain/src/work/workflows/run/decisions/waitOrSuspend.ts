@@ -16,15 +16,15 @@ import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 const maxSleepInRunMillis = 1_000
 
 /**
- * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its slot. If each
- * round of a loop caused a replay, the cost would grow with the square of their number.
+ * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its concurrency
+ * slot to another execution meanwhile. If each iteration of a loop caused a replay, the total cost would be quadratic.
  */
 const longJournal = { minEntries: 60, maxMillis: 60_000 }
 
 /**
  * A parent with more than `minChildren` children does not suspend immediately, but waits for the next child to end:
- * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the cost would
- * grow with the square of their number.
+ * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the total cost
+ * would be quadratic.
  */
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
@@ -96,8 +96,8 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(preventsSuspension)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && waitsInMemory(run)))
     return { _tag: "wait", untilMillis: dueMillis }
-  // A wait is left that an earlier run has dropped, but nothing is going to interrupt it now. So the code has changed,
-  // and the stored event is discarded.
+  // The history says that a pending wait was interrupted (`dropped`), but nothing is going to interrupt it in this run.
+  // So the code has changed, and the stored event is discarded.
   const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "discardEvent", wait: dropped }
   if (staysFor(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }

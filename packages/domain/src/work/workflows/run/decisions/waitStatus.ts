@@ -47,8 +47,9 @@ export const outcomeOf = (run: WorkflowRun, wait: Wait, millis = run.storage.kno
 }
 
 /**
- * Whether a plain step that may have taken effect must run again before any compensation. That is so if a crash has
- * interrupted it. A step that a suspension has interrupted may be abandoned, unless it has a compensation.
+ * Whether a plain (non-transactional) step that may have taken effect must run again before any compensation. It must
+ * if a crash has interrupted it. A step that a suspension has interrupted may be abandoned, unless it has a
+ * compensation.
  */
 export const mustRunAgain = ({ journal }: WorkflowRun, { compensations, interruption, kind, name }: Wait): boolean =>
   kind === "step" &&
@@ -58,8 +59,9 @@ export const mustRunAgain = ({ journal }: WorkflowRun, { compensations, interrup
 
 /**
  * Whether a child or an item can't be started now, because an earlier start of it has not stopped yet. Detaching a
- * child that runs is allowed. While an interrupt waits for a step, that step does not restart a child or an item that
- * the interrupt has stopped. The interrupt would stop it again and again, for as long as the step lasts.
+ * child that runs is allowed. An interrupt of the execution stops all children and items, and waits for running steps.
+ * Such a step must not restart a stopped child or item, which would be stopped again and again for as long as the step
+ * lasts.
  */
 const isStillActive = ({ owned, state: { _tag } }: WorkflowRun, { kind, name }: Wait): boolean => {
   const state = owned.stateOf(name)
@@ -99,16 +101,16 @@ const sleepsInside = (run: WorkflowRun, step: Wait): boolean =>
   )
 
 /**
- * Whether a step with a compensation sleeps, so that an interruption waits for it although it is not in flight. A signal,
- * data or a child may never come. So a step that waits only for these is interrupted, and is reported if it must be
- * compensated.
+ * Whether a step with a compensation is in a sleep. An interruption waits for such a step although it is not in flight,
+ * because a sleep is certain to end. A wait for a signal, data or a child may never end. So a step with only such waits
+ * is interrupted, and is reported if it must be compensated.
  */
 export const mustWakeUp = (run: WorkflowRun, wait: Wait): boolean =>
   wait.compensations.length > 0 && mustRunAgain(run, wait) && sleepsInside(run, wait)
 
 /**
- * Returns why the execution must halt, if it must. An interrupted execution does not halt while it waits for a sleeping
- * step (`mustWakeUp`), because nothing would then run that step until a second interrupt.
+ * Returns why the execution must halt (stop as failed), or `undefined`. An interrupted execution does not halt while it
+ * waits for a sleeping step (`mustWakeUp`), because nothing would then run that step until a second interrupt.
  */
 export const faultToReport = (run: WorkflowRun): string | undefined => {
   const waits = [...run.waits.values()]
