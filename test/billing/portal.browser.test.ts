@@ -45,7 +45,7 @@ interface Shown {
   readonly rows: ReadonlyArray<readonly [string, string, string]>
 }
 
-const look = `({
+const readPageScript = `({
   title: document.querySelector("h1")?.textContent,
   isBusy: document.querySelector("[aria-busy=true]") !== null,
   rows: [...document.querySelectorAll("tr")].map((row) => [...row.cells].map((cell) => cell.textContent))
@@ -54,8 +54,8 @@ const numberIn = (text: string) => Number(text.replaceAll(/\D/g, ""))
 
 /** Records every state of a page from now on. Returns the function that gives them. */
 const record = async (page: Page) => {
-  await page.evaluate(`window.states = [${look}]
-    new MutationObserver(() => states.push(${look}))
+  await page.evaluate(`window.states = [${readPageScript}]
+    new MutationObserver(() => states.push(${readPageScript}))
       .observe(document.body, { subtree: true, childList: true, characterData: true, attributes: true })`)
   return () => page.evaluate<ReadonlyArray<Shown>>("states")
 }
@@ -167,12 +167,12 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
   }
 
   /** Waits until the page's list is a prefix of the stored invoices, and extends at least to `throughId`. */
-  const agrees = (page: Page, customerId: number, throughId: number) =>
+  const untilListMatchesStore = (page: Page, customerId: number, throughId: number) =>
     expect
       .poll(async () => {
         const range = { from: customerId, through: customerId, reverse: true }
         const stored = await store.runPromise(invoices.by.customer.entries(range))
-        const { rows } = await page.evaluate<Shown>(look)
+        const { rows } = await page.evaluate<Shown>(readPageScript)
         const length = Math.max(rows.length, stored.filter(([id]) => id >= throughId).length, 10)
         const expected = stored
           .slice(0, length)
@@ -186,7 +186,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     // Ada's equal queries are running on the server while Bob tries.
     await setCookie(adas, ada, 3600)
     await adas.goto(site())
-    await agrees(adas, ada, Infinity)
+    await untilListMatchesStore(adas, ada, Infinity)
 
     const entryPoints = [join(import.meta.dirname, "intruder.ts")]
     const { outputFiles } = await build({ entryPoints, bundle: true, globalName: "intruder", write: false })
@@ -213,7 +213,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     const link = /mail to bob@example.com: Log in at \S+(\/login\?token=[\w.-]+)\s/
     await expect.poll(() => log, polling).toMatch(link)
     await page.goto(site() + link.exec(log)![1])
-    await agrees(page, bob, Infinity)
+    await untilListMatchesStore(page, bob, Infinity)
     const found = await intrude()
     expect(found).toMatchObject({ account: { name: "Bob" }, pay: "NotOpen", map: expect.any(String), http: 401 })
     const ids: Array<number> = found.lists.flatMap(({ entries = [] }: any) => entries.map(({ id }: any) => id))
@@ -255,7 +255,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
         const [first, second] = [await issue(), await issue()]
         const transactions = Array.from({ length: 10 }, () => Tx.transact(Effect.all([change(), change(), change()])))
         await Promise.all([first.pay().then(second.pay), store.runPromise(Effect.all(transactions))])
-        await agrees(adas, ada, firstOpenId - 1)
+        await untilListMatchesStore(adas, ada, firstOpenId - 1)
       }
     }
 
@@ -263,10 +263,10 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     await bobs.getByLabel("Email").waitFor()
     const bobsRows = (await bobsStates()).flatMap(({ rows }) => rows)
     expect(new Set(bobsRows.map(([id]) => ownerOf(numberIn(id))))).toEqual(new Set([bob]))
-    expect((await bobs.evaluate<Shown>(look)).rows).toEqual([])
+    expect((await bobs.evaluate<Shown>(readPageScript)).rows).toEqual([])
     await setCookie(bobs, bob, 3600)
     await bobs.reload()
-    await agrees(bobs, bob, Infinity)
+    await untilListMatchesStore(bobs, bob, Infinity)
     await expect.poll(() => Date.now(), polling).toBeGreaterThan(adasExpiry)
 
     // The server dies after the commit of one payment, before its response. Another payment finds no server at all.
@@ -283,7 +283,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     port = nextPort
 
     await changeMany(commits / 2)
-    await agrees(bobs, bob, Infinity)
+    await untilListMatchesStore(bobs, bob, Infinity)
     expect(await adas.getByRole("alert").count()).toBe(0)
 
     // A slow query marks the page as busy, and may then lag behind the other query.

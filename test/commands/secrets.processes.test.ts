@@ -21,10 +21,10 @@ const prng = new Prng.Prng(seed)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run test/commands/secrets.processes.test.ts`
 const count = isFullScale ? 1000 : 15
 
-const marks = [..."@@??&&==//::#%,.+;[]\\\"' \n\0é", "%40", "//", "\ud800", "6379"]
+const specialCharacters = [..."@@??&&==//::#%,.+;[]\\\"' \n\0é", "%40", "//", "\ud800", "6379"]
 
 /** Returns a random secret. Each part that is worth hiding contains "zq", which the tests search for. */
-const secret = (from = marks): string =>
+const secret = (from = specialCharacters): string =>
   Array.from(
     { length: prng.between(1, 8) },
     () => from[prng.below(from.length)] + (prng.below(4) > 0 ? "zq" : "")
@@ -82,7 +82,7 @@ it("the command line does not repeat the password of an address that it did not 
 })
 
 it("a password in an address needs no percent-encoding, unless it looks like a query parameter", async () => {
-  const plain = marks.filter((mark) => !["=", "%", "%40", "\ud800"].includes(mark))
+  const plain = specialCharacters.filter((mark) => !["=", "%", "%40", "\ud800"].includes(mark))
   for (const password of Array.from({ length: count }, () => secret(plain))) {
     const [url = ""] = nodeUrls(`redis://ada:${password}@host:1/2`) ?? []
     expect(decodeURIComponent(new URL(url).password), replay).toBe(password)

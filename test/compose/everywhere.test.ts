@@ -14,7 +14,7 @@ import { type CallSite, callSites } from "./callSites.ts"
 import { Failures } from "./served.ts"
 
 /** Advice to move the call out of the transaction. */
-const leaving = /outside|(before|after|around) the transaction|out of it|provide the same store/
+const adviceToLeave = /outside|(before|after|around) the transaction|out of it|provide the same store/
 
 /** Returns the advice that the error must give for this site and feature, or `undefined` if the call must work. */
 const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature): RegExp | undefined => {
@@ -24,21 +24,21 @@ const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature):
   if (kind === "commitsAlone") return undefined
   if (kind === "writes") return siteKind === "query" ? /may only read.* server function/ : undefined
   if (siteKind === "query") return /client make the other call.* RPC of your own/
-  return siteKind === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : leaving
+  return siteKind === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : adviceToLeave
 }
 
 /** What the function of a workflow may do outside its steps, besides reading. */
 const isSafeToReplay = /^(WeftWorkflow|WeftPersistence)/
 
 /** Calls a feature from a site, and returns what is wrong, if anything. */
-const faultOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, call: (name: string) => Step) {
+const problemOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, call: (name: string) => Step) {
   const { before = Effect.void, count, isLate, name } = feature
   yield* before
   const exit = yield* Effect.exit(call(name))
   const failure = (yield* Failures).get(name) ?? (Exit.isFailure(exit) ? String(Cause.squash(exit.cause)) : undefined)
   const advice = adviceOf(site, feature)
   if (advice === undefined ? failure !== undefined : !advice.test(failure ?? "")) return failure ?? "is not refused"
-  if (["function", "query"].includes(site.kind) && leaving.test(failure ?? "")) return `leads nowhere: ${failure}`
+  if (["function", "query"].includes(site.kind) && adviceToLeave.test(failure ?? "")) return `leads nowhere: ${failure}`
   const wanted = advice === undefined ? 1 : 0
   const times = yield* until(count ?? Effect.succeed(wanted), (found) => isLate !== true || found >= wanted)
   // The guide says that these take effect in each attempt.
@@ -49,7 +49,7 @@ const faultOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, c
 it.for(callSites)("each feature works in $name, or is refused with advice that applies there", (site) =>
   Effect.gen(function* () {
     const { call, context } = yield* site.open
-    const cells = Effect.forEach(features, (feature) => faultOf(site, feature, call))
+    const cells = Effect.forEach(features, (feature) => problemOf(site, feature, call))
     const faults = yield* Effect.provideContext(cells, context)
     expect(features.flatMap(({ name }, i) => (faults[i] === undefined ? [] : `${name}: ${faults[i]}`))).toEqual([])
   }).pipe((test) => run(test as Effect.Effect<void>))

@@ -34,7 +34,7 @@ const makeLog = () => {
   return { layer: Logger.layer([logger]), check }
 }
 
-const law = Effect.fnUntraced(function* <R>({ layer, office, start }: Target<R>, how: "refuses" | "is silent") {
+const checkOutageLog = Effect.fnUntraced(function* <R>({ layer, office, start }: Target<R>, how: "refuses" | "is silent") {
   const { servers, url } = yield* start
   const network = yield* networkTo(servers)
   const log = makeLog()
@@ -49,7 +49,7 @@ const register = <R>(target: Target<R>) =>
     target.lacking,
     target.name,
     () => {
-      for (const how of ["refuses", "is silent"] as const) it.live(`logs a server that ${how}`, () => law(target, how))
+      for (const how of ["refuses", "is silent"] as const) it.live(`logs a server that ${how}`, () => checkOutageLog(target, how))
     },
     { concurrent: true }
   )
@@ -57,7 +57,7 @@ const register = <R>(target: Target<R>) =>
 stores.forEach(register)
 typedClients.forEach(register)
 
-const raftLaw = Effect.fnUntraced(function* () {
+const checkRaftOutageLog = Effect.fnUntraced(function* () {
   const log = makeLog()
   const transport = new LocalNetwork()
   const logger = yield* Layer.build(log.layer)
@@ -80,4 +80,4 @@ const raftLaw = Effect.fnUntraced(function* () {
 })
 
 // The start of a server blocks this process, which would be an outage for the nodes in it. So this test runs alone.
-it.live("a Raft node that loses its majority logs the outage and its end", raftLaw)
+it.live("a Raft node that loses its majority logs the outage and its end", checkRaftOutageLog)

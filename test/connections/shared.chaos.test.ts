@@ -14,7 +14,7 @@ import { type Target, stores } from "./targets.ts"
 const tenantCount = 8
 const pauseMillis = 50
 
-const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, start }: Target<Store>) {
+const checkSharedSilence = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, start }: Target<Store>) {
   const { servers, url } = yield* start
   const network = yield* networkTo(servers)
   const open = (address: string, n: number) =>
@@ -70,6 +70,6 @@ for (const target of stores.filter(({ name }) => ["Redis", "Redis Cluster", "Pos
     target.lacking,
     target.name,
     () =>
-      it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () => law(target)),
+      it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () => checkSharedSilence(target)),
     { concurrent: true }
   )

@@ -71,7 +71,7 @@ const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Target<R
   })
 })
 
-const law = Effect.fnUntraced(function* <R>(target: Target<R>, mode: "under traffic" | "at rest") {
+const checkSilence = Effect.fnUntraced(function* <R>(target: Target<R>, mode: "under traffic" | "at rest") {
   const { servers, url } = yield* target.start
   const { desk, writes } = target.office
   const network = yield* networkTo(servers)
@@ -133,7 +133,7 @@ const register = <R>(target: Target<R>) =>
     target.name,
     () =>
       it.live("each silent connection is replaced and logged, and costs no lock, call or wake-up", () =>
-        Effect.all([law(target, "under traffic"), law(target, "at rest")], { concurrency: 2 })
+        Effect.all([checkSilence(target, "under traffic"), checkSilence(target, "at rest")], { concurrency: 2 })
       ),
     { concurrent: true }
   )

@@ -55,7 +55,7 @@ const capabilitiesSuffice = Effect.fnUntraced(function* ({ admin, url }: Adminis
   yield* admin.runUntil(`${rados} listwatchers news`, (output) => output.includes("watcher="))
 }, Effect.scoped)
 
-const capabilitiesAreLeast = Effect.fnUntraced(function* ({ cluster, url }: Administrator) {
+const capabilitiesAreMinimal = Effect.fnUntraced(function* ({ cluster, url }: Administrator) {
   const [, mon, osd] = /mon '(.+?)' osd '(.+?)'/.exec(section("Create a user"))!
   const write = (url: string) => Effect.scoped(Effect.flatMap(open(url), (client) => client.set("a", "1")))
   const writeWith = Effect.fnUntraced(function* (user: string, caps: ReadonlyArray<string>) {
@@ -126,7 +126,7 @@ describeUnless(withoutCeph(), "the manual of Ceph", () => {
     Effect.gen(function* () {
       const site = yield* administrator
       yield* capabilitiesSuffice(site)
-      yield* capabilitiesAreLeast(site)
+      yield* capabilitiesAreMinimal(site)
       yield* backupIsRestored(site)
       yield* poolIsCopied(site)
       yield* site.follow(section("Quotas don't limit a store"))

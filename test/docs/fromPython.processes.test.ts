@@ -149,11 +149,11 @@ describe("TOSC", () => {
     const data = DDoc.make("any", { value: Schema.Struct({ n: Schema.Int, m: Schema.Int }), initial: { n: 1, m: 1 } })
     yield* data.at("n").set(2)
     // A write of another field is no conflict, so this needs no second attempt.
-    const beside = Effect.andThen(
+    const withConcurrentWrite = Effect.andThen(
       data.at("n").update((n) => n + 1),
       Tx.outside(data.at("m").set(5))
     )
-    yield* Tx.transactWith(beside, { retry: Schedule.recurs(0) })
+    yield* Tx.transactWith(withConcurrentWrite, { retry: Schedule.recurs(0) })
     equal(yield* data.get, { n: 3, m: 5 })
   })
 })

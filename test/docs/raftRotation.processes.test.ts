@@ -44,7 +44,7 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     Effect.provideService(References.MinimumLogLevel, "Info")
   )
   const count = (text: string) => logs.filter((line) => line.includes(text)).length
-  const continues = (some: typeof nodes) =>
+  const awaitCommits = (some: typeof nodes) =>
     Effect.forEach(some, ({ client, fiber }) => {
       const before = client.done
       return Effect.raceFirst(until(Effect.sync(() => client.done > before + 1)), Fiber.join(fiber))
@@ -54,11 +54,11 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     const before = count("loaded new secrets")
     for (const id of some) write(id, files)
     yield* until(() => count("loaded new secrets") >= before + some.length)
-    yield* continues(nodes.filter((_, i) => some.includes(ids[i]!)))
+    yield* awaitCommits(nodes.filter((_, i) => some.includes(ids[i]!)))
   })
   /** Checks that no client has ended with an error, and that each increment was applied exactly once. */
   const stop = Effect.gen(function* () {
-    yield* continues(nodes)
+    yield* awaitCommits(nodes)
     for (const { client } of nodes) client.isStopped = true
     for (const { fiber } of nodes) yield* Fiber.join(fiber)
     expect(yield* Effect.provide(total.get, nodes[0]!.store)).toBe(

@@ -150,7 +150,7 @@ describe.each([
   )
 
   const withdraw = Effect.orDie(balance.update((cents) => cents - 30))
-  const repeats: ReadonlyArray<readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]> = [
+  const interruptCases: ReadonlyArray<readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]> = [
     ["after a write fails, and writes nothing", (interrupt) => Effect.all([withdraw, interrupt]), "would count twice", 100],
     [
       "after a nested transaction fails, and writes nothing",
@@ -166,7 +166,7 @@ describe.each([
       70
     ]
   ]
-  it.live.each(repeats)("that is interrupted and retried %s", ([, body, result, cents]) => {
+  it.live.each(interruptCases)("that is interrupted and retried %s", ([, body, result, cents]) => {
     let tries = 0
     const activity = Activity.make({
       name: "repeated",

@@ -23,15 +23,15 @@ const maxEntriesPerIteration = 3 * 1_024
 const ids = Array.from({ length: 4_200 }, (_, id) => id)
 const pairs = ids.map((id) => [id, id] as const)
 
-const inIteration = new Set<number>()
-const note = (id: number) => {
-  inIteration.add(id)
+const convertedInIteration = new Set<number>()
+const recordConversion = (id: number) => {
+  convertedInIteration.add(id)
   return id
 }
-const noting = SchemaGetter.transform(note)
-const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode: noting }))
+const recordingGetter = SchemaGetter.transform(recordConversion)
+const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: recordingGetter, encode: recordingGetter }))
 /** The transformation of a key does not run when the key is read, but a check does. */
-const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
+const Key = Schema.Int.check(Schema.makeFilter((id) => recordConversion(id) === id))
 
 /**
  * Returns how many entries a call has encoded or decoded: in total (`all`), and at most in one iteration of the event
@@ -41,12 +41,12 @@ const countConversions = Effect.fnUntraced(function* (call: Call) {
   const all = new Set<number>()
   let most = 0
   const endIteration = () => {
-    most = Math.max(most, inIteration.size)
-    for (const id of inIteration) all.add(id)
-    inIteration.clear()
+    most = Math.max(most, convertedInIteration.size)
+    for (const id of convertedInIteration) all.add(id)
+    convertedInIteration.clear()
     next = setImmediate(endIteration)
   }
-  inIteration.clear()
+  convertedInIteration.clear()
   let next = setImmediate(endIteration)
   yield* Effect.ensuring(
     Effect.andThen(call, Effect.yieldNow),
@@ -103,7 +103,7 @@ const calls: Record<string, Call> = {
   "values of a list": list.values(),
   "indexOf of a list": otherList.indexOf(-1),
   "values of a topic": topic.values({ limit: 10_000 }),
-  export: Stream.runDrain(Stream.map(Stream.take(Archive.export([map]), ids.length), (_, line) => note(line))),
+  export: Stream.runDrain(Stream.map(Stream.take(Archive.export([map]), ids.length), (_, line) => recordConversion(line))),
   removeMany: map.removeMany(ids)
 }
 

@@ -83,7 +83,7 @@ const serve = Effect.fnUntraced(function* (port: number, urls: ReadonlyArray<str
  * Runs two servers until the scope ends. Kills each once while two clients call, and runs `meanwhile` concurrently with
  * the first kill.
  */
-const doBusiness = Effect.fnUntraced(function* <E, R>(
+const runLoadWithKills = Effect.fnUntraced(function* <E, R>(
   ledger: Ledger,
   urls: ReadonlyArray<string>,
   meanwhile: Effect.Effect<unknown, E, R>
@@ -109,9 +109,9 @@ const doBusiness = Effect.fnUntraced(function* <E, R>(
   })
   const kills = Effect.gen(function* () {
     yield* someCalls
-    const beside = yield* Effect.forkChild(meanwhile)
+    const meanwhileFiber = yield* Effect.forkChild(meanwhile)
     yield* kill(servers[0]!)
-    yield* Effect.all([serve(ports[0]!, urls), Fiber.join(beside), someCalls], { concurrency: 3 })
+    yield* Effect.all([serve(ports[0]!, urls), Fiber.join(meanwhileFiber), someCalls], { concurrency: 3 })
     yield* kill(servers[1]!)
     yield* someCalls
     isOpen = false
@@ -166,7 +166,7 @@ const audit = Effect.fnUntraced(function* <E, R>(ofStores: Effect.Effect<Readonl
 const grow = Effect.fnUntraced(
   function* (urlOf: (namespace: string, index: number) => string) {
     const ledger = new Ledger()
-    const agrees = <E, R>(ofStores: Effect.Effect<ReadonlyArray<Books>, E, R>) =>
+    const assertMatchesLedger = <E, R>(ofStores: Effect.Effect<ReadonlyArray<Books>, E, R>) =>
       Effect.map(audit(ofStores), (found) => {
         assert.deepStrictEqual(new Map(found.claims), ledger.claims)
         assert.deepStrictEqual(new Map(found.balances), ledger.balances)
@@ -181,7 +181,7 @@ const grow = Effect.fnUntraced(
       leave: ["credits"]
     }
     /** The id counter continues in the partition that owns it, and fails in all other partitions. */
-    const takesId = (Bank: typeof Eight, id: number) =>
+    const assertNextId = (Bank: typeof Eight, id: number) =>
       Effect.map(Effect.provide(Bank.all(Effect.option(lastAuditId.addAndGet(1))), Bank.layer), (all) =>
         assert.deepStrictEqual(all.flatMap(Option.toArray), [id])
       )
@@ -189,24 +189,24 @@ const grow = Effect.fnUntraced(
     yield* Effect.provide(Effect.all([prices.set("gift", gift), lastAuditId.increment]), inOneStore(one[0]!).store)
     yield* Effect.scoped(
       Effect.andThen(
-        doBusiness(ledger, one, Effect.void),
-        Effect.provide(agrees(Effect.all([books])), inOneStore(one[0]!).store)
+        runLoadWithKills(ledger, one, Effect.void),
+        Effect.provide(assertMatchesLedger(Effect.all([books])), inOneStore(one[0]!).store)
       )
     )
     const page = yield* openPage(serve, one)
     yield* page.through(Eight.copyFrom(Backends.layer(one[0]!), copied), eight)
-    yield* takesId(Eight, 2)
+    yield* assertNextId(Eight, 2)
     yield* Effect.scoped(
-      Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
+      Effect.andThen(runLoadWithKills(ledger, eight, Effect.void), Effect.provide(assertMatchesLedger(Eight.all(books)), Eight.layer))
     )
     yield* page.through(Sixteen.copyFrom(Eight, copied), sixteen)
-    yield* takesId(Sixteen, 3)
+    yield* assertNextId(Sixteen, 3)
     const backup = path.join(yield* directory, "backup")
     const claimsBefore = ledger.claims.size
     yield* Effect.scoped(
       Effect.andThen(
-        doBusiness(ledger, sixteen, Sixteen.backup(backup, { maxPause: maxMillis })),
-        Effect.provide(agrees(Sixteen.all(books)), Sixteen.layer)
+        runLoadWithKills(ledger, sixteen, Sixteen.backup(backup, { maxPause: maxMillis })),
+        Effect.provide(assertMatchesLedger(Sixteen.all(books)), Sixteen.layer)
       )
     )
 
@@ -221,14 +221,14 @@ const grow = Effect.fnUntraced(
   Random.withSeed("growth")
 )
 
-const started = <S extends { readonly remove: () => Promise<void> }>(start: () => Promise<S>) =>
+const scopedServer = <S extends { readonly remove: () => Promise<void> }>(start: () => Promise<S>) =>
   Effect.acquireRelease(Effect.promise(start), (server) => Effect.promise(() => server.remove()))
 
 const title = "repartitioning and restoring a bank preserve its money and its unique email addresses"
 
 withRedis("on a Redis Cluster", () => {
   // A stalled machine must not make a node count as failed.
-  const cluster = started(() => startCluster(3, 0, { "cluster-node-timeout": 60_000 }))
+  const cluster = scopedServer(() => startCluster(3, 0, { "cluster-node-timeout": 60_000 }))
   it.live(
     title,
     () => Effect.flatMap(cluster, ({ url }) => grow((namespace) => `${url}?namespace=${namespace}`)),
@@ -238,7 +238,7 @@ withRedis("on a Redis Cluster", () => {
 
 withPostgres("on two PostgreSQL servers", () => {
   const servers = Effect.replicateEffect(
-    started(() => startPostgres()),
+    scopedServer(() => startPostgres()),
     2
   )
   it.live(

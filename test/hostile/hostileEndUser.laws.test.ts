@@ -31,7 +31,7 @@ const seed = Prng.chooseSeed()
 
 const [open, change] = [`${liveTag(Store.key)}.open`, `${liveTag(Store.key)}.change`]
 
-const ofEve = /of eve|login:eve/
+const eveDataPattern = /of eve|login:eve/
 
 const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
 
@@ -91,17 +91,17 @@ const hostileRun = Effect.gen(function* () {
   const { cursors, dump, locally, ofOthers, port, served } = yield* start
   const prng = new Prng.Prng(seed)
   const raw = new RawRequests(prng)
-  const way = byWebSocket(port, "session=eve")
-  const { make, next, openSession, tags } = yield* makeRequests(served, prng, raw, way)
-  const eve = new HostileClient(way, prng, ofVictim)
+  const transport = byWebSocket(port, "session=eve")
+  const { make, next, openSession, tags } = yield* makeRequests(served, prng, raw, transport)
+  const eve = new HostileClient(transport, prng, ofVictim)
   const nobody = new HostileClient(
     byWebSocket(port, "session=forged"),
     prng,
-    new RegExp(`${ofVictim.source}|${ofEve.source}`)
+    new RegExp(`${ofVictim.source}|${eveDataPattern.source}`)
   )
   // The victim uses the names of streams, series and keys that the hostile user tries. The victim must receive none of
   // that user's data.
-  const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, ofEve)
+  const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, eveDataPattern)
   // A positive control: this client logs in as the victim, so the leak detector must report the victim's data.
   const control = new HostileClient(byWebSocket(port, "session=bob"), prng, ofVictim)
   const clients = [eve, nobody, bob]

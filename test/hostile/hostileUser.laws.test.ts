@@ -44,7 +44,7 @@ import { toHeaders } from "../../packages/server/src/protocol/calls/callId.ts"
 import { orderHeader } from "../../packages/server/src/protocol/calls/callOrder.ts"
 import { run, serve } from "../../packages/server/test/support/served.ts"
 import { byTcp, HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
-import { isHers, RawRequests } from "./rawRequests.ts"
+import { belongsToHostileUser, RawRequests } from "./rawRequests.ts"
 import { canary, fill, makeWorld, type Members } from "./world.ts"
 
 const requests = isFullScale ? 100_000 : 1_500
@@ -55,8 +55,8 @@ const seed = Prng.chooseSeed()
 
 const tokens = { admin: Redacted.make("administrator"), eve: Redacted.make("e"), bob: Redacted.make("b") }
 const mine = ["mine*"]
-const ofEve = { read: [], write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine }
-const ofBob = { read: [], write: ["*"], locks: [{ tree: "*", path: "/" }], coordination: ["*"], functions: ["*"] }
+const evePermissions = { read: [], write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine }
+const bobPermissions = { read: [], write: ["*"], locks: [{ tree: "*", path: "/" }], coordination: ["*"], functions: ["*"] }
 
 /** Collections that the victims use throughout the test. */
 const busy = {
@@ -87,9 +87,9 @@ const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =
   }).pipe(Effect.scoped)
 
 /** The cells that nobody but the hostile user would change during the run. */
-const ofVictims = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
+const victimCells = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
   cells
-    .filter((cell) => !isHers(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
+    .filter((cell) => !belongsToHostileUser(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
     .filter(
       ({ key }) =>
         !["weft.calls", "weft.pipelines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
@@ -115,8 +115,8 @@ const start = Effect.fnUntraced(function* (address: string) {
   const open = (who: keyof typeof tokens) => Layer.build(Layer.fresh(Store.layer(RemoteStore.layer(optionsOf(who)))))
   const [admin, bob] = [yield* open("admin"), yield* open("bob")]
   const entries = [
-    ["eve", ofEve],
-    ["bob", ofBob]
+    ["eve", evePermissions],
+    ["bob", bobPermissions]
   ] as const
   const prepare = [permissions.setMany(entries), fill(world.known), fill(world.hidden)] as const
   yield* Effect.provideContext(Effect.all(prepare), admin)
@@ -145,25 +145,25 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   const { admin, bob, dump, holders, port, world } = yield* start(address)
   const prng = new Prng.Prng(seed)
   const raw = new RawRequests(prng)
-  const way = byTcp(port, tokens.eve)
-  const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw, way)
-  const eve = new HostileClient(way, prng)
+  const transport = byTcp(port, tokens.eve)
+  const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw, transport)
+  const eve = new HostileClient(transport, prng)
   yield* Effect.addFinalizer(() => eve.close)
   // `withLock` does not wait for its release, which would then change cells between two dumps.
   const isBusyLock = ({ key }: Entry) => format(key).startsWith('(null, "lock", "default", " busy')
-  const workOfBoth = Effect.andThen(
+  const victimsWork = Effect.andThen(
     Effect.forEach([admin, bob], (context) => Effect.provideContext(work, context), { concurrency: 2 }),
     until(Effect.map(dump, ({ ranges }) => !ranges[0]!.some(isBusyLock)))
   )
-  yield* workOfBoth
+  yield* victimsWork
   let state = yield* dump
-  const before = ofVictims(state.ranges[0]!)
+  const before = victimCells(state.ranges[0]!)
   // The server opens a session of its own when it needs one.
   const isNewSession = (cell: string) =>
     /^\(null, "session", (true|false), "[\w-]+"\)/.test(cell) && !before.includes(cell)
   let checks = 0
   for (; checks * perCheck * perRound < requests; checks++) {
-    const working = yield* Effect.forkScoped(workOfBoth)
+    const working = yield* Effect.forkScoped(victimsWork)
     for (let round = 0; round < perCheck; round++) {
       if (round % 5 === 0) state = yield* dump
       raw.learn(state.ranges[0]!, state.version)
@@ -180,7 +180,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     const cleanUp = Effect.forEach(actions, ({ key }) => Effect.exit(endSessionWith(Store, key)))
     yield* Effect.provideContext(Effect.andThen(cleanUp, Catalog.list), admin)
     expect(eve.leaks).toEqual([])
-    expect(ofVictims((yield* dump).ranges[0]!).filter((cell) => !isNewSession(cell))).toEqual(before)
+    expect(victimCells((yield* dump).ranges[0]!).filter((cell) => !isNewSession(cell))).toEqual(before)
     expect(holders.map((fiber) => fiber.pollUnsafe())).toEqual([undefined, undefined])
     if (isFullScale && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }

@@ -28,7 +28,7 @@ const roots = [
 ]
 
 /** Whether the hostile user may change a cell, or has written it. */
-export const isHers = ({ cell, key }: Entry): boolean =>
+export const belongsToHostileUser = ({ cell, key }: Entry): boolean =>
   [" mine", " eve"].some((name) => key.includes(name)) ||
   (key.startsWith(LockCells.root) && /eve[/:]/.test(new TextDecoder().decode(cell.value.bytes)))
 
@@ -45,8 +45,8 @@ export class RawRequests {
 
   /** Gives the hostile user all keys of the store, each truncated before its canary. */
   learn(cells: ReadonlyArray<Entry>, version: number): void {
-    this.own = cells.filter(isHers)
-    this.foreign = [...roots, ...cells.filter((cell) => !isHers(cell)).map(({ key }) => key.split(canary)[0]!)]
+    this.own = cells.filter(belongsToHostileUser)
+    this.foreign = [...roots, ...cells.filter((cell) => !belongsToHostileUser(cell)).map(({ key }) => key.split(canary)[0]!)]
     this.version = version
   }
 

@@ -28,10 +28,10 @@ import { proxy } from "../../packages/server/test/support/connection.ts"
 import { identityLaw, invoices, problems, processOn, start } from "./law.ts"
 import * as Sites from "./sites.ts"
 
-const found = Effect.flatMap(Store, ({ engine }) => findStore(engine.backend))
-const epoch = Effect.map(found, ({ version }) => epochOf(version))
-const identity = Effect.map(found, identityOf)
-const refusal = { reason: { code: "OtherStore" } }
+const storeInfo = Effect.flatMap(Store, ({ engine }) => findStore(engine.backend))
+const epoch = Effect.map(storeInfo, ({ version }) => epochOf(version))
+const identity = Effect.map(storeInfo, identityOf)
+const otherStoreError = { reason: { code: "OtherStore" } }
 
 for (const kind of ["memory", "file", "raft"] as const) identityLaw(kind, Sites[kind])
 
@@ -60,7 +60,7 @@ it.live.each(["memory", "file"] as const)("%s: a replacing restore keeps the ide
   })
 )
 
-const onServers = (kind: "postgres" | "redis") => {
+const testsForServerStore = (kind: "postgres" | "redis") => {
   identityLaw(kind, Sites[kind])
 
   it.live("a process rejects another store without raising its epoch, and recovers when the original returns", () =>
@@ -70,7 +70,7 @@ const onServers = (kind: "postgres" | "redis") => {
       const [other, own] = [yield* processOn(wrong.open), yield* processOn(site.open)]
       yield* own.run(Effect.andThen(Backup.raiseEpoch(), invoices.add(1)))
       yield* wrong.takeOver
-      expect(yield* Effect.flip(own.run(invoices.get))).toMatchObject(refusal)
+      expect(yield* Effect.flip(own.run(invoices.get))).toMatchObject(otherStoreError)
       yield* site.original.takeOver
       expect([yield* own.run(invoices.get), own.warnings, yield* other.run(epoch)]).toEqual([1, [], 0])
     })
@@ -97,7 +97,7 @@ const onServers = (kind: "postgres" | "redis") => {
         yield* busy.run(Effect.replicateEffect(Backup.raiseEpoch(), epochs))
         yield* idle.run(invoices.add(1))
       }
-      expect((yield* idle.run(found)).location.epochBounds).toHaveLength(2 * maxPastEpochs + 1)
+      expect((yield* idle.run(storeInfo)).location.epochBounds).toHaveLength(2 * maxPastEpochs + 1)
       yield* site.empty
       yield* (yield* processOn(site.open)).run(invoices.add(7))
       expect([yield* idle.run(invoices.get), idle.warnings]).toEqual([7, ["emptied"]])
@@ -112,7 +112,7 @@ const onServers = (kind: "postgres" | "redis") => {
       const add = run(Effect.andThen(invoices.get, invoices.add(1)))
       for (const next of [site.original, clone, site.original, clone]) yield* Effect.andThen(next.takeOver, add)
       const before = yield* run(epoch)
-      expect(yield* Effect.flip(Effect.andThen(site.original.takeOver, add))).toMatchObject(refusal)
+      expect(yield* Effect.flip(Effect.andThen(site.original.takeOver, add))).toMatchObject(otherStoreError)
       yield* Effect.andThen(clone.takeOver, add)
       expect(yield* run(epoch)).toBe(before)
     })
@@ -126,18 +126,18 @@ const onServers = (kind: "postgres" | "redis") => {
       const old = yield* processOn(site.open)
       yield* old.run(invoices.add(1))
       const copy = yield* site.copy
-      const lost = yield* old.run(Effect.andThen(invoices.add(1), found))
+      const lost = yield* old.run(Effect.andThen(invoices.add(1), storeInfo))
       yield* copy.takeOver
       const { run } = yield* processOn(site.open)
       expect(yield* run(invoices.addAndGet(10))).toBe(11)
-      expect((yield* run(found)).version).not.toBe(lost.version)
+      expect((yield* run(storeInfo)).version).not.toBe(lost.version)
       expect(yield* Effect.flip(old.run(invoices.get))).toMatchObject({ reason: { limit: "maxEpoch" } })
     })
   )
 }
 
 withRedis("Redis", () => {
-  onServers("redis")
+  testsForServerStore("redis")
 
   it.live("keys that migrate back and forth between two servers, like a cluster slot, cause no warning", () =>
     Effect.gen(function* () {
@@ -168,7 +168,7 @@ withRedis("Redis", () => {
       const add = run(Effect.provide(Effect.andThen(invoices.get, invoices.addAndGet(1)), Shards.at(1)))
       const copy = yield* site.copy
       yield* add
-      expect(yield* Effect.flip(Effect.andThen(wrong.takeOver, add))).toMatchObject(refusal)
+      expect(yield* Effect.flip(Effect.andThen(wrong.takeOver, add))).toMatchObject(otherStoreError)
       expect([yield* Effect.andThen(copy.takeOver, add), warnings]).toEqual([1, ["gone back"]])
       yield* Effect.andThen(site.empty, site.original.takeOver)
       expect((yield* Effect.flip(add)).message).toContain("is not a partition")
@@ -177,7 +177,7 @@ withRedis("Redis", () => {
 })
 
 withPostgres("PostgreSQL", () => {
-  onServers("postgres")
+  testsForServerStore("postgres")
 
   it.live("a clone of a stopped server is noticed, although it is in the same epoch and has more commits", () =>
     Effect.gen(function* () {

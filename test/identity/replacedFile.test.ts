@@ -38,14 +38,14 @@ it.live.each(["before", "after"])(
       copyFileSync(`${here}/old`, `${here}/next`)
       const early = when === "before" ? yield* serve(`${here}/next`) : undefined
       let { port } = yield* serve(`${here}/old`)
-      const between = yield* proxy(() => port)
-      const client = yield* clientOf(between.port)
+      const tcpProxy = yield* proxy(() => port)
+      const client = yield* clientOf(tcpProxy.port)
       yield* client(Effect.replicateEffect(numbers.set(1, 1), 10))
       // The server compares times in whole milliseconds.
       yield* Effect.sleep(5)
       const next = early ?? (yield* serve(`${here}/next`))
       port = next.port
-      between.cut()
+      tcpProxy.cut()
       const refusal = { reason: { _tag: "Denied", code: "OtherStore" } }
       if (when === "before") expect(yield* Effect.flip(client(calls.read))).toMatchObject(refusal)
       // The copy's version overtakes the lost versions.

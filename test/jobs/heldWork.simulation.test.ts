@@ -56,7 +56,7 @@ const startWorker = Effect.fnUntraced(function* (hold: Subject["hold"]) {
 /** More stops than a job, an item or a tuple has attempts. */
 const stops = 7
 
-const stopsAreFree = Effect.fnUntraced(function* ({ add, hold }: Subject) {
+const assertStopsUseNoAttempt = Effect.fnUntraced(function* ({ add, hold }: Subject) {
   yield* add as Effect.Effect<unknown, unknown>
   for (let i = 0; i < stops; i++) {
     const { attempt, stop } = yield* startWorker(hold)
@@ -78,7 +78,7 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
   const subject: Subject = subjectsOf(held)[kind]
 
   it("uses up an attempt if its handler fails, but not if its worker stops", () =>
-    simulate(Effect.flatMap(new World().start("worker"), (run) => stopsAreFree(within(run, subject)))))
+    simulate(Effect.flatMap(new World().start("worker"), (run) => assertStopsUseNoAttempt(within(run, subject)))))
 
   it("over RPC, uses up an attempt if its handler fails, but not if its worker stops", () =>
     run(
@@ -86,7 +86,7 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
         const { use } = yield* (yield* twoServers(held)).client()
         // Remote handles have the methods of local ones.
         const remote = Collections.remote(held) as unknown as typeof held
-        yield* stopsAreFree(within(use as Run, subjectsOf(remote)[kind]))
+        yield* assertStopsUseNoAttempt(within(use as Run, subjectsOf(remote)[kind]))
       })
     ))
 
@@ -114,4 +114,4 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
 })
 
 it("a tuple of a local space uses up an attempt if its handler fails, but not if its worker stops", () =>
-  simulate(stopsAreFree(tuplesOf(LocalTupleSpace.make("space", { tuple })))))
+  simulate(assertStopsUseNoAttempt(tuplesOf(LocalTupleSpace.make("space", { tuple })))))

@@ -80,7 +80,7 @@ onPostgres("the inbox", ({ url }) => {
     const isIdle = (queue: string) =>
       followed.has(encodePart(queue)) && relayed.has(InboxCells.rangeOf(queue, "waiting").start)
     type Jobs<R> = Pick<DJobs.DJobs<string, unknown, R>, "counts" | "remove" | "worker">
-    const gets = Effect.fnUntraced(function* <R>(jobs: Jobs<R>, queue: string) {
+    const assertReceivesJob = Effect.fnUntraced(function* <R>(jobs: Jobs<R>, queue: string) {
       const id = Object((yield* add("served", queue, '"early"'))[0]).add_job
       assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
       relayed.clear()
@@ -96,8 +96,8 @@ onPostgres("the inbox", ({ url }) => {
     return Effect.gen(function* () {
       const { address } = yield* SocketServer
       const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      yield* Effect.provide(gets(Collections.remote({ typed }).typed, "typed"), Client.layer({ typed }, server))
-      yield* Effect.provide(gets(raw, "raw"), longLeaseStore(RemoteStore.layer({ url: server })))
+      yield* Effect.provide(assertReceivesJob(Collections.remote({ typed }).typed, "typed"), Client.layer({ typed }, server))
+      yield* Effect.provide(assertReceivesJob(raw, "raw"), longLeaseStore(RemoteStore.layer({ url: server })))
     }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith({ typed }, { port: 0, rawStore: true }), store)))
   })
 })

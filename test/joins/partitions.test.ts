@@ -14,7 +14,7 @@ class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend:
 const usesNoKeys = /^(DBytes|DCounter|DDoc|DList|DPriorityQueue|DQueue|DRef|DTopic|Changes|Tx)\.(?!attempt|onCommit)/
 
 const local = { value: Schema.Int, partitionBy: "local" } as const
-const fillNamesakes = Effect.all([
+const fillSameNamedCollections = Effect.all([
   DList.make("list", local).append(1),
   DRef.make("ref", { ...local, initial: 0 }).set(1),
   DQueue.make("queue", local).offer(1),
@@ -23,13 +23,13 @@ const fillNamesakes = Effect.all([
 
 it("an operation without partitionBy fails, even after use in another store or of a same-named handle", () =>
   Effect.gen(function* () {
-    yield* fillNamesakes
-    const passed: Array<string> = []
+    yield* fillSameNamedCollections
+    const notRefused: Array<string> = []
     for (const { call, fill, name, open } of collectionRows.filter(({ name }) => usesNoKeys.test(name))) {
       const handle = yield* Effect.provide(Effect.tap(open, fill), Store.layerMemory, { local: true })
       const exit = yield* Effect.exit(Effect.scoped(call(handle)))
       if (Exit.isSuccess(exit) || !Cause.pretty(exit.cause).includes("does not say in which partition"))
-        passed.push(name)
+        notRefused.push(name)
     }
-    assert.deepStrictEqual(passed, [])
+    assert.deepStrictEqual(notRefused, [])
   }).pipe(Effect.provide(Layer.provide(Shards.at(0), Shards.layer)), (test) => Effect.runPromise(test as never)))

@@ -7,19 +7,19 @@ import { describe, expect, it } from "vitest"
 import { type Column, columns, Site } from "./Site.ts"
 import { type Difference, table } from "./table.ts"
 
-const isIn = (column: Column, { where }: Difference) =>
+const appliesTo = (column: Column, { where }: Difference) =>
   Object.entries(where).every(([field, wanted]) => column[field as keyof Column] === wanted)
 
 describe.each(Object.entries(table))("%s", (_, { differences = [], expected, hasScopes, options = {}, play }) => {
   for (const column of columns) {
     if (column.way === "takeLeased" && hasScopes !== true) continue
-    const own = differences.filter((difference) => isIn(column, difference))
-    if (own.some(({ gives }) => gives === "does not apply")) continue
-    const reasons = own.map(({ because }) => `. Differs, because ${because}`).join("")
+    const applicable = differences.filter((difference) => appliesTo(column, difference))
+    if (applicable.some(({ gives }) => gives === "does not apply")) continue
+    const reasons = applicable.map(({ because }) => `. Differs, because ${because}`).join("")
     it(`${column.kind}, ${column.way}, ${column.side}${reasons}`, async () => {
       const site = new Site(column, options)
       const observed = await site.play(Effect.gen(() => play(site)))
-      expect(observed).toEqual(Object.assign({}, expected, ...own.map(({ gives }) => gives)))
+      expect(observed).toEqual(Object.assign({}, expected, ...applicable.map(({ gives }) => gives)))
     })
   }
 })

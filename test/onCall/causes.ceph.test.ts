@@ -34,7 +34,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     )
 
   /** Expects an error that has this reason and cause, speaks of no timeout, and shows no key. */
-  const fails = <A, R>(self: Effect.Effect<A, StoreError, R>, reason: object, cause: RegExp) =>
+  const expectError = <A, R>(self: Effect.Effect<A, StoreError, R>, reason: object, cause: RegExp) =>
     Effect.map(Effect.flip(self), (error) => {
       expect(error).toMatchObject({ reason, message: expect.stringMatching(cause) })
       expect(error.message).not.toMatch(/in time|did not respond|timed out|AQ[\w+/]{12}/)
@@ -45,10 +45,10 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     Effect.gen(function* () {
       const { key } = cluster()
       for (const bad of [key.slice(0, 20), key.slice(0, -2), `${key.slice(0, 20)}!${key.slice(20)}`])
-        yield* fails(open(as(`admin:${bad}`)), { _tag: "InvalidInput" }, /key.* is malformed/)
+        yield* expectError(open(as(`admin:${bad}`)), { _tag: "InvalidInput" }, /key.* is malformed/)
       for (const url of [as(key), `ceph://admin:${key}/weft`])
-        yield* fails(open(url), { _tag: "InvalidInput" }, /key .* is in the place of/)
-      yield* fails(open(`${as("nobody")}&responseTimeout=1s`), { _tag: "Unavailable" }, /keyring/)
+        yield* expectError(open(url), { _tag: "InvalidInput" }, /key .* is in the place of/)
+      yield* expectError(open(`${as("nobody")}&responseTimeout=1s`), { _tag: "Unavailable" }, /keyring/)
     })
   )
 
@@ -67,7 +67,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
   )
 
   it.live("the error names a monitor's unknown host", () =>
-    fails(
+    expectError(
       open(address().replace(cluster().monitors, "nowhere.invalid")),
       { _tag: "Unavailable" },
       /"nowhere.invalid" have an unknown host/
@@ -79,17 +79,17 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       const denied = { _tag: "Denied" }
       // The monitors ignore such a user.
       const blind = `${yield* addUser("blind", "osd", "allow rwx")}&responseTimeout=1s`
-      yield* fails(open(blind), {}, /capability mon "allow r"/)
+      yield* expectError(open(blind), {}, /capability mon "allow r"/)
       const mapless = `${yield* addUser("mapless", "mon", "allow service mon r", "osd", "allow rwx")}&responseTimeout=1s`
-      yield* fails(open(mapless), denied, /capability mon "allow r"/)
+      yield* expectError(open(mapless), denied, /capability mon "allow r"/)
       const caps = (osd: string) => ["mon", "allow r", "osd", osd]
       const url = yield* addUser("narrow", ...caps("allow rwx namespace=weft/first, allow r"))
       const named = (name: string) => url.replace(/name=.*/, `name=${name}`)
       // This store keeps the connection open.
       yield* open(named("first"))
-      yield* fails(open(named("second")), denied, /lacks a capability.*osd "allow rw"/)
+      yield* expectError(open(named("second")), denied, /lacks a capability.*osd "allow rw"/)
       yield* open(`${cluster().address}?name=second`)
-      yield* fails((yield* open(named("second")))(visits.add(1)), denied, /lacks a capability/)
+      yield* expectError((yield* open(named("second")))(visits.add(1)), denied, /lacks a capability/)
       yield* ask({ prefix: "auth caps", entity: "client.narrow", caps: caps("allow rw") })
       yield* (yield* open(named("third")))(visits.add(1))
     })
@@ -101,7 +101,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       const url = yield* addUser("reader", ...caps("allow r"))
       yield* open(`${cluster().address}?${url.split("?")[1]}`)
       // This store stays open, and so does its connection.
-      yield* fails((yield* open(url))(visits.add(1)), { _tag: "Denied" }, /open the store again/)
+      yield* expectError((yield* open(url))(visits.add(1)), { _tag: "Denied" }, /open the store again/)
       yield* ask({ prefix: "auth caps", entity: "client.reader", caps: caps("allow rw") })
       yield* (yield* open(url))(visits.add(1))
     })
@@ -113,23 +113,23 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
         const pool = `again-${hasReconnected}`
         yield* createPool(pool)
         const url = inPool(pool)
-        const [run, beside] = [yield* open(url), yield* open(`${cluster().address}?name=beside`)]
+        const [run, inOtherPool] = [yield* open(url), yield* open(`${cluster().address}?name=beside`)]
         yield* run(visits.add(1))
         const waiting = yield* Effect.forkChild((yield* open(url))(inbox.take))
         const addr = yield* watcherOf(cluster(), pool, url.split("name=")[1]!)
         yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
         yield* createPool(pool)
         if (hasReconnected) {
-          yield* Effect.forkChild(beside(inbox.take))
+          yield* Effect.forkChild(inOtherPool(inbox.take))
           yield* ask({ prefix: "osd blocklist", blocklistop: "add", addr })
           yield* watcherOf(cluster(), "weft", "beside", addr)
         }
         const otherStore = { _tag: "Denied", code: "OtherStore" }
         for (const call of [Fiber.join(waiting), run(visits.get), run(visits.add(1)), open(url), open(inPool(pool))])
-          yield* fails<unknown, any>(call, otherStore, /Restart the process/)
+          yield* expectError<unknown, any>(call, otherStore, /Restart the process/)
         const refused = yield* Effect.promise(() => runWeft({})("list", "--store", url))
         expect(refused.errors).toMatch(/Restart the process/)
-        yield* beside(visits.add(1))
+        yield* inOtherPool(visits.add(1))
         // Another client is like another process, and finds that nothing was written to the new pool.
         const listed = yield* Effect.promise(() => runWeft({})("list", "--store", `${url}&responseTimeout=60s`))
         expect(listed).toMatchObject({ exitCode: 1, errors: expect.stringMatching(/does not exist/) })
@@ -144,7 +144,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       yield* Effect.scoped(open(url))
       yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
       yield* createPool(pool)
-      yield* fails(open(url), { _tag: "Denied", code: "OtherStore" }, /Restart the process/)
+      yield* expectError(open(url), { _tag: "Denied", code: "OtherStore" }, /Restart the process/)
     })
   )
 
@@ -154,7 +154,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       yield* createPool(pool)
       yield* open(address())
       yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
-      yield* fails(open(inPool(pool)), { _tag: "Unavailable" }, /does not exist. Create it/)
+      yield* expectError(open(inPool(pool)), { _tag: "Unavailable" }, /does not exist. Create it/)
       yield* createPool(pool)
       yield* (yield* open(inPool(pool)))(visits.add(1))
     })
@@ -209,12 +209,12 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       yield* run(Effect.all([notes.set("a", "x".repeat(1_000_000)), inbox.offer("item")]))
       yield* setFull(true)
       const full = /pool .* is full or at its quota/
-      const { message } = yield* fails(run(notes.set("b", "1")), { _tag: "CommitUnknown" }, full)
+      const { message } = yield* expectError(run(notes.set("b", "1")), { _tag: "CommitUnknown" }, full)
       expect(message).not.toContain("Nothing was written")
       const take = yield* Effect.forkChild(run(inbox.take))
       yield* until(() => outageLog().length > 0, eventually)
       for (let i = 0; i < 3; i++) {
-        yield* fails(open(failFastAddress()), { _tag: "Unavailable" }, full)
+        yield* expectError(open(failFastAddress()), { _tag: "Unavailable" }, full)
         expect(yield* run(notes.has("a"))).toBe(true)
       }
       expect(outageLog()).toEqual([expect.stringMatching(full)])

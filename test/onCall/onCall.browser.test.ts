@@ -81,7 +81,7 @@ const start = async (failsMillis: number) => {
 
 const desktop = { width: 1280, height: 820 }
 
-const fits = `document.documentElement.scrollWidth <= innerWidth &&
+const fitsViewport = `document.documentElement.scrollWidth <= innerWidth &&
   [...document.querySelectorAll("button, nav a")].every((each) => each.getBoundingClientRect().right <= innerWidth)`
 
 /** Checks that a view fits a phone and a desktop. */
@@ -89,7 +89,7 @@ const checkLayout = async (tab: Tab, name: string) => {
   const folder = process.env["WEFT_SCREENSHOTS"]
   for (const [device, viewport] of Object.entries({ phone: { width: 390, height: 844 }, desktop })) {
     await tab.setViewportSize(viewport)
-    await tab.waitForFunction(fits)
+    await tab.waitForFunction(fitsViewport)
     if (folder === undefined) continue
     for (const colorScheme of ["dark", "light"] as const) {
       await tab.emulateMedia({ colorScheme })

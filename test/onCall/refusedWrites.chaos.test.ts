@@ -111,7 +111,7 @@ withRedis("a Redis near its maxmemory", () => {
 })
 
 withRedis("a Redis that refuses writes", () => {
-  it.live("is full", () =>
+  it.live("is reported if it is out of memory", () =>
     Effect.flatMap(Redis.serverOf(), (server) =>
       expectReported(server.url, "out of memory", (isOn) =>
         Redis.ask(server, "CONFIG", "SET", "maxmemory", Number(isOn))

@@ -10,7 +10,7 @@ import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Collections } from "@weft/server"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { away, everywhere, type Fault, onStage, silent, type Stage, unknown } from "./stage.ts"
+import { unavailableError, onAllCalls, type Fault, onStage, silent, type Stage, commitUnknownError } from "./stage.ts"
 import type { Step } from "./table.ts"
 
 const value = Schema.Int
@@ -35,10 +35,10 @@ const kinds: Record<string, Consume> = {
 }
 
 const faults: Record<string, { readonly fault: Fault; readonly arrives: boolean }> = {
-  "is refused": { fault: everywhere(away), arrives: false },
+  "is refused": { fault: onAllCalls(unavailableError), arrives: false },
   "is delayed": { fault: silent, arrives: false },
-  "is lost": { fault: { commit: unknown, outcome: away }, arrives: false },
-  "loses its response": { fault: { response: unknown, outcome: away }, arrives: true }
+  "is lost": { fault: { commit: commitUnknownError, outcome: unavailableError }, arrives: false },
+  "loses its response": { fault: { response: commitUnknownError, outcome: unavailableError }, arrives: true }
 }
 
 /** The lengths of the outages. A lease lasts 10 seconds, and a client's call times out after 30. */
@@ -99,7 +99,7 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
     onStage(function* (stage) {
       const { gate, other, told, workers } = yield* setUp(stage)
       const interrupt = Effect.forkScoped(Effect.delay(Fiber.interruptAll(workers), 500))
-      yield* stage.outage(everywhere(away), Effect.all([gate.open, interrupt, Effect.sleep("2 seconds")]))
+      yield* stage.outage(onAllCalls(unavailableError), Effect.all([gate.open, interrupt, Effect.sleep("2 seconds")]))
       yield* Effect.sleep("5 seconds")
       expect(yield* other.run(shop.jobs.counts)).toMatchObject({ active: 0, waiting: 0 })
       expect(Object.values(told).flat()).toEqual([])
@@ -119,7 +119,7 @@ it(
     yield* queue.offer(1)
     const taker = yield* process.fork(queue.take(() => gate.await))
     yield* Effect.sleep("1 second")
-    yield* stage.outage(everywhere(away), Effect.andThen(gate.open, Effect.sleep("20 seconds")))
+    yield* stage.outage(onAllCalls(unavailableError), Effect.andThen(gate.open, Effect.sleep("20 seconds")))
     expect(String(yield* Effect.flip(Fiber.join(taker)))).toContain("either gone or delivered again")
     yield* queue.offer(2)
     yield* Effect.repeat(queue.take(Effect.succeed), { until: (n) => n === 2 })

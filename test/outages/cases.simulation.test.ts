@@ -14,7 +14,7 @@ import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { backendLogs, makeBackendLog } from "../../packages/domain/src/backend/backendLogs.ts"
-import { away, busy, everywhere, type Fault, onStage, open, type Stage, unknown } from "./stage.ts"
+import { unavailableError, overloadedError, onAllCalls, type Fault, onStage, open, type Stage, commitUnknownError } from "./stage.ts"
 
 const value = Schema.Int
 const shop = {
@@ -28,7 +28,7 @@ const { jobs, queue, space, visits } = shop
 const remote = Collections.remote(shop)
 const notes = DMap.make("notes", { key: Schema.String, value })
 const second = Effect.sleep("1 second")
-const noResponse: Fault = { response: unknown, outcome: away }
+const noResponse: Fault = { response: commitUnknownError, outcome: unavailableError }
 
 const reasonOf = <A, E extends { readonly reason: unknown }, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(self), ({ reason }) => reason)
@@ -106,7 +106,7 @@ it(
       shop.locks.request({ write: ["/a"] }, { timeout: "1 second" }).withLock(Effect.void)
     ]
     for (const call of calls)
-      expect(yield* stage.outage(everywhere(away), process.run(reasonOf(call)))).toMatchObject({ _tag: "Unavailable" })
+      expect(yield* stage.outage(onAllCalls(unavailableError), process.run(reasonOf(call)))).toMatchObject({ _tag: "Unavailable" })
   })
 )
 
@@ -115,7 +115,7 @@ it(
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
     yield* process.run(Effect.all([queue.offerAll([1, 2, 3]), space.out([1])]))
-    for (const fault of [everywhere(away), noResponse]) {
+    for (const fault of [onAllCalls(unavailableError), noResponse]) {
       const start = Effect.replicateEffect(Effect.all([process.fork(queue.take), process.fork(space.take([any]))]), 3)
       // Interrupts the last fibers first: another fiber is taking items on their behalf.
       const interruptLater = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
@@ -139,7 +139,7 @@ for (const [name, take, put] of [
   ["handler of an item", queue.process(Effect.succeed), queue.offerAll],
   ["take of a tuple", takeTuple, outAll]
 ] as const)
-  for (const outcome of [away, unknown])
+  for (const outcome of [unavailableError, commitUnknownError])
     it(
       `an interrupted ${name} loses nothing and fails no other take, if outcome checks get ${outcome.reason._tag}`,
       onStage(function* (stage) {
@@ -150,7 +150,7 @@ for (const [name, take, put] of [
           yield* Effect.delay(Fiber.interrupt(first!), "5100 millis")
           return others
         })
-        const others = yield* stage.outage({ response: unknown, outcome }, Effect.tap(interruptFirst, second))
+        const others = yield* stage.outage({ response: commitUnknownError, outcome }, Effect.tap(interruptFirst, second))
         const taken = [...(yield* Fiber.joinAll(others)), yield* process.run(take)]
         expect(new Set(taken)).toEqual(new Set([1, 2, 3]))
       })
@@ -213,7 +213,7 @@ it(
       const leases = yield* Effect.all([lease, lease])
       const finish = Effect.forkChild(Effect.all([leases[0].done, reasonOf(leases[1].done)]))
       const finishing = yield* stage.outage(noResponse, Effect.tap(finish, Effect.sleep(100)))
-      yield* stage.outage({ ...everywhere(away), commit: unknown }, Effect.sleep("45 seconds"))
+      yield* stage.outage({ ...onAllCalls(unavailableError), commit: commitUnknownError }, Effect.sleep("45 seconds"))
       return yield* Fiber.join(finishing)
     })
     expect(yield* client.run(finishBoth)).toMatchObject([undefined, { _tag: "Unavailable", code: "LeaseLost" }])
@@ -229,7 +229,7 @@ it(
     const worker = jobs.worker((n) => Effect.sync(() => handled.push(n)), { concurrency: 2 })
     yield* Effect.andThen(Effect.replicateEffect(process.fork(worker), 3), Effect.sleep(100))
     const add = other.run(Effect.forEach(Array.range(1, 8), (n) => jobs.add(n), { concurrency: 8 }))
-    yield* stage.outage({ response: unknown }, Effect.andThen(add, Effect.sleep("7 seconds")))
+    yield* stage.outage({ response: commitUnknownError }, Effect.andThen(add, Effect.sleep("7 seconds")))
     yield* Effect.sleep("5 seconds")
     expect(handled.toSorted((a, b) => a - b)).toEqual(Array.range(1, 8))
   })
@@ -258,10 +258,10 @@ for (const [way, label, connect, items] of [
       yield* process.run(items.offer(1))
       const take = Effect.timeoutOption(process.run(items.take), "8 seconds")
       // A typed client can't tell whether its take had anything to write.
-      if (items === remote.queue) yield* stage.outage({ commit: away }, Effect.flip(process.run(items.offer(2))))
+      if (items === remote.queue) yield* stage.outage({ commit: unavailableError }, Effect.flip(process.run(items.offer(2))))
       // The second take must not log a second outage.
       const twice = Effect.replicateEffect(Effect.andThen(take, Effect.sleep("20 seconds")), 2)
-      expect(yield* stage.outage({ commit: away }, Effect.andThen(twice, lines))).toEqual([1, 0])
+      expect(yield* stage.outage({ commit: unavailableError }, Effect.andThen(twice, lines))).toEqual([1, 0])
       yield* Effect.all([process.run(items.offer(3)), Effect.sleep("10 seconds")])
       expect(yield* lines).toEqual([1, 1])
     })
@@ -280,7 +280,7 @@ for (const [what, label, connect, noWrite] of [
         // The first use of a collection records its Schema.
         yield* Effect.all([process.run<unknown, unknown>(noWrite), process.run(own.queue.offer(1))])
         const take = Effect.timeoutOption(process.run(own.queue.take), "8 seconds")
-        yield* stage.outage({ commit: away }, Effect.all([Effect.flip(process.run(own.visits.increment)), take]))
+        yield* stage.outage({ commit: unavailableError }, Effect.all([Effect.flip(process.run(own.visits.increment)), take]))
         yield* (yield* stage.healthy).run(queue.poll)
         yield* Effect.all([process.run<unknown, unknown>(noWrite), Effect.sleep("10 seconds")])
         expect([stage.countLogs(`${label} fail`), stage.countLogs(`${label} succeed`)]).toEqual([1, 0])
@@ -299,7 +299,7 @@ it(
     const [writer, reader] = [yield* stage.local, yield* stage.local]
     yield* Effect.all([writer.run(visits.increment), reader.fork(Stream.runDrain(queue.changes())), second])
     yield* stage.outage({ commit: "silence" }, Effect.all([writer.fork(visits.increment), second, writer.close]))
-    yield* stage.outage(everywhere(away), Effect.sleep("5 seconds"))
+    yield* stage.outage(onAllCalls(unavailableError), Effect.sleep("5 seconds"))
     yield* Effect.sleep("10 seconds")
     expect([stage.countLogs("the store fail"), stage.countLogs("the store succeed")]).toEqual([1, 1])
   })
@@ -310,7 +310,7 @@ it(
   onStage(function* (stage) {
     const process = yield* stage.local
     yield* Effect.all([process.run(visits.increment), process.fork(Stream.runDrain(queue.changes())), second])
-    const readsFail = stage.outage({ ...everywhere(away), commit: "silence" }, Effect.sleep("5 seconds"))
+    const readsFail = stage.outage({ ...onAllCalls(unavailableError), commit: "silence" }, Effect.sleep("5 seconds"))
     yield* stage.outage({ commit: 30_000 }, Effect.all([process.fork(visits.increment), second]))
     yield* Effect.all([readsFail, Effect.sleep("20 seconds")])
     expect([stage.countLogs("the store fail"), stage.countLogs("the store succeed")]).toEqual([1, 0])
@@ -345,9 +345,9 @@ it(
   "the backoff is reset once the store has recovered",
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
-    const take = yield* stage.outage(everywhere(away), Effect.tap(process.fork(queue.take), Effect.sleep("1 minute")))
+    const take = yield* stage.outage(onAllCalls(unavailableError), Effect.tap(process.fork(queue.take), Effect.sleep("1 minute")))
     yield* Effect.sleep("5 seconds")
-    yield* stage.outage({ commit: busy }, Effect.andThen(other.run(queue.offer(1)), Effect.sleep(20)))
+    yield* stage.outage({ commit: overloadedError }, Effect.andThen(other.run(queue.offer(1)), Effect.sleep(20)))
     expect(take.pollUnsafe()).toBeUndefined()
     yield* Effect.sleep(100)
     expect(take.pollUnsafe()).toEqual(Exit.succeed(1))
@@ -359,7 +359,7 @@ it(
   onStage(function* (stage) {
     const client = yield* stage.client(shop)
     yield* stage.outage(
-      everywhere(busy),
+      onAllCalls(overloadedError),
       Effect.andThen(Effect.replicateEffect(client.fork(remote.queue.take), 5), Effect.sleep("8 seconds"))
     )
     yield* Effect.sleep("5 seconds")
@@ -368,8 +368,8 @@ it(
 )
 
 for (const [name, fault] of Object.entries({
-  Unavailable: everywhere(away),
-  Overloaded: everywhere(busy),
+  Unavailable: onAllCalls(unavailableError),
+  Overloaded: onAllCalls(overloadedError),
   CommitUnknown: noResponse
 })) {
   it(
@@ -457,7 +457,7 @@ it(
     const process = yield* stage.local
     yield* process.run(queue.offerAll(Array.range(1, 200)))
     const next = queue.takeBetween(1, 100)
-    const first = yield* stage.outage({ commit: busy }, Effect.tap(process.fork(next), second))
+    const first = yield* stage.outage({ commit: overloadedError }, Effect.tap(process.fork(next), second))
     expect(yield* Fiber.join(first)).toHaveLength(100)
     expect(yield* process.run(next)).toHaveLength(100)
   })

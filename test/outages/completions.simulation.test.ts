@@ -9,7 +9,7 @@ import { endSession, InspectProcesses } from "@weft/domain/internal"
 import { Collections, ServerFunction } from "@weft/server"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { away, everywhere, onStage, type Stage } from "./stage.ts"
+import { unavailableError, onAllCalls, onStage, type Stage } from "./stage.ts"
 
 type Step = Effect.Effect<any, any, any>
 
@@ -135,7 +135,7 @@ describe.each(Object.keys(processes))("%s", (way) => {
       onStage(function* (stage) {
         const { outcome, worker } = yield* setUp(stage, kind)
         const running = yield* worker.fork(process((commit, delivery) => (delivery === 1 ? Effect.never : commit)))
-        yield* Effect.andThen(Effect.sleep("1 second"), stage.outage(everywhere(away), Effect.sleep("20 seconds")))
+        yield* Effect.andThen(Effect.sleep("1 second"), stage.outage(onAllCalls(unavailableError), Effect.sleep("20 seconds")))
         yield* Fiber.join(running)
         expect([yield* outcome, stage.countLogs("lost its lease")]).toEqual([{ paid: 1, next: "none" }, 1])
       })

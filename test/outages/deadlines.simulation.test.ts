@@ -10,7 +10,7 @@ import { Collections } from "@weft/server"
 import * as ServerFunction from "@weft/server/ServerFunction"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { away, everywhere, type Fault, millisOf, onStage, type Play, silent, type Stage } from "./stage.ts"
+import { unavailableError, onAllCalls, type Fault, millisOf, onStage, type Scenario, silent, type Stage } from "./stage.ts"
 import type { Step } from "./table.ts"
 
 const value = Schema.Int
@@ -38,7 +38,7 @@ const shop = {
 const remote = Collections.remote(shop)
 const second = Effect.sleep("1 second")
 const noResponse: Fault = { response: "silence", outcome: "silence" }
-const test = (title: string, play: (stage: Stage) => Play) => it(title, onStage(play, {}))
+const test = (title: string, play: (stage: Stage) => Scenario) => it(title, onStage(play, {}))
 
 describe.each(["locally", "over RPC"])("%s", (way) => {
   // The calls of these tests differ only in the service that they need.
@@ -105,7 +105,7 @@ test("in a known outage, an interrupted lock holder ends immediately, and is rel
   const process = yield* stage.local
   const holder = yield* Effect.tap(process.fork(Effect.andThen(shop.locks.write("/a").scoped, Effect.never)), second)
   const release = Effect.all([process.fork(shop.queue.take), Effect.sleep(2_000), millisOf(Fiber.interrupt(holder))])
-  const [, , millis] = yield* stage.outage({ ...everywhere(away), commit: "silence" }, release)
+  const [, , millis] = yield* stage.outage({ ...onAllCalls(unavailableError), commit: "silence" }, release)
   expect(millis).toBe(0)
   expect(yield* Effect.andThen(second, process.run(shop.locks.status))).toEqual([])
 })

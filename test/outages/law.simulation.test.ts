@@ -12,16 +12,16 @@ import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { waits } from "../../packages/server/src/protocol/calls/Mode.ts"
 import { inChunks } from "../../packages/server/src/protocol/store/readChunks.ts"
 import {
-  away,
-  busy,
-  everywhere,
+  unavailableError,
+  overloadedError,
+  onAllCalls,
   type Fault,
   millisOf,
   onStage,
-  type Play,
+  type Scenario,
   silent,
   type Stage,
-  unknown
+  commitUnknownError
 } from "./stage.ts"
 import { numbers, type Row, table } from "./table.ts"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -44,7 +44,7 @@ const nameOf = (error: unknown): string => {
   return String(Predicate.hasProperty(error, "_tag") ? error._tag : error)
 }
 
-const endOf = (exit: Exit.Exit<unknown, unknown> | undefined): string => {
+const describeExit = (exit: Exit.Exit<unknown, unknown> | undefined): string => {
   if (exit === undefined) return "waits"
   if (Exit.isSuccess(exit)) return "ended"
   return Exit.hasFails(exit) ? nameOf(Cause.squash(exit.cause)) : Cause.pretty(exit.cause)
@@ -118,21 +118,21 @@ const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
     /** Returns what each row has seen and how it has ended, if that differs from `usual`. */
     unlike: (usual: RegExp) =>
       Record.filter(
-        Record.map(seen, (all, name) => `${all.join("")} ${endOf(fibers.get(name)!.pollUnsafe())}`),
+        Record.map(seen, (all, name) => `${all.join("")} ${describeExit(fibers.get(name)!.pollUnsafe())}`),
         (state) => !usual.test(state)
       )
   }
 })
 
 const faults: Record<string, Fault> = {
-  "Unavailable reads": { read: away },
-  "Unavailable commits": { commit: away },
-  "Unavailable change streams": { changes: away },
-  "Overloaded reads": { read: busy },
-  "Overloaded commits": { commit: busy },
-  "Overloaded change streams": { changes: busy },
-  "CommitUnknown of commits that are lost": { commit: unknown, outcome: away },
-  "CommitUnknown of commits that take effect": { response: unknown, outcome: away }
+  "Unavailable reads": { read: unavailableError },
+  "Unavailable commits": { commit: unavailableError },
+  "Unavailable change streams": { changes: unavailableError },
+  "Overloaded reads": { read: overloadedError },
+  "Overloaded commits": { commit: overloadedError },
+  "Overloaded change streams": { changes: overloadedError },
+  "CommitUnknown of commits that are lost": { commit: commitUnknownError, outcome: unavailableError },
+  "CommitUnknown of commits that take effect": { response: commitUnknownError, outcome: unavailableError }
 }
 
 /**
@@ -145,7 +145,7 @@ const faultsOf = (way: Way) =>
   )
 
 /** The final states of the rows whose job, position or subscription is removed. */
-const removed = (isRemote: boolean) => ({
+const statesAfterRemoval = (isRemote: boolean) => ({
   "DJobs.awaitResult": "1 NoJobResult",
   "DTopic.messages": "1 InvalidInput",
   "Subscription.process": "1 InvalidInput",
@@ -153,13 +153,13 @@ const removed = (isRemote: boolean) => ({
 })
 
 /** A Layer has no caller that could get an error. */
-const layers = { "WeftWorkflow.layer": "1 waits" }
+const layerStates = { "WeftWorkflow.layer": "1 waits" }
 
 describe.each(ways)("each wait and stream, %s", (way) => {
   const isRemote = way === "over RPC"
   const law = (
     title: string,
-    play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Play,
+    play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Scenario,
     options?: StoreOptions
   ) =>
     it(
@@ -200,12 +200,12 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     )
 
   /** On a remote store, only the first of two faults runs, except with `WEFT_SCALE=full`. */
-  const some = (two: Record<string, Fault>) =>
+  const faultsToRun = (two: Record<string, Fault>) =>
     Object.entries(two).slice(0, isFullScale || way !== "on a remote store" ? 2 : 1)
 
-  for (const [name, fault] of some({
-    "responds to no commit": { response: unknown, outcome: away },
-    "is unavailable": everywhere(away)
+  for (const [name, fault] of faultsToRun({
+    "responds to no commit": { response: commitUnknownError, outcome: unavailableError },
+    "is unavailable": onAllCalls(unavailableError)
   }))
     law(
       `survives a store that ${name} for longer than a lease and a call's timeout`,
@@ -227,7 +227,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
 
   for (const [name, fault] of Object.entries<Fault>({
     silent,
-    away: everywhere(away),
+    away: onAllCalls(unavailableError),
     "silent after commits": { response: "silence", outcome: "silence" }
   }))
     for (const moment of ["first call", "wait", "wake-up", "acknowledgement"])
@@ -249,7 +249,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     yield* Effect.all([start(), settle, produce(1), other.run(Migrations.reset()), settle, produce(2), produce(3)])
     // The reset has made room for one more offer.
     expect(unlike(/^123 waits$/)).toEqual({
-      ...removed(isRemote),
+      ...statesAfterRemoval(isRemote),
       "DQueue.offer": "1234 ended",
       "DQueue.offerAll": "1234 ended"
     })
@@ -262,16 +262,16 @@ describe.each(ways)("each wait and stream, %s", (way) => {
       Effect.forEach(({ name }) => (name.startsWith("weft.") ? Effect.void : Migrations.drop(name)))
     )
     yield* Effect.all([other.run(dropAll), settle, produce(2), produce(3)])
-    expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...removed(isRemote), ...(!isRemote && layers) })
+    expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...statesAfterRemoval(isRemote), ...(!isRemote && layerStates) })
   })
 
-  for (const [when, fault] of some({ "while idle": {}, "in an outage": everywhere(away) }))
+  for (const [when, fault] of faultsToRun({ "while idle": {}, "in an outage": onAllCalls(unavailableError) }))
     law(
       `fails with Closed if its store or client closes ${when}`,
       function* (stage, { process, produce, start, unlike }) {
         yield* Effect.all([start(), settle, produce(1)])
         yield* stage.outage(fault, Effect.all([settle, process.close, settle]))
-        expect(unlike(/^1 Closed$/)).toEqual(isRemote ? { "Held.upgrade": "1 LockLost" } : layers)
+        expect(unlike(/^1 Closed$/)).toEqual(isRemote ? { "Held.upgrade": "1 LockLost" } : layerStates)
       }
     )
 })

@@ -11,14 +11,14 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { away, busy, everywhere, type Fault, onStage, open, type Play, type Stage, unknown } from "./stage.ts"
+import { unavailableError, overloadedError, onAllCalls, type Fault, onStage, open, type Scenario, type Stage, commitUnknownError } from "./stage.ts"
 import type { Step } from "./table.ts"
 
-interface Kind<H = any> {
+interface ConsumerType<H = any> {
   readonly handle: H
   readonly put: (handle: H, n: number) => Step
   /** Consumes items, and calls `onReceive` with each. */
-  readonly next: (handle: H, see: (n: number) => void) => Step
+  readonly next: (handle: H, onReceive: (n: number) => void) => Step
   /** A client of a server does not have this operation. */
   readonly isLocal?: true
   /** A stream has only one consumer, which is never interrupted. */
@@ -28,87 +28,87 @@ interface Kind<H = any> {
 }
 
 const value = Schema.Int
-const queue = (name: string, next: Kind<DQueue.DQueue<number>>["next"]): Kind => ({
+const queue = (name: string, next: ConsumerType<DQueue.DQueue<number>>["next"]): ConsumerType => ({
   handle: DQueue.make(name, { value }),
   put: (h, n) => h.offer(n),
   next
 })
-const jobs = (name: string, next: Kind<DJobs.DJobs<number>>["next"]): Kind => ({
+const jobs = (name: string, next: ConsumerType<DJobs.DJobs<number>>["next"]): ConsumerType => ({
   handle: DJobs.make(name, { value }),
   put: (h, n) => h.add(n),
   next
 })
 const makeSpace = (name: string) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([value]) })
-const space = (name: string, next: Kind<ReturnType<typeof makeSpace>>["next"]): Kind => ({
+const space = (name: string, next: ConsumerType<ReturnType<typeof makeSpace>>["next"]): ConsumerType => ({
   handle: makeSpace(name),
   put: (h, n) => h.out([n]),
   next
 })
 
-const leased = (kind: Kind): Kind => ({ ...kind, mayRepeat: true })
-const handler = (see: (n: number) => void) => (n: number) => Effect.sync(() => see(n))
+const leased = (kind: ConsumerType): ConsumerType => ({ ...kind, mayRepeat: true })
+const handler = (onReceive: (n: number) => void) => (n: number) => Effect.sync(() => onReceive(n))
 
-const kinds: Record<string, Kind> = {
-  take: queue("take", (h, see) => Effect.map(h.take, see)),
-  batch: queue("batch", (h, see) => Effect.map(h.takeBetween(1, 3), Array.forEach(see))),
-  transact: { ...queue("transact", (h, see) => Effect.map(Tx.transact(h.take), see)), isLocal: true },
-  tuple: space("tuple", (h, see) => Effect.map(h.take([any]), ([n]) => see(n))),
-  process: leased(queue("process", (h, see) => h.process(handler(see)))),
-  worker: leased(jobs("worker", (h, see) => h.worker(handler(see), { concurrency: 2 }))),
-  job: leased(jobs("job", (h, see) => h.process(handler(see)))),
+const consumerTypes: Record<string, ConsumerType> = {
+  take: queue("take", (h, onReceive) => Effect.map(h.take, onReceive)),
+  batch: queue("batch", (h, onReceive) => Effect.map(h.takeBetween(1, 3), Array.forEach(onReceive))),
+  transact: { ...queue("transact", (h, onReceive) => Effect.map(Tx.transact(h.take), onReceive)), isLocal: true },
+  tuple: space("tuple", (h, onReceive) => Effect.map(h.take([any]), ([n]) => onReceive(n))),
+  process: leased(queue("process", (h, onReceive) => h.process(handler(onReceive)))),
+  worker: leased(jobs("worker", (h, onReceive) => h.worker(handler(onReceive), { concurrency: 2 }))),
+  job: leased(jobs("job", (h, onReceive) => h.process(handler(onReceive)))),
   lease: leased(
-    space("lease", (h, see) =>
+    space("lease", (h, onReceive) =>
       Effect.scoped(
         Effect.flatMap(h.takeLeased([any]), ({ done, tuple }) =>
-          Effect.andThen(handler(see)(tuple[0]), Effect.ignore(done))
+          Effect.andThen(handler(onReceive)(tuple[0]), Effect.ignore(done))
         )
       )
     )
   ),
   changes: {
-    ...queue("changes", (h, see) =>
-      Stream.runForEach(h.changes(), (change) => handler(see)(Number("value" in change && change.value)))
+    ...queue("changes", (h, onReceive) =>
+      Stream.runForEach(h.changes(), (change) => handler(onReceive)(Number("value" in change && change.value)))
     ),
     isStream: true
   },
   messages: {
     handle: DTopic.make("messages", { value }),
     put: (h, n) => h.publish(n),
-    next: (h: DTopic.DTopic<number>, see) => Stream.runForEach(h.messages(), (message) => handler(see)(message.value)),
+    next: (h: DTopic.DTopic<number>, onReceive) => Stream.runForEach(h.messages(), (message) => handler(onReceive)(message.value)),
     isStream: true
   }
 }
-const served = Record.map(kinds, ({ handle }) => handle)
+const served = Record.map(consumerTypes, ({ handle }) => handle)
 const remote: Record<string, unknown> = Collections.remote<{}>(served)
 
 const faults: ReadonlyArray<Fault> = [
-  everywhere(away),
-  { commit: busy },
-  { read: away },
-  { commit: unknown, outcome: unknown },
-  { response: unknown, outcome: away },
-  { response: unknown, outcome: unknown },
-  { response: unknown }
+  onAllCalls(unavailableError),
+  { commit: overloadedError },
+  { read: unavailableError },
+  { commit: commitUnknownError, outcome: commitUnknownError },
+  { response: commitUnknownError, outcome: unavailableError },
+  { response: commitUnknownError, outcome: commitUnknownError },
+  { response: commitUnknownError }
 ]
 
-function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
-  const other = yield* stage.healthy
+function* runScenario(stage: Stage, prng: Prng, isRemote: boolean): Scenario {
+  const healthyProcess = yield* stage.healthy
   const process = yield* isRemote ? stage.client(served) : prng.pick([stage.local, open(Store.layer(stage.faulty))])
-  const rows = Record.filter(kinds, ({ isLocal }) => !(isRemote && isLocal))
-  const seen = Record.map(rows, (): Array<number> => [])
+  const consumers = Record.filter(consumerTypes, ({ isLocal }) => !(isRemote && isLocal))
+  const seen = Record.map(consumers, (): Array<number> => [])
   const problems: Array<string> = []
   /** Whether consumers are interrupted, and outages may outlast a lease. */
-  const isRough = prng.chance(0.7)
-  const hasRival = prng.chance(0.5)
-  let interrupts = isRough
+  const hasHarshFaults = prng.chance(0.7)
+  const hasCompetingConsumer = prng.chance(0.5)
+  let interrupts = hasHarshFaults
   /**
    * The round without interruptions, in which consumers can become idle. Consumers that keep being restarted never
    * become idle.
    */
-  const restRound = prng.below(4)
+  const idleRound = prng.below(4)
   // The probes of a server make a long pause costly to simulate.
   const idleTimes = [prng.between(10_000, 25_000), ...(isRemote && !isFullScale ? [] : [prng.between(60_000, 95_000)])]
-  for (const [name, { handle, isStream, next }] of Object.entries(rows)) {
+  for (const [name, { handle, isStream, next }] of Object.entries(consumers)) {
     const consume = (h: unknown) =>
       Effect.forever(
         Effect.delay(
@@ -116,33 +116,33 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
           1
         )
       )
-    const life = Effect.gen(function* () {
+    const runUntilInterrupted = Effect.gen(function* () {
       const fiber = yield* process.fork(consume(isRemote ? remote[name] : handle))
       const pause = Effect.suspend(() => Effect.sleep(prng.between(500, 9000)))
-      const time =
-        isRough && !isStream ? Effect.asVoid(Effect.repeat(pause, { until: () => interrupts })) : Effect.never
-      const end = yield* Effect.raceFirst(time, Fiber.await(fiber))
+      const untilInterrupt =
+        hasHarshFaults && !isStream ? Effect.asVoid(Effect.repeat(pause, { until: () => interrupts })) : Effect.never
+      const end = yield* Effect.raceFirst(untilInterrupt, Fiber.await(fiber))
       if (end !== undefined) problems.push(`${name} has ended: ${String(end)}`)
       yield* Fiber.interrupt(fiber)
     })
-    yield* Effect.replicateEffect(Effect.forkScoped(Effect.forever(life)), isStream ? 1 : 3)
-    if (hasRival && !isStream) yield* other.fork(consume(handle))
+    yield* Effect.replicateEffect(Effect.forkScoped(Effect.forever(runUntilInterrupted)), isStream ? 1 : 3)
+    if (hasCompetingConsumer && !isStream) yield* healthyProcess.fork(consume(handle))
   }
   let count = 0
   const putNext = Effect.suspend(() => {
     const n = ++count
-    return other.run(
-      Effect.forEach(Object.values(rows), ({ handle, put }) => put(handle, n), { concurrency: "unbounded" })
+    return healthyProcess.run(
+      Effect.forEach(Object.values(consumers), ({ handle, put }) => put(handle, n), { concurrency: "unbounded" })
     )
   })
   for (let round = 0; round < 4; round++) {
-    interrupts = isRough && round !== restRound
+    interrupts = hasHarshFaults && round !== idleRound
     // Sessions close after 10 to 15 seconds without use, and workers that were busy park after 10 idle seconds. The
     // outage may coincide with either event.
-    yield* Effect.sleep(round === restRound ? prng.pick(idleTimes) : 3000)
+    yield* Effect.sleep(round === idleRound ? prng.pick(idleTimes) : 3000)
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))
-    yield* stage.outage(prng.pick(faults), Effect.sleep(prng.pick([20, 1000, 5500, isRough ? 14_000 : 5500])))
+    yield* stage.outage(prng.pick(faults), Effect.sleep(prng.pick([20, 1000, 5500, hasHarshFaults ? 14_000 : 5500])))
   }
   interrupts = false
   const lostOf = (all: ReadonlyArray<number>) => Array.difference(Array.range(1, count), all)
@@ -150,7 +150,7 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   yield* Effect.repeat(Effect.sleep("15 seconds"), { until: isComplete, times: 8 })
   for (const [name, all] of Object.entries(seen)) {
     if (lostOf(all).length > 0) problems.push(`${name} has lost ${lostOf(all).join()}`)
-    if (new Set(all).size < all.length && !(isRough && rows[name]!.mayRepeat))
+    if (new Set(all).size < all.length && !(hasHarshFaults && consumers[name]!.mayRepeat))
       problems.push(`${name} has received an item twice`)
   }
   expect(problems).toEqual([])
@@ -162,5 +162,5 @@ for (const seed of Array.makeBy(isFullScale ? 30 : 1, (i) => firstSeed + i))
   for (const isRemote of [false, true])
     it(
       `random outages lose and duplicate no item, ${isRemote ? "over RPC" : "locally"} (WEFT_SEED=${seed})`,
-      onStage((stage) => play(stage, new Prng(seed), isRemote))
+      onStage((stage) => runScenario(stage, new Prng(seed), isRemote))
     )

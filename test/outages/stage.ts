@@ -32,11 +32,11 @@ export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome", S
 /** No read, commit or request for an outcome gets a response. */
 export const silent: Fault = { read: "silence", commit: "silence", outcome: "silence" }
 
-export const away = unavailable("The store is away.")
-export const busy = overloaded("The store is busy.", { limit: "maxQueueTime", max: 1 })
-export const unknown = commitUnknown("No response came.", { client: "", sequence: 0 })
+export const unavailableError = unavailable("The store is away.")
+export const overloadedError = overloaded("The store is busy.", { limit: "maxQueueTime", max: 1 })
+export const commitUnknownError = commitUnknown("No response came.", { client: "", sequence: 0 })
 
-export const everywhere = (error: StoreError): Fault => ({ read: error, commit: error, outcome: error, changes: error })
+export const onAllCalls = (error: StoreError): Fault => ({ read: error, commit: error, outcome: error, changes: error })
 
 export class Stage {
   readonly logs: Array<string> = []
@@ -62,7 +62,7 @@ export class Stage {
     this.options = options
   }
 
-  private unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
+  private withFault<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
     return Effect.suspend(() => {
       const fault = this.fault[call]
       if (fault === undefined) return run()
@@ -77,25 +77,25 @@ export class Stage {
       ...this.store,
       read: (request) => {
         if (request.keys.length + request.ranges.length > 0) this.calls++
-        return this.unless("read", () => this.store.read(request))
+        return this.withFault("read", () => this.store.read(request))
       },
       commit: (requests) => {
         if (requests.some(({ reads, ranges, writes }) => reads.length + ranges.length + writes.length > 0)) this.calls++
         return Effect.tap(
-          this.unless("commit", () => this.store.commit(requests)),
-          this.unless("response", () => Effect.void)
+          this.withFault("commit", () => this.store.commit(requests)),
+          this.withFault("response", () => Effect.void)
         )
       },
       // On most stores, asking for an outcome is a commit with the same id.
       outcome: (id) =>
         Effect.mapError(
-          this.unless("outcome", () => this.store.outcome(id)),
+          this.withFault("outcome", () => this.store.outcome(id)),
           (error) =>
-            error === unknown ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence }) : error
+            error === commitUnknownError ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence }) : error
         ),
       changes: (request) =>
         Stream.unwrap(
-          this.unless("changes", () =>
+          this.withFault("changes", () =>
             Effect.succeed(Stream.interruptWhen(this.store.changes(request), Deferred.await(this.broken)))
           )
         )
@@ -195,10 +195,10 @@ export const open = Effect.fnUntraced(function* <S, X>(layer: Layer.Layer<S, X>)
 export const millisOf = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<number, never, R> =>
   Effect.map(Effect.timed(Effect.exit(self)), ([duration]) => Duration.toMillis(duration))
 
-export type Play = Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, any>
+export type Scenario = Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, any>
 
 /** Makes the body of a test, which runs `play` on a new `Stage`. */
-export const onStage = (play: (stage: Stage) => Play, options?: StoreOptions) => (): Promise<void> => {
+export const onStage = (play: (stage: Stage) => Scenario, options?: StoreOptions) => (): Promise<void> => {
   const stage = new Stage(options)
   return stage.run(Effect.gen(() => play(stage)))
 }

@@ -88,7 +88,7 @@ const topOf = (counts: Rows, limit: number): Rows =>
   counts.toSorted(([, a], [, b]) => Number(b) - Number(a)).slice(0, limit)
 
 /** Each query with its expected result, computed from the maps. */
-const questionsOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<readonly [string, Rows]> => {
+const queriesOn = (maps: Effect.Success<typeof readMaps>): ReadonlyArray<readonly [string, Rows]> => {
   const { articles, comments, favorites, follows, logins, users } = maps
   const nameOf = (id: string) => users.find((user) => user.id === id)!.username
   const articleOf = (id: string) => articles.find((article) => article.id === id)!
@@ -182,9 +182,9 @@ const query = (address: string, ...args: ReadonlyArray<string>) =>
 
 const on = (address: string) => Effect.provide(Store.layer(Backends.layer(address)))
 
-const askAll = Effect.fnUntraced(function* (address: string, readerAddress = address) {
+const checkQueries = Effect.fnUntraced(function* (address: string, readerAddress = address) {
   const maps = yield* on(address)(Effect.andThen(fill, readMaps))
-  for (const [sql, expected] of questionsOn(maps)) {
+  for (const [sql, expected] of queriesOn(maps)) {
     const { errors, printed } = yield* query(readerAddress, sql, "--json")
     const about = `${sql}; replay: WEFT_SEED=${seed}`
     expect(errors, about).toBe("")
@@ -199,10 +199,10 @@ const askAll = Effect.fnUntraced(function* (address: string, readerAddress = add
 it.live("weft query returns the expected results on a file", ({ onTestFinished }) => {
   const directory = temporaryDirectory("query", true)
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-  return askAll(`file:${join(directory, "conduit.weft")}`)
+  return checkQueries(`file:${join(directory, "conduit.weft")}`)
 })
 
-onPostgres("on PostgreSQL", ({ address }) => void it.live("weft query returns the expected results", () => askAll(address())))
+onPostgres("on PostgreSQL", ({ address }) => void it.live("weft query returns the expected results", () => checkQueries(address())))
 
 it.live("weft query needs only read permission on a server, and sees only permitted tables", () =>
   Effect.gen(function* () {
@@ -215,7 +215,7 @@ it.live("weft query needs only read permission on a server, and sees only permit
         ["bob", { read: ["articles"], write: [] }]
       ])
     )
-    yield* askAll(as("admin"), as("eve"))
+    yield* checkQueries(as("admin"), as("eve"))
     expect((yield* query(as("bob"), "SELECT count(*) AS n FROM articles", "--json")).printed).toBe('{"n":1200}')
     expect(yield* query(as("bob"), "SELECT count(*) FROM users")).toMatchObject({
       exitCode: 1,

@@ -51,7 +51,7 @@ const nextMessage = <A>(child: ChildProcess) =>
     child.once("exit", (code) => reject(new Error(`the writer ended with code ${code}`)))
   })
 
-const besideWriter = async (address: string, name: string) => {
+const queryDuringWrites = async (address: string, name: string) => {
   const writer = fork(join(import.meta.dirname, "writer.ts"), [address, String(count)])
   onTestFinished(() => void writer.kill("SIGKILL"))
   await nextMessage(writer)
@@ -77,9 +77,9 @@ const besideWriter = async (address: string, name: string) => {
 
 const subject = `a GROUP BY of ${count} entries sees one consistent version during writes`
 
-it(`${subject}, on a file`, { timeout }, () => besideWriter(`file:${join(directory, "large.weft")}`, "file"))
+it(`${subject}, on a file`, { timeout }, () => queryDuringWrites(`file:${join(directory, "large.weft")}`, "file"))
 
-onPostgres("on PostgreSQL", ({ address }) => it(subject, { timeout }, () => besideWriter(address(), "postgres")))
+onPostgres("on PostgreSQL", ({ address }) => it(subject, { timeout }, () => queryDuringWrites(address(), "postgres")))
 
 it("a query reads 200 values of 1 MB, more than fit its usual memory", { timeout: 600_000 }, async () => {
   const [path, size] = [join(directory, "wide.weft"), 200]

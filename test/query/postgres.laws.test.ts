@@ -134,7 +134,7 @@ const groups = [
   "greatest(sent, due)::date"
 ].map((group) => `SELECT ${group}, count(*) FROM orders GROUP BY 1 ORDER BY 1`)
 
-const questions = [
+const queries = [
   ...conditions,
   ...aggregates,
   ...groups,
@@ -151,7 +151,7 @@ const questions = [
 ]
 
 /** Returns a query that mixes decimals of four scales with integers, sums and literals. */
-const mixedQuestion = (random: Prng): string => {
+const mixedQuery = (random: Prng): string => {
   const anyOf = <A>(...all: ReadonlyArray<A>) => all[random.below(all.length)]!
   const literal = () => anyOf("0", "7", "0.00", "0.5", "7.49", "-0.125", "0.000000001")
   const column = () => anyOf("price", "units", "rate", "(box).fee", "n")
@@ -193,7 +193,7 @@ const comparable = (value: unknown): unknown => {
  * Loads the same records into Weft and PostgreSQL. Returns a function that compares their results for some queries, and
  * returns the queries that Weft has refused.
  */
-const bothWithOrders = async (url: string) => {
+const loadBoth = async (url: string) => {
   const directory = temporaryDirectory("query", true)
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   const [path, records] = [join(directory, "orders.weft"), generate(new Prng(seed))]
@@ -235,15 +235,15 @@ const bothWithOrders = async (url: string) => {
 
 onPostgres("compared with PostgreSQL", ({ url }) => {
   it("each result is the same, or is refused, in two time zones", { timeout: 600_000 }, async () => {
-    const compare = await bothWithOrders(url())
+    const compare = await loadBoth(url())
     for (const zone of ["America/New_York", "Asia/Kolkata"]) {
-      const refusals = await compare(questions, zone, comparable)
-      expect([...refusals.keys()]).toEqual(questions.filter((sql) => /to_char|n \/ 0/.test(sql)))
+      const refusals = await compare(queries, zone, comparable)
+      expect([...refusals.keys()]).toEqual(queries.filter((sql) => /to_char|n \/ 0/.test(sql)))
     }
   })
 
   it("comparing a quotient gives the same rows, or a refusal whose advice works", { timeout: 600_000 }, async () => {
-    const compare = await bothWithOrders(url())
+    const compare = await loadBoth(url())
     const wrong = [
       // `queryGuards.test.ts` has the other refusals.
       refused[0]!,
@@ -267,8 +267,8 @@ onPostgres("compared with PostgreSQL", ({ url }) => {
   })
 
   it("generated expressions of decimals keep each digit, or are refused", { timeout: 600_000 }, async () => {
-    const [compare, random] = [await bothWithOrders(url()), new Prng(seed)]
-    const mixed = Array.from({ length: 150 }, () => mixedQuestion(random))
+    const [compare, random] = [await loadBoth(url()), new Prng(seed)]
+    const mixed = Array.from({ length: 150 }, () => mixedQuery(random))
     const refusals = await compare(mixed, "UTC", exactly)
     const replay = `replay: WEFT_SEED=${seed}`
     for (const [sql, why] of refusals) expect.soft(why, `${sql}; ${replay}`).toContain("::numeric(38, ")

@@ -60,7 +60,7 @@ describe.each([
 
 /** Reading an index that is behind may need write permission. */
 const readable = subjects.filter(({ name }) => name !== "behind")
-const [some, others] = [readable.filter((_, i) => i % 2 === 0), readable.filter((_, i) => i % 2 === 1)]
+const [firstHalf, secondHalf] = [readable.filter((_, i) => i % 2 === 0), readable.filter((_, i) => i % 2 === 1)]
 
 /** The readers' process is a user who may read only `granted`. */
 const asUser = Effect.fnUntraced(function* (granted: ReadonlyArray<Subject>) {
@@ -82,25 +82,25 @@ const isLostOrDenied = (error: StoreError, mode: Mode) =>
 describe("a user who may read only some collections", () => {
   it.live("gets results of one version, and no writer waits", () =>
     Effect.gen(function* () {
-      const { grant, world } = yield* asUser(some)
-      yield* playRounds(world, some, rounds / 2)
-      yield* grant(others)
-      yield* playRounds(world, others, rounds / 2)
+      const { grant, world } = yield* asUser(firstHalf)
+      yield* playRounds(world, firstHalf, rounds / 2)
+      yield* grant(secondHalf)
+      yield* playRounds(world, secondHalf, rounds / 2)
     })
   )
 
   it.live("keeps its snapshot while the other collections change", () =>
     Effect.gen(function* () {
-      const { world } = yield* asUser(some)
-      const fault = world.writeMany(20, others)
-      assert.deepStrictEqual(yield* throughFault(world, { before: [], after: some, fault }), [])
+      const { world } = yield* asUser(firstHalf)
+      const fault = world.writeMany(20, secondHalf)
+      assert.deepStrictEqual(yield* throughFault(world, { before: [], after: firstHalf, fault }), [])
     })
   )
 
   it.live("misses no entry of a collection that is granted midway", () =>
     Effect.gen(function* () {
-      const { grant, world } = yield* asUser(some)
-      yield* throughFault(world, { before: some, after: readable, fault: grant(readable) })
+      const { grant, world } = yield* asUser(firstHalf)
+      yield* throughFault(world, { before: firstHalf, after: readable, fault: grant(readable) })
     })
   )
 
@@ -108,9 +108,9 @@ describe("a user who may read only some collections", () => {
     Effect.gen(function* () {
       const { grant, world } = yield* asUser(readable)
       // The rounds let the server's streams catch up with the permissions and the writes.
-      const reads = playRounds(world, some, 2, { restarts: false })
-      const fault = Effect.all([grant(some), reads, world.writeMany(30, others), reads, grant(readable)])
-      yield* throughFault(world, { before: some, after: readable, fault })
+      const reads = playRounds(world, firstHalf, 2, { restarts: false })
+      const fault = Effect.all([grant(firstHalf), reads, world.writeMany(30, secondHalf), reads, grant(readable)])
+      yield* throughFault(world, { before: firstHalf, after: readable, fault })
     })
   )
 
@@ -118,9 +118,9 @@ describe("a user who may read only some collections", () => {
     Effect.gen(function* () {
       const { grant, world } = yield* asUser(readable)
       const failed = yield* throughFault(world, {
-        before: some,
-        after: others,
-        fault: grant(some),
+        before: firstHalf,
+        after: secondHalf,
+        fault: grant(firstHalf),
         mayFail: isLostOrDenied
       })
       assert.lengthOf(failed, 4)

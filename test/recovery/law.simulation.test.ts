@@ -72,7 +72,7 @@ afterAll(() => {
   if (played === histories) situations.assertAllReached()
 })
 
-const usual = {
+const basePlan = {
   seed: firstSeed,
   processes: 8,
   hasTurns: true,
@@ -84,9 +84,9 @@ const usual = {
 // The first two have the highest rates, at which congestion most easily sustains itself. The others cover rules that
 // apply only with turns.
 it.for<Plan>([
-  { ...usual, row: "one key", disturbance: "pause" },
-  { ...usual, row: "the first free seat", disturbance: "burst" },
-  { ...usual, row: "two of five keys, without a name", body: "slow", hasRefusals: true, disturbance: "burst" },
-  { ...usual, row: "a key that some requests delete", body: "slow", disturbance: "burst" },
-  { ...usual, row: "one key, beside a price that is overwritten", disturbance: "burst" }
+  { ...basePlan, row: "one key", disturbance: "pause" },
+  { ...basePlan, row: "the first free seat", disturbance: "burst" },
+  { ...basePlan, row: "two of five keys, without a name", body: "slow", hasRefusals: true, disturbance: "burst" },
+  { ...basePlan, row: "a key that some requests delete", body: "slow", disturbance: "burst" },
+  { ...basePlan, row: "one key, beside a price that is overwritten", disturbance: "burst" }
 ])("$row, in eight processes: latency recovers after a $disturbance", expectRecovery)

@@ -92,9 +92,9 @@ for (const subject of [...collections, ...work]) {
         // Outside a transaction, a bulk action is several commits, and the rival may come between them.
         const alone = row.name.startsWith("BulkActions") ? "in a transaction" : "alone"
         // Concurrent calls retry with values that are in memory, so no fetch comes between their attempts.
-        const crowd = { ...race, calls: 3, rival: race.operation, atRead: Infinity }
+        const concurrentRace = { ...race, calls: 3, rival: race.operation, atRead: Infinity }
         if (await check(race, [alone, inside], random.seed)) conflicts++
-        if (await check(crowd, [alone], random.seed)) conflicts++
+        if (await check(concurrentRace, [alone], random.seed)) conflicts++
       }
     }
     expect(conflicts, "races with a conflict").toBeGreaterThan(0)

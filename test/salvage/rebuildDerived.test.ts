@@ -19,7 +19,7 @@ const queue = DQueue.make("queue", { value, maxDeliveries: 1 })
 const jobs = DJobs.make("jobs", { value })
 const server = MemoryBackend.make()
 
-const sound = await Effect.gen(function* () {
+const intactCells = await Effect.gen(function* () {
   yield* DMap.make("single", { key: value, value: Schema.Uint8Array }).set(0, new Uint8Array(9))
   yield* Effect.andThen(DList.make("dropped", { value }).append(1), Migrations.drop("dropped"))
   yield* DBytes.make("bytes").write(40_000, Uint8Array.of(1))
@@ -43,7 +43,7 @@ const sound = await Effect.gen(function* () {
 }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, server))), Effect.runPromise)
 
 const nameOf = (key: Key) => decode(key).map(String).join(" ")
-const cellsOf = () => new Map(sound.map(({ cell, key }) => [key, cell.value]))
+const cellsOf = () => new Map(intactCells.map(({ cell, key }) => [key, cell.value]))
 
 const salvage = (...lost: ReadonlyArray<RegExp>) => {
   const cells = cellsOf()

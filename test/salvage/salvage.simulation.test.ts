@@ -54,7 +54,7 @@ const fill = Effect.gen(function* () {
  * A consistency check for each collection. Each check first writes, which records a lost Schema again. It then counts
  * the entries in several ways, and all counts must be equal.
  */
-const laws: Record<string, Effect.Effect<ReadonlyArray<number>, unknown, Store>> = {
+const checks: Record<string, Effect.Effect<ReadonlyArray<number>, unknown, Store>> = {
   users: Effect.gen(function* () {
     yield* withoutIndexes.set(-1, { email: "new", plan: "paid" })
     const all = yield* users.values()
@@ -111,16 +111,16 @@ const query = (file: string, sql: string) => {
 
 it.live("sizes, totals and indexes equal the entries after the loss of any block", () =>
   Effect.gen(function* () {
-    const sound = yield* filled
+    const intact = yield* filled
     const shrunk = new Set<string>()
-    for (const { rowid } of query(sound, "SELECT rowid FROM blocks")) {
-      const [damaged, saved] = [`${sound}.damaged`, `${sound}.${rowid}`]
-      fs.copyFileSync(sound, damaged)
+    for (const { rowid } of query(intact, "SELECT rowid FROM blocks")) {
+      const [damaged, saved] = [`${intact}.damaged`, `${intact}.${rowid}`]
+      fs.copyFileSync(intact, damaged)
       query(damaged, `UPDATE blocks SET sum = sum + 1 WHERE rowid = ${rowid}`)
       const lost = salvage(damaged, saved, ".part").corruptions.join("\n")
       yield* Effect.gen(function* () {
-        for (const [name, law] of Object.entries(laws)) {
-          const found = yield* Effect.mapError(law, (error) => `${name}: ${String(error)} after ${lost}`)
+        for (const [name, check] of Object.entries(checks)) {
+          const found = yield* Effect.mapError(check, (error) => `${name}: ${String(error)} after ${lost}`)
           assert.strictEqual(new Set(found).size, 1, `${name}: ${found.join()} after ${lost}`)
           if (found[0]! <= count) shrunk.add(name)
         }
@@ -128,20 +128,20 @@ it.live("sizes, totals and indexes equal the entries after the loss of any block
       }).pipe(Effect.provide(storeIn(saved)))
       fs.rmSync(saved)
     }
-    assert.sameMembers([...shrunk], Object.keys(laws))
+    assert.sameMembers([...shrunk], Object.keys(checks))
   }).pipe(Effect.scoped)
 )
 
 it.live("a truncated file is salvaged like one whose end is zeroed", () =>
   Effect.gen(function* () {
-    const sound = yield* filled
+    const intact = yield* filled
     const cellsOf = (content: Uint8Array) => {
-      fs.writeFileSync(`${sound}.damaged`, content)
-      fs.rmSync(`${sound}.saved`, { force: true })
-      return salvage(`${sound}.damaged`, `${sound}.saved`, ".part").cells
+      fs.writeFileSync(`${intact}.damaged`, content)
+      fs.rmSync(`${intact}.saved`, { force: true })
+      return salvage(`${intact}.damaged`, `${intact}.saved`, ".part").cells
     }
     for (const missing of [1, 1024, 1500, 4096]) {
-      const short = fs.readFileSync(sound).subarray(0, -missing)
+      const short = fs.readFileSync(intact).subarray(0, -missing)
       assert.isAbove(cellsOf(short), count)
       assert.strictEqual(cellsOf(short), cellsOf(Buffer.concat([short, Buffer.alloc(missing)])))
     }

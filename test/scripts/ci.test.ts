@@ -37,12 +37,12 @@ const withFailure = {
   ]
 }
 
-const good = { exit: 0, report: report() }
+const passingRun = { exit: 0, report: report() }
 
 describe("a CI run counts passes and failures correctly if", () => {
   const rows: ReadonlyArray<readonly [string, number, TestRun, string]> = [
-    ["all is well", 0, good, "11 passed, 0 failed"],
-    ["a check failed", 1, good, "10 passed, 1 failed"],
+    ["all is well", 0, passingRun, "11 passed, 0 failed"],
+    ["a check failed", 1, passingRun, "10 passed, 1 failed"],
     [
       "tests failed",
       0,
@@ -61,7 +61,7 @@ describe("a CI run counts passes and failures correctly if", () => {
   ]
   for (const [name, checkExit, run, want] of rows) {
     it(name, () => {
-      const { failed, passed } = count([checkRun(checkExit), good, run])
+      const { failed, passed } = count([checkRun(checkExit), passingRun, run])
       assert.strictEqual(`${passed} passed, ${failed} failed`, want)
     })
   }
@@ -70,7 +70,7 @@ describe("a CI run counts passes and failures correctly if", () => {
 it("the summary of a CI run names what has failed, and why", () => {
   const run = { exit: 1, report: report({ testResults: [unloadable, withFailure, notReached] }) }
   const named = ["FAILED a.test.ts\n    no such module", "FAILED b.test.ts > adds\n    expected 3"]
-  assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", good)], [named, []])
+  assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", passingRun)], [named, []])
   assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED test, outside its tests")
 })
 

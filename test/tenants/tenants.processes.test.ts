@@ -70,7 +70,7 @@ const api = {
 const shop = Api.remote(api)
 
 /** A browser client at the path of `tenant`, whose user belongs to `own`. All tenants have a user of the same name. */
-const page = (hosts: ReadonlyArray<string>, tenant: string, own = tenant) => {
+const asBrowserClient = (hosts: ReadonlyArray<string>, tenant: string, own = tenant) => {
   const token = new SignJWT().setProtectedHeader({ alg: "HS256" }).setAudience(own).setSubject("ada")
   const credentials = Effect.promise(() => token.setExpirationTime("1h").sign(new TextEncoder().encode(secret)))
   const urls = hosts.map((host) => `ws://${host}/${tenant}/weft`)
@@ -121,7 +121,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
               Stream.runCollect
             )
             const [seen] = yield* Effect.all(
-              [page([there], tenant)(confirmed), page([here], tenant)(place(tenant, "1"))],
+              [asBrowserClient([there], tenant)(confirmed), asBrowserClient([here], tenant)(place(tenant, "1"))],
               { concurrency: 2 }
             )
             assert.deepStrictEqual(
@@ -131,7 +131,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
 
             const other = names[(index + 1) % names.length]!
             for (const call of [shop.list({}), shop.place({ id: "0", item: "forged" })]) {
-              const { reason } = yield* Effect.flip(page([here], tenant, other)(Effect.asVoid(call)))
+              const { reason } = yield* Effect.flip(asBrowserClient([here], tenant, other)(Effect.asVoid(call)))
               assert.strictEqual(reason._tag, "Unauthenticated")
             }
           })
@@ -143,7 +143,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
 
         // The process dies while it has calls, jobs and workflows. Browser clients continue in the other one.
         yield* forAll((tenant, index) =>
-          page(
+          asBrowserClient(
             [doomed.host, survivor.host],
             tenant
           )(Effect.andThen(place(tenant, "2"), index === names.length / 2 ? doomed.kill : Effect.void))

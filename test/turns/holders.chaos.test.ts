@@ -55,7 +55,7 @@ const startWorker = Effect.fnUntraced(function* (url: string, folder: string, in
 type Worker = Effect.Success<ReturnType<typeof startWorker>>
 
 /** Waits until some processes have made further commits, each of them also in turns. */
-const phase = Effect.fnUntraced(function* (workers: ReadonlyArray<Worker>) {
+const awaitProgress = Effect.fnUntraced(function* (workers: ReadonlyArray<Worker>) {
   const counts = Effect.forEach(workers, ({ tell }) => tell("count"), { concurrency: "unbounded" })
   const before = yield* counts
   const growth = (now: ReadonlyArray<Counts>) => now.map(({ commits }, i) => commits - before[i]!.commits)
@@ -70,14 +70,14 @@ const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<u
   const folder = yield* directory
   const workers = yield* Effect.forEach([0, 1, 2, 3, 4], (i) => startWorker(url, folder, i), { concurrency: 5 })
   const [killed, paused, ...others] = workers as [Worker, Worker, ...Array<Worker>]
-  yield* phase(workers)
+  yield* awaitProgress(workers)
   yield* paused.signalInTurn("SIGSTOP")
-  yield* phase([killed, ...others])
+  yield* awaitProgress([killed, ...others])
   yield* paused.resume
   yield* killed.signalInTurn("SIGKILL")
-  yield* phase([paused, ...others])
+  yield* awaitProgress([paused, ...others])
   yield* failOver
-  yield* phase([paused, ...others])
+  yield* awaitProgress([paused, ...others])
   yield* Effect.forEach([paused, ...others], ({ tell }) => tell("end"))
   const history = History.merge(yield* Effect.forEach(workers, (worker) => worker.history))
   const verdict = Serializability.check(history)

@@ -38,7 +38,7 @@ const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unk
   return { backend, counts, stats: Context.get(context, Store).engine.stats, run: Effect.provideContext(context) }
 })
 
-const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = true): void => {
+const testsFor = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = true): void => {
   it.live("a writer's cache receives another process's changes with commit responses, without a fetch", () =>
     Effect.gen(function* () {
       const open = yield* location
@@ -79,12 +79,12 @@ const postgresLocation = ({ fresh }: OnPostgres) =>
     return () => PostgresBackend.layer(isolated(url, { schema }))
   })
 
-onPostgres("PostgreSQL", (on) => register(postgresLocation(on)))
+onPostgres("PostgreSQL", (on) => testsFor(postgresLocation(on)))
 
-onPgBouncer("behind PgBouncer", (on) => register(postgresLocation(on), false))
+onPgBouncer("behind PgBouncer", (on) => testsFor(postgresLocation(on), false))
 
 onRedis("Redis", ({ fresh }) =>
-  register(
+  testsFor(
     Effect.sync(() => {
       const options = fresh()
       return () => RedisBackend.layer(options)
@@ -94,7 +94,7 @@ onRedis("Redis", ({ fresh }) =>
 
 describe("a server", () => {
   const at = (port: number, token?: Redacted.Redacted) => RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token })
-  register(Effect.map(serve({}), (port) => () => at(port)))
+  testsFor(Effect.map(serve({}), (port) => () => at(port)))
 
   BackendSuite.suite("passes the backend suite for turns", {
     methods: ["effect"],

@@ -20,7 +20,7 @@ const orders = {
   large: "suspended"
 } as const
 
-const onCall = async (url: string, mend: () => void) => {
+const onCall = async (url: string, fixBank: () => void) => {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
   const browser = await chromium.launch({ executablePath })
   onTestFinished(() => browser.close())
@@ -43,7 +43,7 @@ const onCall = async (url: string, mend: () => void) => {
   await follow(/declined-2/)
   await hasEvent(/step charge attempt 2 expected error.*The card of declined-2 was declined/)
   await leave()
-  mend()
+  fixBank()
   await press("Resume all failed")
   await press("Yes")
   await see("Open each of the others")

@@ -55,7 +55,7 @@ class Workers {
 }
 
 /** The goods and the approval of an order may arrive before or after its workflow waits for them. */
-const serve = (order: number, random: Prng) => {
+const placeOrder = (order: number, random: Prng) => {
   const decide = Effect.flatMap(
     DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }),
     (token) => DurableDeferred.succeed(Approval, { token, value: isApproved(order) })
@@ -92,7 +92,7 @@ const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effec
   for (const [i, fault] of faults.entries()) {
     yield* running.ready
     const placed = upTo(orders).filter((order) => order % faults.length === i)
-    for (const order of placed) customers.push(yield* Effect.forkScoped(serve(order, random)))
+    for (const order of placed) customers.push(yield* Effect.forkScoped(placeOrder(order, random)))
     const first = [random.pick(placed), "book"] as const
     yield* Tx.transact(Effect.flatMap(commits.has(first), Tx.check)).pipe(Effect.retry(Schedule.spaced(500)))
     yield* Effect.andThen(Effect.sleep(random.below(200)), fault)

@@ -28,7 +28,7 @@ const service = Layer.merge(handlers, HttpServer.layerServices).pipe(
 )
 const client = Effect.map(HttpApiTest.groups(Api, ["customers"]), (api) => api.customers)
 
-const subjects = Effect.map(mails.list("waiting"), (jobs) => jobs.map(({ value }) => Option.getOrThrow(value).subject))
+const mailSubjects = Effect.map(mails.list("waiting"), (jobs) => jobs.map(({ value }) => Option.getOrThrow(value).subject))
 
 /** Waits until the data fulfils a condition. */
 const until = <A, E>(read: Effect.Effect<A, E, Store>, isDone: (value: A) => boolean) =>
@@ -41,7 +41,7 @@ it.effect("signUp fails with EmailTaken for an email in use, and sends only one 
     const error = yield* Effect.flip(api.signUp({ payload: new Customer({ name: "Eve", email: "ADA@example.com" }) }))
     assert.strictEqual(error._tag, "EmailTaken")
     assert.deepStrictEqual(yield* api.find({ query: { email: "Ada@Example.com" } }), [{ id: 1, ...ada }])
-    assert.deepStrictEqual(yield* subjects, ["Welcome, Ada"])
+    assert.deepStrictEqual(yield* mailSubjects, ["Welcome, Ada"])
 
     const sent: Array<string> = []
     const mailer = Mailer.of({ send: ({ to }) => Effect.sync(() => void sent.push(to)) })
@@ -102,7 +102,7 @@ it.effect("the receipt waits for all charges, and each invoice is paid once", ()
 
     maxCents = 5000
     yield* TestClock.adjust("5 seconds") // the backoff
-    yield* until(subjects, (all) => all.includes("We have received $12.50"))
+    yield* until(mailSubjects, (all) => all.includes("We have received $12.50"))
     assert.strictEqual(yield* paidCents.get, 1250)
     assert.deepStrictEqual(
       (yield* invoices.values()).map(({ status }) => status),
@@ -137,7 +137,7 @@ it.effect("after a customer is removed, its account page and the reminders of ot
     assert.strictEqual((yield* as(1)(portal.account({}))).name, "(removed)")
     yield* TestClock.adjust("14 days")
     yield* Effect.forkScoped(remind)
-    yield* until(subjects, (all) => all.includes("Invoice 2 is overdue"))
+    yield* until(mailSubjects, (all) => all.includes("Invoice 2 is overdue"))
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
@@ -162,7 +162,7 @@ it.effect("a customer sees and pays only its own invoices", () =>
 
 it.effect("the leader sends a reminder once a week, and its successor does not repeat it", () =>
   Effect.gen(function* () {
-    const reminders = Effect.map(subjects, (all) => all.filter((subject) => subject.endsWith("overdue")))
+    const reminders = Effect.map(mailSubjects, (all) => all.filter((subject) => subject.endsWith("overdue")))
     yield* signUp(ada)
     yield* issueInvoice(1, 100)
     yield* TestClock.adjust("10 days")
@@ -195,7 +195,7 @@ it.effect("seed adds customers, invoices and dead mails with stack traces", () =
   Effect.gen(function* () {
     yield* signUp(ada)
     yield* seed({ customers: 3, invoices: 6, deadMails: 2 })
-    assert.deepStrictEqual([yield* customers.size, yield* invoices.size, yield* subjects], [4, 6, ["Welcome, Ada"]])
+    assert.deepStrictEqual([yield* customers.size, yield* invoices.size, yield* mailSubjects], [4, 6, ["Welcome, Ada"]])
     const dead = yield* mails.list("dead")
     assert.lengthOf(dead, 2)
     assert.include((yield* mails.failures(dead[0]!.id))[0]!.cause, "seed.ts")

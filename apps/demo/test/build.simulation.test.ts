@@ -60,7 +60,7 @@ const onNewStore = <A, E>(program: Effect.Effect<A, E, Store | NodeServices.Node
 const withCorpus = <A, E, R>(use: (root: string) => Effect.Effect<A, E, R>) =>
   Effect.acquireUseRelease(Effect.sync(corpus), use, (root) => Effect.sync(() => Fs.rmSync(root, { recursive: true })))
 
-const built = (more?: Partial<Asked>) => {
+const runBuild = (more?: Partial<Asked>) => {
   const asked = { root, starts: [""], store: "memory", workers: 4, processes: 0, kills: 0, renames: 0, seed }
   const run = new Run({ ...asked, ...more })
   return Effect.map(run.execute, (progress) => ({ progress, changes: run.build.changes }))
@@ -72,7 +72,7 @@ const add = (path: string, content: string) =>
   Effect.flatMap(Concordance.versionOf(path), (seen) => Concordance.update(path, text(content), seen))
 
 /** Builds the same index without tuple space, workers or locks. */
-const plain = Effect.gen(function* () {
+const referenceDigest = Effect.gen(function* () {
   for (const path of Fs.readdirSync(root, { recursive: true, encoding: "utf8" }).toSorted()) {
     if (path.endsWith(".txt")) yield* add(path, Fs.readFileSync(join(root, path), "utf8"))
   }
@@ -82,11 +82,11 @@ const plain = Effect.gen(function* () {
 describe("the concordance", () => {
   it.live("is the same for 1, 2 and 16 workers, and when built file by file", () =>
     Effect.gen(function* () {
-      const expected = yield* onNewStore(plain)
+      const expected = yield* onNewStore(referenceDigest)
       for (const workers of [1, 2, 16]) {
         const { changes, found, left, progress, summary } = yield* onNewStore(
           Effect.gen(function* () {
-            const made = yield* built({ workers })
+            const made = yield* runBuild({ workers })
             const left =
               (yield* space.count(["hand", any, any])) + (yield* space.count(["done", any, any, any, any, any]))
             return { ...made, found: yield* digest, left, summary: yield* Concordance.summary() }
@@ -115,9 +115,9 @@ describe("the concordance", () => {
     withCorpus((root) =>
       onNewStore(
         Effect.gen(function* () {
-          yield* built({ root })
+          yield* runBuild({ root })
           const first = yield* digest
-          assert.deepStrictEqual((yield* built({ root })).changes, { added: 0, changed: 0, removed: 0 })
+          assert.deepStrictEqual((yield* runBuild({ root })).changes, { added: 0, changed: 0, removed: 0 })
           assert.strictEqual(yield* digest, first)
           const section = join(root, "part1", "section1")
           const [changed = "", removed = "", bad = ""] = Fs.readdirSync(section)
@@ -125,7 +125,7 @@ describe("the concordance", () => {
           write(join(section, "new.txt"), "brand new\nwords")
           Fs.rmSync(join(section, removed))
           write(join(section, bad), Uint8Array.of(0))
-          const { changes, progress } = yield* built({ root })
+          const { changes, progress } = yield* runBuild({ root })
           assert.deepStrictEqual(changes, { added: 1, changed: 2, removed: 1 })
           assert.strictEqual(progress.filesDone, 4)
           assert.notStrictEqual(yield* digest, first)
@@ -148,7 +148,7 @@ describe("the concordance", () => {
   it.live(`is the same when runs are interrupted at random (seed ${seed})`, () =>
     onNewStore(
       Effect.gen(function* () {
-        const expected = yield* onNewStore(plain)
+        const expected = yield* onNewStore(referenceDigest)
         const draw = drawing(seed)
         const fs = yield* FileSystem.FileSystem
         let interrupted = 0
@@ -164,7 +164,7 @@ describe("the concordance", () => {
                 : fs.readFile(at)
             }
           }
-          const run = Effect.provideService(built(), FileSystem.FileSystem, stopping)
+          const run = Effect.provideService(runBuild(), FileSystem.FileSystem, stopping)
           yield* Effect.raceFirst(run, Deferred.await(stop))
           if (untilStop <= 0) interrupted += 1
           const files = yield* Concordance.files.values()
@@ -175,7 +175,7 @@ describe("the concordance", () => {
           )
         }
         assert.isAbove(interrupted, 1, "no run was interrupted, so nothing was tested")
-        yield* built()
+        yield* runBuild()
         assert.strictEqual(yield* digest, expected)
       })
     )
@@ -196,7 +196,7 @@ describe("the concordance", () => {
             readFile: (at) => Effect.tap(fs.readFile(at), () => Effect.sync(() => read.add(at))),
             stat: (at) => Effect.tap(fs.stat(at), () => Effect.sleep(read.delete(at) ? draw(120) : 0))
           }
-          const { progress } = yield* Effect.provideService(built({ root, renames: 24 }), FileSystem.FileSystem, slow)
+          const { progress } = yield* Effect.provideService(runBuild({ root, renames: 24 }), FileSystem.FileSystem, slow)
           assert.strictEqual(progress.renames, 24)
           const after = Fs.readdirSync(root, { recursive: true, encoding: "utf8" }).toSorted()
           assert.notDeepEqual(after, before)
@@ -221,12 +221,12 @@ describe("the concordance", () => {
                 ? Effect.tap(fs.readFile(at), () => fs.writeFileString(at, "unheard of words"))
                 : fs.readFile(at)
           }
-          yield* Effect.provideService(built({ root }), FileSystem.FileSystem, growing)
+          yield* Effect.provideService(runBuild({ root }), FileSystem.FileSystem, growing)
           const { skipped } = yield* Concordance.summary()
           assert.deepStrictEqual(skipped[1], { path, reason: "changed while it was read" })
           assert.strictEqual((yield* Concordance.search("unheard", 5)).lines, 0)
           assert.isFalse((yield* Concordance.postings.keys()).some(([, at]) => at === path))
-          assert.deepStrictEqual((yield* built({ root })).changes, { added: 0, changed: 1, removed: 0 })
+          assert.deepStrictEqual((yield* runBuild({ root })).changes, { added: 0, changed: 1, removed: 0 })
           assert.strictEqual((yield* Concordance.search("unheard", 5)).lines, 1)
         })
       )
@@ -259,7 +259,7 @@ describe("the concordance", () => {
   it.live("a run whose session has expired restarts, and ends with the same index", () =>
     onNewStore(
       Effect.gen(function* () {
-        const expected = yield* onNewStore(plain)
+        const expected = yield* onNewStore(referenceDigest)
         const rounds = { count: 0 }
         const workers = (run: string) =>
           Effect.gen(function* () {
@@ -315,9 +315,9 @@ describe("the concordance", () => {
     withCorpus((other) =>
       onNewStore(
         Effect.gen(function* () {
-          yield* built()
+          yield* runBuild()
           const first = yield* digest
-          const error = yield* Effect.flip(built({ root: other }))
+          const error = yield* Effect.flip(runBuild({ root: other }))
           assert.strictEqual(error._tag, "OtherIndex")
           assert.include(error.message, other)
           assert.strictEqual(yield* digest, first)
@@ -329,9 +329,9 @@ describe("the concordance", () => {
   it.live("several processes with a store in memory, or more renames than files, are refused with a named error", () =>
     onNewStore(
       Effect.gen(function* () {
-        assert.strictEqual((yield* Effect.flip(built({ processes: 2 })))._tag, "NotShared")
-        assert.strictEqual((yield* Effect.flip(built({ renames: FILES + 2 })))._tag, "TooLittleWork")
-        const flat = yield* Effect.flip(onNewStore(built({ root: join(root, "part0", "section0"), renames: 1 })))
+        assert.strictEqual((yield* Effect.flip(runBuild({ processes: 2 })))._tag, "NotShared")
+        assert.strictEqual((yield* Effect.flip(runBuild({ renames: FILES + 2 })))._tag, "TooLittleWork")
+        const flat = yield* Effect.flip(onNewStore(runBuild({ root: join(root, "part0", "section0"), renames: 1 })))
         assert.strictEqual(flat._tag, "NothingToMove")
       })
     )

@@ -22,7 +22,7 @@ const TIMEOUT = 600_000
 
 let root = ""
 let stores = ""
-let quiet: { readonly digest: string; readonly words: number }
+let baseline: { readonly digest: string; readonly words: number }
 beforeAll(async () => {
   root = mkdtempSync(join(tmpdir(), "weft-processes-"))
   stores = mkdtempSync(join(tmpdir(), "weft-processes-store-"))
@@ -34,7 +34,7 @@ beforeAll(async () => {
     writeFileSync(join(folder, `${i}.txt`), words.join(""))
     utimesSync(join(folder, `${i}.txt`), 1000, 1000)
   }
-  quiet = await json("--store", "inproc")
+  baseline = await json("--store", "inproc")
 }, TIMEOUT)
 afterAll(() => [root, stores].forEach((path) => rmSync(path, { recursive: true, force: true })))
 
@@ -66,7 +66,7 @@ const json = async (...args: ReadonlyArray<string>) => {
 }
 
 /** Waits until the store exists and a little longer, so that indexing has started, then sends a signal. */
-const interrupting = (store: string, signal: NodeJS.Signals, afterMillis: number) => (pid: number) => {
+const signalDuringIndexing = (store: string, signal: NodeJS.Signals, afterMillis: number) => (pid: number) => {
   const timer = setInterval(() => {
     if (!existsSync(`${store}-wal`)) return
     clearInterval(timer)
@@ -93,9 +93,9 @@ describe("processes on one file", () => {
       for (let run = 1; ; run++) {
         const { digest, expected, kills, renames, takenOver, words } = await json(...args, ...kill, ...rename)
         assert.deepStrictEqual([kills, renames], [KILLS, KILLS])
-        assert.notStrictEqual(digest, quiet.digest, "nothing was moved")
+        assert.notStrictEqual(digest, baseline.digest, "nothing was moved")
         assert.strictEqual(digest, expected.digest)
-        assert.strictEqual(words, quiet.words)
+        assert.strictEqual(words, baseline.words)
         if (takenOver > 0) return
         assert.isBelow(run, 5, "no batch was taken over, so the kills tested nothing")
       }
@@ -107,7 +107,7 @@ describe("processes on one file", () => {
     `give the expected digest with kills and moves in separate runs (full size; seed ${seed})`,
     async () => {
       const killed = await json(...args, ...kill)
-      assert.deepStrictEqual([killed.kills, killed.digest], [KILLS, quiet.digest])
+      assert.deepStrictEqual([killed.kills, killed.digest], [KILLS, baseline.digest])
       const moved = await json(...args, ...rename)
       assert.deepStrictEqual([moved.renames, moved.digest], [KILLS, moved.expected.digest])
     },
@@ -124,7 +124,7 @@ describe("processes on one file", () => {
         for (let round = 0; hit < ROUNDS && round < MAX_ROUNDS; round++) {
           const args = ["--store", `file:${store}`, "--processes", String(2 - (round % 2))]
           const after = draw(isFullScale ? 3000 : 800)
-          const { code, signal: by, stderr } = await start(args, interrupting(store, signal, after))
+          const { code, signal: by, stderr } = await start(args, signalDuringIndexing(store, signal, after))
           // The program finished before the signal, or there was nothing left to do.
           if (code === 0) {
             for (const end of ["", "-wal", "-shm", "-wake", "-lease"]) rmSync(store + end, { force: true })
@@ -136,7 +136,7 @@ describe("processes on one file", () => {
         }
         assert.strictEqual(hit, ROUNDS, "too few runs were interrupted, so nothing was tested")
         const last = await json("--store", `file:${store}`)
-        assert.strictEqual(last.digest, quiet.digest)
+        assert.strictEqual(last.digest, baseline.digest)
         assert.strictEqual(last.files, FILES)
       },
       TIMEOUT

@@ -49,7 +49,7 @@ type StoreSettings = OrUnset<typeof BackendConfig.Encoded> | Named
 
 type UrlOrSettings = string | Redacted.Redacted | StoreSettings
 
-const notSet =
+const storeNotSetMessage =
   "WEFT_STORE is not set, or is empty. Nothing was opened. Set it to the URL of a store, such as file:app.weft. " +
   "To keep the data in memory until the process ends, set it to inproc."
 
@@ -59,7 +59,7 @@ const notSet =
 const fromEnvironment = Effect.filterOrFail(
   Config.withDefault(Config.String("WEFT_STORE"), ""),
   (url) => url.trim() !== "",
-  () => new Config.ConfigError(new ConfigProvider.SourceError({ message: notSet }))
+  () => new Config.ConfigError(new ConfigProvider.SourceError({ message: storeNotSetMessage }))
 )
 
 /**
@@ -67,7 +67,7 @@ const fromEnvironment = Effect.filterOrFail(
  * location, and opens the store there. If the application provides its own `Move.Locations`, that one is used.
  * Otherwise the name is looked up among the URLs in the configuration.
  */
-const locations = Effect.gen(function* () {
+const locationOpener = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
   const open = Effect.fnUntraced(function* (name: string) {
     const url = yield* Effect.provideService(urlOfLocation(name), ConfigProvider.ConfigProvider, provider)
@@ -106,7 +106,7 @@ const locations = Effect.gen(function* () {
  */
 export const layer = (store: UrlOrSettings): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(
-    Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Locations, locations)))
+    Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Locations, locationOpener)))
   )
 
 /**

@@ -58,7 +58,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       name: "ceph",
       // A commit survives the loss of any one osd if the pool keeps three copies, and writes at least two.
       durability: pool !== undefined && pool.copies >= 3 && pool.minCopies >= 2 ? "quorum" : "disk",
-      warning: pool?.copies === 1 ? oneCopy(options.pool) : undefined,
+      warning: pool?.copies === 1 ? singleCopyWarning(options.pool) : undefined,
       reach: "network",
       rules,
       limits: store.localState.limits
@@ -85,7 +85,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-const oneCopy = (pool: string): string =>
+const singleCopyWarning = (pool: string): string =>
   `The Ceph pool "${pool}" keeps only one copy, so a lost disk is lost data. Set its size to 3 and its min_size to 2.`
 
 type Resolved = Settings & { readonly limits: Partial<Limits> }

@@ -169,9 +169,9 @@ const leaseOf = (holder: string): number | undefined => {
 }
 
 /** The last renewal of each holder, and how often a process has seen it. */
-type Seen = ReadonlyMap<string, { readonly renewal: number; readonly times: number }>
+type SeenRenewals = ReadonlyMap<string, { readonly renewal: number; readonly times: number }>
 
-const seeAgain = (before: Seen, holders: Table["holders"]): Seen =>
+const observeRenewals = (before: SeenRenewals, holders: Table["holders"]): SeenRenewals =>
   new Map(
     Array.from(holders, ([holder, renewal]) => {
       const last = before.get(holder)
@@ -214,7 +214,7 @@ class OpenReleases {
  * Returns the holders that have not renewed for longer than their own lease. `leaseMillis` is the lease of this
  * process, which determines how often it checks.
  */
-const holdersGone = (seen: Seen, leaseMillis: number) =>
+const expiredHolders = (seen: SeenRenewals, leaseMillis: number) =>
   [...seen].filter(([holder, { times }]) => {
     const leases = (leaseOf(holder) ?? leaseMillis) / leaseMillis
     return times - 1 >= (RENEWALS_PER_LEASE + 1) * leases
@@ -246,11 +246,11 @@ export const make = Effect.fnUntraced(function* (
   /** The locks that this process has. */
   const held = new Set<string>()
   /** The calls of `tryAcquire` that wait for their response. Several may ask for the same lock. */
-  const asking = new Set<{ readonly lock: string }>()
+  const pendingAcquires = new Set<{ readonly lock: string }>()
   const releases = new OpenReleases()
   /** Until this time, no other process releases the locks of this one. */
   let safeUntil = 0
-  let seen: Seen = new Map()
+  let seen: SeenRenewals = new Map()
 
   /** Sends a request that also renews the lease, if `renews` returns `true` for its response. */
   const countAsRenewal = Effect.fnUntraced(function* <A>(
@@ -281,12 +281,12 @@ export const make = Effect.fnUntraced(function* (
     const call = { lock }
     // From now on, renewals name this lock, and so don't release it. A renewal or a release that was sent earlier could
     // still release it, so the request waits for these first.
-    asking.add(call)
+    pendingAcquires.add(call)
     const token = yield* releases.awaitAll(lock).pipe(
       Effect.andThen(countAsRenewal(acquire({ holder, lock }), Option.isSome)),
       Effect.tap((token) => Effect.sync(() => Option.isSome(token) && held.add(lock))),
       // If the response is lost, the process may have the lock nevertheless. Then its next renewal releases it.
-      Effect.ensuring(Effect.sync(() => asking.delete(call)))
+      Effect.ensuring(Effect.sync(() => pendingAcquires.delete(call)))
     )
     if (Option.isNone(token) || (yield* isAcquired(lock))) return token
     // The response took longer than a lease, so another process may have the lock soon.
@@ -294,21 +294,21 @@ export const make = Effect.fnUntraced(function* (
     return Option.none()
   })
 
-  const releaseLocksOfOthers = Effect.gen(function* () {
-    seen = seeAgain(seen, (yield* read("local")).holders)
-    const gone = holdersGone(seen, leaseMillis).filter(([other]) => other !== holder)
+  const expireOtherHolders = Effect.gen(function* () {
+    seen = observeRenewals(seen, (yield* read("local")).holders)
+    const gone = expiredHolders(seen, leaseMillis).filter(([other]) => other !== holder)
     yield* Effect.forEach(gone, ([other, { renewal }]) => Effect.ignore(expire({ holder: other, renewal })), {
       concurrency: "unbounded"
     })
   })
 
   const renewOwn = Effect.suspend(() => {
-    const locks = new Set([...held, ...Array.from(asking, ({ lock }) => lock)])
+    const locks = new Set([...held, ...Array.from(pendingAcquires, ({ lock }) => lock)])
     return locks.size === 0 ? Effect.void : releases.run(countAsRenewal(renew({ holder, locks: [...locks] })))
   })
   // Each step runs in a fiber of its own. Noticing a lost response may take longer than a short lease, so the next
   // renewal must not wait for the last one.
-  const renewAndRelease = Effect.forEach([renewOwn, releaseLocksOfOthers], (step) =>
+  const renewAndRelease = Effect.forEach([renewOwn, expireOtherHolders], (step) =>
     Effect.forkChild(Effect.ignore(step))
   )
   yield* Effect.forkScoped(Effect.forever(Effect.delay(renewAndRelease, leaseMillis / RENEWALS_PER_LEASE)))

@@ -7,9 +7,9 @@ import * as Struct from "effect/Struct"
 import type { RefusedReason } from "./core/Types.ts"
 import { typeId } from "./core/typeId.ts"
 
-type Because = RefusedReason | "Removed" | "OtherCluster" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
+type RefusalCode = RefusedReason | "Removed" | "OtherCluster" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
 
-const refusalTexts: Record<Because, string> = {
+const refusalTexts: Record<RefusalCode, string> = {
   NotLeader:
     "the cluster has no leader that this node can reach. Check that a majority of the voters is running, or all if the cluster is new",
   Busy: "too many requests are waiting. Retry later, with fewer requests at a time",

@@ -319,7 +319,7 @@ const checkHasCluster = ({ id, join, members }: Options, { restored }: LogStorag
 }
 
 /** The parts of a node that have been started so far. `driver` is set once the node may take part in the protocol. */
-interface Running {
+interface StartedParts {
   driver?: Driver
   finder?: PeerFinder
   requests?: NodeRequests
@@ -329,7 +329,7 @@ interface Running {
 }
 
 /** Opens what the driver needs: storage, transport and timer. They outlive the driver, because it needs them to stop. */
-const openResources = Effect.fnUntraced(function* (options: Options & Times, cluster: string, running: Running) {
+const openResources = Effect.fnUntraced(function* (options: Options & Times, cluster: string, running: StartedParts) {
   const { id, limits = {}, tickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
   // Finalizers run in reverse order. So the last snapshot is saved after the connections have closed, and the other
@@ -409,11 +409,11 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
  * Asks the other nodes who they are, and then lets this node take part in the protocol. Fails if their responses show
  * that it must not, for example because they belong to another cluster.
  */
-const meetOthers = Effect.fnUntraced(function* (
+const identifyPeers = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
   { founderWaitMillis, id, join: seeds, members = {} }: Options & Times,
-  running: Running,
+  running: StartedParts,
   { stop, warn }: Record<"stop" | "warn", (why: string) => void>
 ) {
   // A reason to stop that `PeerFinder` has found while the node is still starting.
@@ -454,7 +454,7 @@ const open = Effect.fnUntraced(function* (
   const clock = systemClock(times.tickMillis, yield* NodeClockSources)
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
-  const running: Running = {}
+  const running: StartedParts = {}
   const { connections, limitWatch, net, storage } = yield* openResources({ ...options, ...times }, cluster, running)
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
@@ -485,7 +485,7 @@ const open = Effect.fnUntraced(function* (
   })
   const parts = { raft: raftOptions(options, { cluster, seed }), machine, net, storage, clock, probe }
   const driver = yield* Effect.acquireRelease(startDriverOf({ ...parts, ...portsOf(options, stepper) }), stop)
-  const finder = yield* meetOthers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
+  const finder = yield* identifyPeers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { ...times, stopReason: () => stopReason })
   running.requests = requests
   yield* Effect.forkScoped(becomeMember(driver, connections, finder, options))

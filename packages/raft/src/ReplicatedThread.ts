@@ -192,8 +192,8 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
       restore.finish()
       return copy.state
     })
-    const orLast = (error: RaftError) => (thread.isWrong ? Effect.die(error) : Effect.succeed(copy.state))
-    return consistency === "local" ? Effect.catch(asked, orLast) : asked
+    const orLastState = (error: RaftError) => (thread.isWrong ? Effect.die(error) : Effect.succeed(copy.state))
+    return consistency === "local" ? Effect.catch(asked, orLastState) : asked
   }
   const stopped = Deferred.await(thread.ended)
   const changes: ObjectsNode["changes"] = (object) =>

@@ -184,7 +184,7 @@ type Totals<O> = O extends { readonly totals: infer T }
  * Rejects options that are not in `names`. These are all options of the real collection, because the server can create
  * that collection from the declaration's `options`.
  */
-const check = (kind: string, options: object, names: object): void =>
+const checkOptionNames = (kind: string, options: object, names: object): void =>
   checkOptions<object, {}>(`Api.${kind}`, options, { ...names, storeName: true })
 
 /**
@@ -214,11 +214,11 @@ export const map = <const O extends OfMap>(
   name: string,
   options: O
 ): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O> & Totals<O>, O> => {
-  check("map", options, indexedOptionNames)
+  checkOptionNames("map", options, indexedOptionNames)
   checkIndexOptions(name, options)
-  const withKey = ([own, each]: [string, KeysOfIndex]) => {
-    const label = `index or total ${JSON.stringify(own)} of map ${JSON.stringify(name)}`
-    return [own, "fields" in each ? { ...each, key: byFields(options.value, each.fields, label).key } : each] as const
+  const withKey = ([indexName, definition]: [string, KeysOfIndex]) => {
+    const label = `index or total ${JSON.stringify(indexName)} of map ${JSON.stringify(name)}`
+    return [indexName, "fields" in definition ? { ...definition, key: byFields(options.value, definition.fields, label).key } : definition] as const
   }
   const [indexes, totals] = [options.indexes, options.totals].map(
     (declared) => declared && Object.fromEntries(Object.entries(declared).map(withKey))
@@ -228,31 +228,31 @@ export const map = <const O extends OfMap>(
 
 /** Declares a `DSet`. */
 export const set = <const O extends OfValues>(name: string, options: O): Declaration<DSet<Value<O>, any>, O> => {
-  check("set", options, setOptionNames)
+  checkOptionNames("set", options, setOptionNames)
   return collection(setKind, name, options, { key: options.value })
 }
 
 /** Declares a `DList`. */
 export const list = <const O extends OfValues>(name: string, options: O): Declaration<DList<Value<O>, any>, O> => {
-  check("list", options, listOptionNames)
+  checkOptionNames("list", options, listOptionNames)
   return collection(listKind, name, options, { value: options.value })
 }
 
 /** Declares a `DRef`. */
 export const ref = <const O extends OfValues>(name: string, options: O): Declaration<DRef<Value<O>, any>, O> => {
-  check("ref", options, refOptionNames)
+  checkOptionNames("ref", options, refOptionNames)
   return collection(refKind, name, options, { value: options.value })
 }
 
 /** Declares a `DDoc`. */
 export const doc = <const O extends OfValues>(name: string, options: O): Declaration<DDoc<Value<O>, any>, O> => {
-  check("doc", options, docOptionNames)
+  checkOptionNames("doc", options, docOptionNames)
   return collection(docKind, name, options, { value: options.value })
 }
 
 /** Declares a `DCounter`. */
 export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> => {
-  check("counter", options, locationOptionNames)
+  checkOptionNames("counter", options, locationOptionNames)
   return collection(counterKind, name, options, {})
 }
 
@@ -261,19 +261,19 @@ export const countersByKey = <const O extends InStore & { readonly key: Schema.C
   name: string,
   options: O
 ): Declaration<ByKey<TypeAt<O, "key">, any>, O> => {
-  check("countersByKey", options, countersOptionNames)
+  checkOptionNames("countersByKey", options, countersOptionNames)
   return collection(countersKind, name, options, { key: options.key })
 }
 
 /** Declares a `DBytes`. */
 export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> => {
-  check("bytes", options, locationOptionNames)
+  checkOptionNames("bytes", options, locationOptionNames)
   return collection(bytesKind, name, options, {})
 }
 
 /** Declares a `DQueue`. */
 export const queue = <const O extends OfValues>(name: string, options: O): Declaration<DQueue<Value<O>, any>, O> => {
-  check("queue", options, queueOptionNames)
+  checkOptionNames("queue", options, queueOptionNames)
   return collection(queueKind, name, options, { value: options.value })
 }
 
@@ -282,13 +282,13 @@ export const priorityQueue = <const O extends OfValues>(
   name: string,
   options: O
 ): Declaration<DPriorityQueue<Value<O>, any>, O> => {
-  check("priorityQueue", options, priorityQueueOptionNames)
+  checkOptionNames("priorityQueue", options, priorityQueueOptionNames)
   return collection(queueKind, name, options, { value: options.value })
 }
 
 /** Declares a `DTopic`. */
 export const topic = <const O extends OfValues>(name: string, options: O): Declaration<DTopic<Value<O>, any>, O> => {
-  check("topic", options, topicOptionNames)
+  checkOptionNames("topic", options, topicOptionNames)
   return collection(topicKind, name, options, { value: options.value })
 }
 
@@ -306,7 +306,7 @@ export const jobs = <
   DJobs<Value<O>, TypeAt<O, "result", unknown>, any, TypeAt<O, "error", unknown>, TypeAt<O, "checkpoint", unknown>>,
   O
 > => {
-  check("jobs", options, jobsOptionNames)
+  checkOptionNames("jobs", options, jobsOptionNames)
   const { checkpoint, error, result, value } = options
   return collection(jobsKind, name, options, { value, result, error, checkpoint })
 }
@@ -328,7 +328,7 @@ export const tupleSpace = <const O extends OfTuples>(
   name: string,
   options: O
 ): Declaration<TupleSpace<Extract<TypeAt<O, "tuple">, ReadonlyArray<unknown>>, PredicatesOf<O>, any>, O> => {
-  check("tupleSpace", options, storedSpaceOptionNames)
+  checkOptionNames("tupleSpace", options, storedSpaceOptionNames)
   return declaration(storedTuplesMember(name, { store: storeOf(options), tuple: options.tuple }), options)
 }
 
@@ -337,7 +337,7 @@ export const locks = <P = Lock.Path>(
   name: string,
   options: InStore & { readonly path?: Lock.PathSchema<P> | undefined } = {}
 ): Declaration<Lock.Tree<P, any>, typeof options> => {
-  check("locks", options, treeOptionNames)
+  checkOptionNames("locks", options, treeOptionNames)
   return declaration(treeMember({ kind: "tree", name, path: options.path, store: storeOf(options) }), options)
 }
 
@@ -347,7 +347,7 @@ const tool = <H, O extends InStore>(tool: Tool | undefined, options: O): Declara
 
 /** Declares `Coordination.make()`, which lets a client create any primitive by name. */
 export const coordination = (options: InStore = {}): Declaration<Coordination.Coordination<any>, InStore> => {
-  check("coordination", options, { store: true, maxWaiters: true })
+  checkOptionNames("coordination", options, { store: true, maxWaiters: true })
   return tool(undefined, options)
 }
 
@@ -356,7 +356,7 @@ export const mutex = (
   name: string,
   options: InStore & Lock.RequestOptions = {}
 ): Declaration<Lock.AnyLock<any>, typeof options> => {
-  check("mutex", options, requestOptionNames)
+  checkOptionNames("mutex", options, requestOptionNames)
   return tool({ kind: "mutex", name, request: options }, options)
 }
 
@@ -365,7 +365,7 @@ export const readWriteLock = (
   name: string,
   options: InStore & Lock.RequestOptions = {}
 ): Declaration<Coordination.ReadWriteLock<any>, typeof options> => {
-  check("readWriteLock", options, requestOptionNames)
+  checkOptionNames("readWriteLock", options, requestOptionNames)
   return tool({ kind: "readWriteLock", name, request: options }, options)
 }
 
@@ -374,7 +374,7 @@ export const semaphore = (
   name: string,
   options: InStore & { readonly permits: number }
 ): Declaration<Coordination.Semaphore<any>, typeof options> => {
-  check("semaphore", options, { permits: true })
+  checkOptionNames("semaphore", options, { permits: true })
   return tool({ kind: "semaphore", name, permits: options.permits }, options)
 }
 
@@ -383,7 +383,7 @@ export const latch = (
   name: string,
   options: InStore & { readonly count: number }
 ): Declaration<Coordination.Latch<any>, typeof options> => {
-  check("latch", options, { count: true })
+  checkOptionNames("latch", options, { count: true })
   return tool({ kind: "latch", name, count: options.count }, options)
 }
 
@@ -392,13 +392,13 @@ export const barrier = (
   name: string,
   options: InStore & { readonly parties: number }
 ): Declaration<Coordination.Barrier<any>, typeof options> => {
-  check("barrier", options, { parties: true })
+  checkOptionNames("barrier", options, { parties: true })
   return tool({ kind: "barrier", name, parties: options.parties }, options)
 }
 
 /** Declares a `Coordination.election`. */
 export const election = (name: string, options: InStore = {}): Declaration<Coordination.Election<any>, InStore> => {
-  check("election", options, {})
+  checkOptionNames("election", options, {})
   return tool({ kind: "election", name }, options)
 }
 
@@ -407,7 +407,7 @@ export const query = <const O extends OfCalls>(
   name: string,
   options: O
 ): Declaration<ServerQuery<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error">, any>, O> => {
-  check("query", options, queryOptionNames)
+  checkOptionNames("query", options, queryOptionNames)
   return declaration(queryMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)
 }
 
@@ -420,7 +420,7 @@ export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout
   ServerFunction<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>, any>,
   O
 > => {
-  check("fn", options, functionOptionNames)
+  checkOptionNames("fn", options, functionOptionNames)
   return declaration(
     functionMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }),
     options

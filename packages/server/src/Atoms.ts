@@ -50,11 +50,11 @@ type SignatureOf<H> =
       ? Signature<"mutation", P, A, E>
       : Signature<"other", never, never, never>
 
-type Of<A extends Declarations, N extends keyof A> = SignatureOf<NonNullable<A[N]["~handle"]>>
+type SignatureAt<A extends Declarations, N extends keyof A> = SignatureOf<NonNullable<A[N]["~handle"]>>
 
 type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 
-type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] extends Kind ? N : never }[keyof A]
+type Names<A extends Declarations, Kind> = { [N in keyof A]: SignatureAt<A, N>["kind"] extends Kind ? N : never }[keyof A]
 
 /**
  * Predicts a call's effect on query results, so that the UI can show it immediately. It has a function for each
@@ -64,9 +64,9 @@ type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] ex
  */
 export type Optimistic<A extends Declarations> = {
   readonly [N in Names<A, "query" | "pages">]?: (
-    result: Of<A, N>["success"],
-    payload: Of<A, N>["payload"]
-  ) => Of<A, N>["success"]
+    result: SignatureAt<A, N>["success"],
+    payload: SignatureAt<A, N>["payload"]
+  ) => SignatureAt<A, N>["success"]
 }
 
 /** The pages that have loaded, as one list. */
@@ -104,8 +104,8 @@ export interface Atoms<A extends Declarations> {
    */
   readonly query: <N extends Names<A, "query">>(
     name: N,
-    ...payload: Arguments<Of<A, N>["payload"]>
-  ) => Atom.Atom<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>>
+    ...payload: Arguments<SignatureAt<A, N>["payload"]>
+  ) => Atom.Atom<AsyncResult<SignatureAt<A, N>["success"], SignatureAt<A, N>["error"]>>
   /**
    * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result
    * is `waiting` until that page has arrived. All loaded pages stay live, without gaps or duplicates.
@@ -114,8 +114,8 @@ export interface Atoms<A extends Declarations> {
    */
   readonly pages: <N extends Names<A, "pages">>(
     name: N,
-    payload: Of<A, N>["payload"]
-  ) => Atom.Writable<AsyncResult<Pages<Of<A, N>["success"]>, Of<A, N>["error"]>, void>
+    payload: SignatureAt<A, N>["payload"]
+  ) => Atom.Writable<AsyncResult<Pages<SignatureAt<A, N>["success"]>, SignatureAt<A, N>["error"]>, void>
   /**
    * Creates an atom that calls a function with each payload that you write to it. Create it once, outside of
    * components.
@@ -130,14 +130,14 @@ export interface Atoms<A extends Declarations> {
   readonly mutation: <N extends Names<A, "mutation">>(
     name: N,
     options?: {
-      readonly optimistic?: ((payload: Of<A, N>["payload"]) => Optimistic<A>) | undefined
+      readonly optimistic?: ((payload: SignatureAt<A, N>["payload"]) => Optimistic<A>) | undefined
       /**
        * Returns the idempotency key of a call, such as the random id of an order. All calls of one user with that key
        * have the outcome of the first one, even after a page reload (`ServerFunction.CallOptions`).
        */
-      readonly idempotencyKey?: ((payload: Of<A, N>["payload"]) => string | undefined) | undefined
+      readonly idempotencyKey?: ((payload: SignatureAt<A, N>["payload"]) => string | undefined) | undefined
     }
-  ) => Mutation<Of<A, N>["payload"], Of<A, N>["success"], Of<A, N>["error"]>
+  ) => Mutation<SignatureAt<A, N>["payload"], SignatureAt<A, N>["success"], SignatureAt<A, N>["error"]>
   /** The number of pending mutation calls. A page reload would lose those that were not sent. */
   readonly pendingMutations: Atom.Atom<number>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */

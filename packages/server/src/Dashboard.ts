@@ -76,25 +76,25 @@ const serversOf = Effect.fnUntraced(function* (
   hasLogin: boolean
 ) {
   const backend = yield* forwarding(yield* Backend)
-  const own = yield* storeOn(backend)
+  const serverStore = yield* storeOn(backend)
   const shared = yield* makeShared(file).pipe(
-    Effect.provideService(Store, own),
+    Effect.provideService(Store, serverStore),
     Effect.provideService(Backend, backend)
   )
-  const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, own) : undefined
-  const given = [...collections].flatMap((handle) => {
+  const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, serverStore) : undefined
+  const describedHandles = [...collections].flatMap((handle) => {
     const description = Description.of(handle)
     return description === undefined ? [] : [{ handle, ...description }]
   })
-  const handles = Context.make(OwnHandles, new Map(given.map(({ base, handle }) => [base.name, handle])))
+  const handles = Context.make(OwnHandles, new Map(describedHandles.map(({ base, handle }) => [base.name, handle])))
   const lookup = Effect.fnUntraced(function* (identity: Identity) {
-    const recorded = schemaNumber === undefined ? backend : withAuditLog(backend, identity, schemaNumber)
+    const auditedBackend = schemaNumber === undefined ? backend : withAuditLog(backend, identity, schemaNumber)
     const store = yield* storeOn(
-      identity === undefined ? recorded : withPermissions(withOwnIds(recorded, identity), own, identity)
+      identity === undefined ? auditedBackend : withPermissions(withOwnIds(auditedBackend, identity), serverStore, identity)
     )
     // The application's handles may ask for this store under another service name (`Store.named`), so it is provided
     // under those names, too.
-    const stores = given.reduce(
+    const stores = describedHandles.reduce(
       (all, { base }) => Context.add(all, base.store, store),
       Context.add(handles, Store, store)
     )
@@ -149,7 +149,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       )
       const servers = yield* serversOf(options, authenticator.needsToken)
       const folder = (options.path ?? "").replace(/\/+$/, "")
-      const here = folder === "" ? router : router.prefixed(folder)
+      const prefixedRouter = folder === "" ? router : router.prefixed(folder)
       const call = (how: "post" | "socket") =>
         guard(401, (request, identity) =>
           Effect.andThen(keepOpen(request), RcMap.get(servers, identity)).pipe(
@@ -157,14 +157,14 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
             Effect.provideService(HttpIncomingMessage.MaxBodySize, maxCallBytes)
           )
         )
-      yield* here.add("POST", "/login", login)
-      yield* here.add("POST", "/logout", logout)
-      yield* here.add("POST", "/rpc", call("post"))
-      yield* here.add("GET", "/rpc", call("socket"))
+      yield* prefixedRouter.add("POST", "/login", login)
+      yield* prefixedRouter.add("POST", "/logout", logout)
+      yield* prefixedRouter.add("POST", "/rpc", call("post"))
+      yield* prefixedRouter.add("GET", "/rpc", call("socket"))
       for (const { contentType, path, text } of yield* dashboardFiles) {
         const file = HttpServerResponse.text(text, { contentType, headers })
         const respond = guard(path === "/" ? 200 : 401, () => Effect.succeed(file))
-        yield* here.add("GET", path, (request) =>
+        yield* prefixedRouter.add("GET", path, (request) =>
           path === "/" && lacksSlash(request) ? Effect.succeed(toFolder(folder)) : respond(request)
         )
       }

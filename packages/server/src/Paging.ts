@@ -126,7 +126,7 @@ const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<
     .slice(0, loads + maxExtraPages)
 
 /** Decides which spans replace the shown ones, if any. */
-const plan = (state: State, pages: ReadonlyArray<Page<unknown>>): State => {
+const planSpans = (state: State, pages: ReadonlyArray<Page<unknown>>): State => {
   const { more, shown } = state
   const ends = endsOf(state, pages)
   const coming = ends.map((untilCursor, i): Span => {
@@ -160,7 +160,7 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
     const peakOf = (span: Span) => Math.max(peaks.get(span) ?? 0, resultOf(span)?.entries.length ?? 0)
     state = { ...state, peaks: new Map(shown.map((span) => [span, peakOf(span)])) }
     if (state.coming !== undefined || !isLoaded(shown)) break
-    state = plan(
+    state = planSpans(
       state,
       shown.map((span) => resultOf(span)!)
     )
@@ -178,8 +178,8 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
   // While there is a gap, the list keeps showing its earlier entries. But on a feed that outgrows its pages all the
   // time, it would then never show anything new. Such a list soon reaches the limit of pages, and from then on shows
   // the entries up to the gap.
-  const isHeld = hasGap && state.shown.length < state.loads + maxExtraPages
-  const entries = isHeld
+  const keepsEarlierEntries = hasGap && state.shown.length < state.loads + maxExtraPages
+  const entries = keepsEarlierEntries
     ? list.entries
     : withUnchangedRows(
         list.entries,
@@ -188,7 +188,7 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
   const spans = [...new Set([...state.shown, ...(state.coming ?? [])])]
   return {
     entries: isSame(entries, list.entries) ? list.entries : entries,
-    hasMore: isHeld ? list.hasMore : pages.at(-1)?.next !== undefined,
+    hasMore: keepsEarlierEntries ? list.hasMore : pages.at(-1)?.next !== undefined,
     isLoading: hasGap || state.more !== "done",
     spans: isSame(spans, list.spans) ? list.spans : spans,
     "~state": state

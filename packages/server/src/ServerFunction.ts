@@ -48,7 +48,7 @@ export { LeaseName as Lease } from "./collections/leases.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
 
 /** The errors that the options `retry` and `timeout` add. The type of an option that is left out is `unknown`. */
-type BoundErrors<Retry, Timeout> =
+type LimitErrors<Retry, Timeout> =
   | (Retry extends {} ? Tx.RetriesExhausted : never)
   | (Timeout extends {} ? Tx.TransactionTimeout : never)
 
@@ -82,7 +82,7 @@ export const make = <
   Provided = never
 >(
   name: string,
-  declared: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>, Set, Provided> & {
+  declared: Options<F, S, ES, R, Id, LimitErrors<Retry, Timeout>, Set, Provided> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
     /**
@@ -96,7 +96,7 @@ export const make = <
 ): ServerFunction<
   PayloadInput<F>,
   S["Type"],
-  ES["Type"] | BoundErrors<Retry, Timeout>,
+  ES["Type"] | LimitErrors<Retry, Timeout>,
   Needs<R, Id, Set, Provided>
 > => {
   checkFeatures("ServerFunction.make", declared, functionOptionNames)

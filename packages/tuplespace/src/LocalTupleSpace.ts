@@ -75,7 +75,7 @@ const refuseChange = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<never
     "Use a StoreTupleSpace, or make the change in Tx.onCommit."
   ) ?? (isInEffectTx(fiber.context) ? Effect.fail(writeInEffectTx()) : undefined)
 
-const outsideOnly = <A>(change: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
+const outsideTransaction = <A>(change: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
   Effect.withFiber((fiber) => refuseChange(fiber) ?? change())
 
 class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements TupleSpace<T, Ps> {
@@ -120,8 +120,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       this.resumeWaiters()
     })
     this.deadLetters = this.dead.list
-    this.retryDeadLetters = (...which) => outsideOnly(() => this.dead.retry(...which))
-    this.removeDeadLetters = (...which) => outsideOnly(() => this.dead.remove(...which))
+    this.retryDeadLetters = (...which) => outsideTransaction(() => this.dead.retry(...which))
+    this.removeDeadLetters = (...which) => outsideTransaction(() => this.dead.remove(...which))
   }
 
   readonly out = (
@@ -129,14 +129,14 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     options?: { readonly timeToLive?: Duration.Input | undefined }
   ): Effect.Effect<void, StoreError> =>
     options === undefined
-      ? this.outFor(tuple)
+      ? this.addTuple(tuple)
       : Effect.andThen(
           requireKnownOptions("A write", options, writeOptionNames),
-          this.outFor(tuple, options.timeToLive)
+          this.addTuple(tuple, options.timeToLive)
         )
 
-  private readonly outFor = (tuple: T, timeToLive?: Duration.Input): Effect.Effect<void, StoreError> =>
-    outsideOnly(() => {
+  private readonly addTuple = (tuple: T, timeToLive?: Duration.Input): Effect.Effect<void, StoreError> =>
+    outsideTransaction(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       if (timeToLive === undefined) {
         if (this.backoffs.size === 0 && this.hasRoom(1)) return this.put(tuple, Infinity)
@@ -210,14 +210,14 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return this.match(template, true, (entry) => {
       this.leased++
       let isOver = false
-      const end = (exit: Exit.Exit<unknown, unknown>, isOfWorker: boolean): Effect.Effect<void> => {
+      const end = (exit: Exit.Exit<unknown, unknown>, isInWorker: boolean): Effect.Effect<void> => {
         if (isOver) return Effect.void
         isOver = true
-        if (Exit.isFailure(exit)) return this.endLease(entry, deliveryEndOf(exit.cause, isOfWorker))
+        if (Exit.isFailure(exit)) return this.endLease(entry, deliveryEndOf(exit.cause, isInWorker))
         this.leased--
         return Effect.void
       }
-      const done = outsideOnly(() =>
+      const done = outsideTransaction(() =>
         isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
       return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
@@ -406,7 +406,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       if (isTake) for (const entry of found) this.table.remove(entry)
       return Effect.succeed(toResult(found))
     }
-    return Effect.flatMap(isTake ? outsideOnly(() => this.now()) : this.now(), (now) =>
+    return Effect.flatMap(isTake ? outsideTransaction(() => this.now()) : this.now(), (now) =>
       withoutYield(Effect.suspend(() => search(now)))
     )
   }
@@ -417,7 +417,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       return Effect.fail(invalidInput(message))
     }
     return Effect.flatMap(
-      outsideOnly(() => this.matchAll(template, false, undefined, identity)),
+      outsideTransaction(() => this.matchAll(template, false, undefined, identity)),
       (found) => {
         const invalid = found.find(({ tuple }) => !into.isTuple(tuple))
         if (invalid !== undefined) return Effect.fail(into.invalidTuple(invalid.tuple))

@@ -11,7 +11,7 @@ import { any } from "../src/TupleSpace.ts"
 import { provideStore, countRangeReads, countWakeUps } from "./support/provideStore.ts"
 import * as TupleSpaceSuite from "./support/TupleSpaceSuite.ts"
 
-const later = () =>
+const asyncVariant = () =>
   Layer.sync(Backend, () => {
     const { sync: _, ...rest } = MemoryBackend.make()
     return Backend.of(rest)
@@ -19,7 +19,7 @@ const later = () =>
 
 for (const [name, backend] of [
   ["the store in memory", MemoryBackend.layer],
-  ["an asynchronous store", later]
+  ["an asynchronous store", asyncVariant]
 ] as const) {
   TupleSpaceSuite.suite(`a tuple space in ${name}`, {
     backend,
@@ -91,7 +91,7 @@ it.live("tuples with an asynchronous codec are decoded concurrently, and collect
   Effect.gen(function* () {
     let running = 0
     let most = 0
-    const later = SchemaGetter.transformEffect((text: string) =>
+    const asyncVariant = SchemaGetter.transformEffect((text: string) =>
       Effect.gen(function* () {
         most = Math.max(most, ++running)
         yield* Effect.yieldNow
@@ -99,7 +99,7 @@ it.live("tuples with an asynchronous codec are decoded concurrently, and collect
         return text
       })
     )
-    const text = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: later, encode: later }))
+    const text = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: asyncVariant, encode: asyncVariant }))
     const definition = { tuple: Schema.Tuple([Schema.Int, text]), maxTuples: 3 }
     const from = StoreTupleSpace.make("from", definition)
     const into = StoreTupleSpace.make("into", definition)

@@ -26,14 +26,14 @@ const allKeys = Effect.flatMap(Store, ({ engine }) =>
   )
 )
 
-const later = () => {
+const asyncBackend = () => {
   const { sync: _, ...rest } = MemoryBackend.make()
   return Layer.sync(Backend, () => Backend.of(rest))
 }
 
 for (const [name, backend] of [
   ["in memory", MemoryBackend.layer],
-  ["that is asynchronous", later]
+  ["that is asynchronous", asyncBackend]
 ] as const) {
   const test = (title: string, body: Effect.Effect<void, unknown, Store>) =>
     it.live(title, () =>

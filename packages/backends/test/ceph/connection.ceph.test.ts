@@ -20,7 +20,7 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
-import { clientOf, objectsOf, sets } from "./support.ts"
+import { clientOf, openScoped, setWrites } from "./support.ts"
 
 onCeph("a connection to Ceph", ({ cluster, fresh }) => {
   it("the key buffers of a write are not garbage-collected before librados has copied them", async () => {
@@ -63,7 +63,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
 
   it.live("a commit whose writes time out checks for a full pool only twice, as monitors may hang, too", () =>
     Effect.gen(function* () {
-      const store = yield* objectsOf({ ...fresh(), retries: 3 })
+      const store = yield* openScoped({ ...fresh(), retries: 3 })
       const calls: Array<string> = []
       const isFull = store.cluster.isFull.bind(store.cluster)
       // As if a replica hung: the primary osd still answers reads.
@@ -75,7 +75,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
         calls.push("ask")
         return isFull()
       }
-      yield* Effect.exit(clientOf(store).commit(sets(0, 1)))
+      yield* Effect.exit(clientOf(store).commit(setWrites(0, 1)))
       assert.deepStrictEqual(calls, ["write", "ask", "write", "write", "write", "ask"])
     })
   )

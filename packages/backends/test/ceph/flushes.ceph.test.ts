@@ -16,7 +16,7 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { decodeShardHeader } from "../../src/internal/ceph/shardCodec.ts"
 import { client } from "../file/support.ts"
 import { onCeph } from "../services/onCeph.ts"
-import { clientOf, idle, keyAt, objectsOf, pause, readOf, sets } from "./support.ts"
+import { clientOf, awaitFlush, keyAt, openScoped, pause, readOf, setWrites } from "./support.ts"
 
 const entries = isFullScale ? 1_000_000 : 30_000
 const perCommit = 1000
@@ -31,7 +31,7 @@ const rows = DMap.make("rows", { key: Schema.Int, value: Schema.String })
  * copies it.
  */
 const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
-  const { cluster } = yield* objectsOf(options)
+  const { cluster } = yield* openScoped(options)
   const entryOf = async (object: string, name: string) => {
     const found = await cluster.read(object, [{ names: [name] }], locking.skip)
     return typeof found === "number" ? undefined : found[0]!.entries[0]?.[1]
@@ -49,9 +49,9 @@ const watchShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
 
 /** Commits cells in a process that dies in their flush, while it holds the flush lease. */
 const dieInFlush = Effect.fnUntraced(function* (options: CephBackend.Options, cells: number) {
-  const store = yield* objectsOf({ ...options, flushRows: 1 })
+  const store = yield* openScoped({ ...options, flushRows: 1 })
   const paused = yield* pause(store, "write", () => true)
-  yield* clientOf(store).commit(sets(0, cells))
+  yield* clientOf(store).commit(setWrites(0, cells))
   yield* paused.begun
   store.cluster.write = async () => codes.denied
 })
@@ -78,7 +78,7 @@ onCeph(
               )
           })
           yield* Effect.replicateEffect(inNewProcess(write), 4, { concurrency: 4 })
-          const { head, unflushed } = (yield* Effect.scoped(objectsOf(options))).localState
+          const { head, unflushed } = (yield* Effect.scoped(openScoped(options))).localState
           const lastTen = yield* inNewProcess(countBytes(rows.entries({ reverse: true, limit: 10 })))
           console.log(
             `${head.shards.length} shards of at most ${largest.cells} cells. Last ten: ${lastTen.bytes} bytes`
@@ -106,7 +106,7 @@ onCeph(
         const largest = yield* watchShards(options)
         for (let from = 0; from < 16_000; from += 2000)
           yield* Effect.scoped(
-            Effect.flatMap(objectsOf(options), (store) => clientOf(store).commit(sets(from, from + 2000)))
+            Effect.flatMap(openScoped(options), (store) => clientOf(store).commit(setWrites(from, from + 2000)))
           )
         assert.isAbove(largest.cells, 0)
         assert.isAtMost(largest.cells, 2 * small.shardCells)
@@ -116,16 +116,16 @@ onCeph(
     it.live("only one process flushes at a time: large commits of others wait, and small ones continue", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
-        const flusher = yield* objectsOf(options)
+        const flusher = yield* openScoped(options)
         const paused = yield* pause(flusher, "write", () => true)
-        yield* clientOf(flusher).commit(sets(0, 2000))
+        yield* clientOf(flusher).commit(setWrites(0, 2000))
         yield* paused.begun
-        const other = yield* objectsOf(options)
+        const other = yield* openScoped(options)
         yield* clientOf(other).set("a", "1")
-        yield* idle(other)
+        yield* awaitFlush(other)
         assert.strictEqual(other.localState.head.flushedTo, 0)
         const stalled = new Promise<string>((resolve) => (other.committer.onStall = () => resolve("waits")))
-        const large = yield* Effect.forkChild(clientOf(other).commit(sets(2000, 3000)))
+        const large = yield* Effect.forkChild(clientOf(other).commit(setWrites(2000, 3000)))
         assert.strictEqual(
           yield* Effect.race(
             Effect.promise(() => stalled),
@@ -144,19 +144,19 @@ onCeph(
     ])("small commits to $keys keys can't use up the log capacity that a flush frees for a large commit", ({ first }) =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
-        const flusher = yield* objectsOf(options)
+        const flusher = yield* openScoped(options)
         const paused = yield* pause(flusher, "write", () => true)
-        yield* clientOf(flusher).commit(sets(0, 2000))
+        yield* clientOf(flusher).commit(setWrites(0, 2000))
         yield* paused.begun
-        const other = yield* objectsOf(options)
+        const other = yield* openScoped(options)
         // Small commits could refill the log during each further flush, so the paused flush must be enough.
         other["flusher"].flushIfDue = () => {}
         Object.assign(other.committer["options"], { maxStallMillis: 0 })
         const { commit } = clientOf(other)
-        for (let from = first; other.backlog.admits(1); from += 40) yield* commit(sets(from, from + 40, "2"))
+        for (let from = first; other.backlog.admits(1); from += 40) yield* commit(setWrites(from, from + 40, "2"))
         yield* paused.end
         yield* Effect.promise(() => other.logReader.catchUp())
-        assert.strictEqual((yield* commit(sets(5000, 6000)))._tag, "Committed")
+        assert.strictEqual((yield* commit(setWrites(5000, 6000)))._tag, "Committed")
       })
     )
 
@@ -164,8 +164,8 @@ onCeph(
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
         yield* dieInFlush(options, 2000)
-        const other = yield* objectsOf(options)
-        assert.strictEqual((yield* clientOf(other).commit(sets(2000, 3000)))._tag, "Committed")
+        const other = yield* openScoped(options)
+        assert.strictEqual((yield* clientOf(other).commit(setWrites(2000, 3000)))._tag, "Committed")
         assert.isAbove(other.localState.head.flushedTo, 0)
       })
     )
@@ -175,26 +175,26 @@ onCeph(
         const options = { ...fresh(), flushRows: 1 }
         yield* dieInFlush(options, 1)
         for (let i = 0; i < 6; i++)
-          yield* Effect.scoped(Effect.flatMap(objectsOf(options), (store) => clientOf(store).set("a", "1")))
-        assert.isAbove((yield* objectsOf(options)).localState.head.flushedTo, 0)
+          yield* Effect.scoped(Effect.flatMap(openScoped(options), (store) => clientOf(store).set("a", "1")))
+        assert.isAbove((yield* openScoped(options)).localState.head.flushedTo, 0)
       })
     )
 
     it.live("if no flush succeeds, a commit fails and writes nothing. Commits succeed once the shards respond", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }
-        const store = yield* objectsOf(options)
+        const store = yield* openScoped(options)
         Object.assign(store.committer["options"], { maxStallMillis: 100 })
         const write = store.cluster.write.bind(store.cluster)
         store.cluster.write = async (object, operation) =>
           object.startsWith("cells-") ? codes.timedOut : write(object, operation)
         const { commit } = clientOf(store)
-        yield* commit(sets(0, 2000))
-        const error = yield* Effect.catchDefect(commit(sets(2000, 3000)), Effect.succeed)
+        yield* commit(setWrites(0, 2000))
+        const error = yield* Effect.catchDefect(commit(setWrites(2000, 3000)), Effect.succeed)
         assert.match(String(error), /The log of .* is full.*Nothing was written/)
         const { cells } = yield* Effect.promise(() => readOf(store, { keys: [keyAt(2000)], ranges: [] }))
         assert.deepStrictEqual(cells, [undefined])
-        assert.strictEqual((yield* clientOf(yield* objectsOf(options)).commit(sets(2000, 3000)))._tag, "Committed")
+        assert.strictEqual((yield* clientOf(yield* openScoped(options)).commit(setWrites(2000, 3000)))._tag, "Committed")
       })
     )
 
@@ -203,7 +203,7 @@ onCeph(
         const options = fresh()
         const backend = yield* CephBackend.make(options)
         const { request } = client(backend)
-        const batch = [sets(0, 45_000), sets(45_000, 61_000)].map((writes) => ({
+        const batch = [setWrites(0, 45_000), setWrites(45_000, 61_000)].map((writes) => ({
           ...request(writes),
           resolvedBelow: 0
         }))
@@ -211,7 +211,7 @@ onCeph(
           (yield* backend.commit(batch)).map(({ _tag }) => _tag),
           ["Committed", "Committed"]
         )
-        assert.strictEqual((yield* objectsOf(options)).localState.unflushed.cells, 16_000)
+        assert.strictEqual((yield* openScoped(options)).localState.unflushed.cells, 16_000)
       })
     )
   },

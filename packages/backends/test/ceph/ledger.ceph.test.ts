@@ -23,7 +23,7 @@ const quorumOf = (cluster: CephCluster, size: number) =>
   })
 
 /** Each fault lasts until all workers have committed despite it. Each hits the OSD or the monitor that matters most. */
-const disturb = async (cluster: CephCluster, name: string, { progress, replaceProcess }: Workers): Promise<void> => {
+const injectFaults = async (cluster: CephCluster, name: string, { progress, replaceProcess }: Workers): Promise<void> => {
   const { pool } = cluster.options(name)
   /** The OSD that takes the commits: the primary of the head object. */
   const primary = async () => {
@@ -78,7 +78,7 @@ onCeph(
         const ceph = fresh()
         return underTrouble({ ceph, workerCount: 4 }, (workers) =>
           Effect.promise(async () => {
-            for (let i = 0; i < rounds; i++) await disturb(cluster(), ceph.name, workers)
+            for (let i = 0; i < rounds; i++) await injectFaults(cluster(), ceph.name, workers)
           })
         )
       },

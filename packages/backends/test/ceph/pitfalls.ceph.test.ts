@@ -39,14 +39,14 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
         const client = yield* open(options)
         // These two clients time out after a second, so a busy machine needs several tries.
         const raw = yield* objects({ ...options, responseTimeout: "1 second" })
-        const hasty = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), { times: 30 })
-        const base = yield* Effect.retry(hasty.version, { times: 30 })
+        const shortTimeout = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), { times: 30 })
+        const base = yield* Effect.retry(shortTimeout.version, { times: 30 })
         const resume = Effect.sync(() => cluster().resume("osd.0"))
         yield* Effect.addFinalizer(() => resume)
         yield* Effect.promise(() => cluster().pause("osd.0"))
         const write = raw.write("late", { create: true, expect: [], put: [["x", empty]] })
-        const request = hasty.request(base, [{ _tag: "Set", key: "a", value: value("late") }])
-        const error = yield* Effect.flip(hasty.store.commit([request]))
+        const request = shortTimeout.request(base, [{ _tag: "Set", key: "a", value: value("late") }])
+        const error = yield* Effect.flip(shortTimeout.store.commit([request]))
         assert.strictEqual(error.reason._tag, "CommitUnknown")
         assert.strictEqual(yield* Effect.promise(() => write), -110)
         yield* resume

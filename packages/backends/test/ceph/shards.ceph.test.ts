@@ -25,7 +25,7 @@ import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { client, textOf, value } from "../file/support.ts"
 import { ShardStress } from "./ShardStress.ts"
-import { clientOf, countCells, idle, ignoreLease, keyAt, objectsOf, pause, readOf, sets } from "./support.ts"
+import { clientOf, countCells, awaitFlush, ignoreLease, keyAt, openScoped, pause, readOf, setWrites } from "./support.ts"
 
 const count = isFullScale ? 300_000 : 20_000
 const shardCells = isFullScale ? 100_000 : 4000
@@ -40,16 +40,16 @@ const dropFirstResponse = (cluster: Cluster): void => {
   const asked = new Set<string>()
   const read = cluster.read.bind(cluster)
   cluster.read = (object, queries, lock) => {
-    const isQuestion = queries.some((query) => "onlyNames" in query)
-    if (!isQuestion || asked.has(object)) return read(object, queries, lock)
+    const isNameQuery = queries.some((query) => "onlyNames" in query)
+    if (!isNameQuery || asked.has(object)) return read(object, queries, lock)
     asked.add(object)
     return Promise.resolve(codes.timedOut)
   }
 }
 
 /** Deletes all cells. Checks that their shards are dropped, and that no stale cell from before a split reappears. */
-const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
-  const store = yield* objectsOf(options)
+const deleteAllAndCheck = Effect.fnUntraced(function* (options: CephBackend.Options) {
+  const store = yield* openScoped(options)
   const { head } = store.localState
   const { commit, set } = clientOf(store)
   const [first] = head.shards
@@ -85,7 +85,7 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
 
 /** A process that flushes after each commit, and splits a shard of more than 10 cells. */
 const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
-  const store = ignoreLease(yield* objectsOf({ ...options, flushRows: 1, shardCells: 10 }))
+  const store = ignoreLease(yield* openScoped({ ...options, flushRows: 1, shardCells: 10 }))
   const { commit, set } = clientOf(store)
   /** Commits writes of a key of the first shard, until the head satisfies `isDone`. */
   const commitUntil = (what: string, isDone: (head: Head) => boolean) =>
@@ -118,7 +118,7 @@ const pausedInSplit = Effect.fnUntraced(function* (options: CephBackend.Options)
   const [first] = splitter.store.localState.head.shards
   let copy = ""
   const paused = yield* pause(splitter.store, "write", (object) => (copy = object) !== first!.object)
-  yield* splitter.commit(sets(0, 12))
+  yield* splitter.commit(setWrites(0, 12))
   yield* paused.begun
   return { ...splitter, copy, resume: paused.end }
 })
@@ -165,7 +165,7 @@ onCeph("shards", ({ fresh }) => {
         const options = { ...fresh(), flushRows: 3, limits: { recentCommits: 3 } }
         for (let i = 0; i < 15; i++)
           yield* Effect.scoped(Effect.flatMap(CephBackend.make(options), (store) => client(store).set("a", `${i}`)))
-        const { localState } = yield* objectsOf(options)
+        const { localState } = yield* openScoped(options)
         assert.isBelow(localState.seq - localState.head.first, 12)
       })
     )
@@ -177,13 +177,13 @@ onCeph("shards", ({ fresh }) => {
       const write = Effect.fnUntraced(function* (offset: number) {
         const { commit, flushed } = yield* smallShards(options)
         for (let i = 0; i < 20; i++) {
-          yield* commit(sets(offset + 2 * i, offset + 2 * i + 3, "x".repeat(i)))
+          yield* commit(setWrites(offset + 2 * i, offset + 2 * i + 3, "x".repeat(i)))
           yield* commit([{ _tag: "Delete", key: keyAt(offset + i) }])
         }
         yield* flushed
       }, Effect.scoped)
       yield* Effect.forEach([0, 30], write, { concurrency: 2 })
-      const { cluster, localState } = yield* objectsOf(options)
+      const { cluster, localState } = yield* openScoped(options)
       for (const { object } of localState.head.shards) yield* Effect.promise(() => countCells(cluster, object))
     })
   )
@@ -191,11 +191,11 @@ onCeph("shards", ({ fresh }) => {
   it.live("a split that timed out is retried, even without further writes to its shard", () =>
     Effect.gen(function* () {
       const { commit, hasShards, store } = yield* smallShards(fresh())
-      yield* commit(sets(0, 12))
-      yield* idle(store)
+      yield* commit(setWrites(0, 12))
+      yield* awaitFlush(store)
       dropFirstResponse(store.cluster)
-      yield* commit(sets(12, 18))
-      yield* idle(store)
+      yield* commit(setWrites(12, 18))
+      yield* awaitFlush(store)
       assert.lengthOf(store.localState.head.shards, 2)
       yield* hasShards(3)
     })
@@ -210,16 +210,16 @@ onCeph("shards", ({ fresh }) => {
         "read",
         () => pausedProcess.store.localState.head.shards.length === 2
       )
-      yield* pausedProcess.commit(sets(0, 12))
+      yield* pausedProcess.commit(setWrites(0, 12))
       yield* paused.begun
       const other = yield* smallShards(options)
       yield* other.commit([{ _tag: "DeleteRange", start: "k", end: "l" }])
       yield* other.hasShards(1)
-      yield* other.commit(sets(20, 24))
+      yield* other.commit(setWrites(20, 24))
       yield* other.flushed
-      yield* idle(other.store)
+      yield* awaitFlush(other.store)
       yield* paused.end
-      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(20, 24)))
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(setWrites(20, 24)))
     })
   )
 
@@ -229,21 +229,21 @@ onCeph("shards", ({ fresh }) => {
       const splitter = yield* smallShards(options)
       // The split has begun when the flush before it is recorded.
       const beforeSplit = yield* pause(splitter.store, "read", () => splitter.store.localState.head.flushedTo > 0)
-      yield* splitter.commit(sets(0, 12))
+      yield* splitter.commit(setWrites(0, 12))
       yield* beforeSplit.begun
       const pausedProcess = yield* smallShards(options)
       const { seq } = pausedProcess.store.localState
       const beforeFlush = yield* pause(pausedProcess.store, "read", () => pausedProcess.store.localState.seq > seq)
-      yield* pausedProcess.commit(sets(11, 12, "old"))
+      yield* pausedProcess.commit(setWrites(11, 12, "old"))
       yield* beforeFlush.begun
       yield* beforeSplit.end
       assert.lengthOf(splitter.store.localState.head.shards, 2)
       // Nothing more is flushed to the first shard.
       yield* splitter.commit(deleteUpperHalf)
-      yield* idle(splitter.store)
+      yield* awaitFlush(splitter.store)
       assert.lengthOf(splitter.store.localState.head.shards, 1)
       yield* beforeFlush.end
-      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 6)))
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(setWrites(0, 6)))
     })
   )
 
@@ -254,7 +254,7 @@ onCeph("shards", ({ fresh }) => {
       yield* (yield* smallShards(options)).hasShards(2)
       yield* slow.resume
       assert.isFalse(yield* exists(slow.store, slow.copy))
-      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 12)))
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(setWrites(0, 12)))
     })
   )
 
@@ -262,7 +262,7 @@ onCeph("shards", ({ fresh }) => {
     Effect.gen(function* () {
       const options = fresh()
       const slow = yield* pausedInSplit(options)
-      const other = yield* objectsOf(options)
+      const other = yield* openScoped(options)
       yield* clientOf(other).commit(deleteUpperHalf)
       yield* slow.resume
       assert.lengthOf(slow.store.localState.head.shards, 1)
@@ -276,17 +276,17 @@ onCeph("shards", ({ fresh }) => {
       const splitter = yield* pausedInSplit(options)
       const pausedProcess = yield* smallShards(options)
       yield* pausedProcess.commit(deleteUpperHalf)
-      yield* idle(pausedProcess.store)
+      yield* awaitFlush(pausedProcess.store)
       const paused = yield* pause(pausedProcess.store, "write", () => true)
-      yield* pausedProcess.commit(sets(11, 12, "old"))
+      yield* pausedProcess.commit(setWrites(11, 12, "old"))
       yield* paused.begun
       yield* splitter.resume
       assert.lengthOf(splitter.store.localState.head.shards, 2)
       yield* splitter.commit(deleteUpperHalf)
-      yield* idle(splitter.store)
+      yield* awaitFlush(splitter.store)
       assert.lengthOf(splitter.store.localState.head.shards, 1)
       yield* paused.end
-      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 6)))
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(setWrites(0, 6)))
     })
   )
 
@@ -294,16 +294,16 @@ onCeph("shards", ({ fresh }) => {
     Effect.gen(function* () {
       const options = fresh()
       const other = yield* smallShards(options)
-      yield* other.commit(sets(0, 12))
-      yield* idle(other.store)
+      yield* other.commit(setWrites(0, 12))
+      yield* awaitFlush(other.store)
       const { object } = other.store.localState.head.shards[1]!
       const pausedProcess = yield* smallShards(options)
       const { seq } = pausedProcess.store.localState
       const paused = yield* pause(pausedProcess.store, "read", () => pausedProcess.store.localState.seq > seq)
-      yield* pausedProcess.commit(sets(11, 12, "old"))
+      yield* pausedProcess.commit(setWrites(11, 12, "old"))
       yield* paused.begun
       yield* other.commit(deleteUpperHalf)
-      yield* idle(other.store)
+      yield* awaitFlush(other.store)
       yield* paused.end
       assert.isFalse(yield* exists(other.store, object))
     })
@@ -312,7 +312,7 @@ onCeph("shards", ({ fresh }) => {
   it.live("a flush aborts if an older flush writes between two of its writes, even if no size changes", () =>
     Effect.gen(function* () {
       const options = fresh()
-      const [newer, older] = [yield* objectsOf(options), yield* objectsOf(options)]
+      const [newer, older] = [yield* openScoped(options), yield* openScoped(options)]
       const flush = async ({ cluster }: CephStore, seq: number) => {
         const cell = { version: seq, value: value(`${seq}`) }
         const changes = Array.from({ length: 1001 }, (_, i) => ({ key: keyAt(i), cell, seq }))
@@ -340,18 +340,18 @@ onCeph("shards", ({ fresh }) => {
     Effect.gen(function* () {
       const options = fresh()
       const writer = yield* smallShards(options)
-      yield* writer.commit(sets(0, 8))
+      yield* writer.commit(setWrites(0, 8))
       yield* writer.flushed
-      const reader = yield* objectsOf(options)
+      const reader = yield* openScoped(options)
       const paused = yield* pause(reader, "read", () => true)
       const reply = readOf(reader, { keys: [], ranges: [{ start: "k", end: "l", reverse: true }] })
       yield* paused.begun
-      yield* writer.commit(sets(8, 12))
+      yield* writer.commit(setWrites(8, 12))
       yield* writer.hasShards(2)
-      yield* idle(writer.store)
+      yield* awaitFlush(writer.store)
       yield* paused.end
       const { ranges } = yield* Effect.promise(() => reply)
-      assert.deepStrictEqual(ranges[0]!.map(({ key }) => key).toReversed(), keysOf(sets(0, 12)))
+      assert.deepStrictEqual(ranges[0]!.map(({ key }) => key).toReversed(), keysOf(setWrites(0, 12)))
     })
   )
 
@@ -362,13 +362,13 @@ onCeph("shards", ({ fresh }) => {
       const anyKey = () => `k${Array.from({ length: random.below(6) }, () => random.pick(bytes)).join("")}`
       const all = [...new Set(Array.from({ length: 3000 }, anyKey))].toSorted()
       const options = { ...fresh(), flushRows: 1, shardCells: 500 }
-      const writer = yield* objectsOf(options)
+      const writer = yield* openScoped(options)
       yield* clientOf(writer).commit(all.map((key) => ({ _tag: "Set", key, value: value("") })))
-      yield* idle(writer)
+      yield* awaitFlush(writer)
       for (const { object } of writer.localState.head.shards)
         yield* Effect.promise(() => countCells(writer.cluster, object))
       // This deletion stays in the log, and hides cells of the shards.
-      const reader = yield* objectsOf({ ...options, flushRows: 1000 })
+      const reader = yield* openScoped({ ...options, flushRows: 1000 })
       yield* clientOf(reader).commit([{ _tag: "DeleteRange", start: all[300]!, end: all[600]! }])
       const keys = all.toSpliced(300, 300)
       for (let i = 0; i < 200; i++) {
@@ -386,14 +386,14 @@ onCeph("shards", ({ fresh }) => {
   )
 
   it.live.each([
-    { what: "split", writes: sets(12, 18), shards: 3 },
+    { what: "split", writes: setWrites(12, 18), shards: 3 },
     { what: "drop", writes: deleteUpperHalf, shards: 1 }
   ])("if a process hangs before a $what, another takes over, even without further writes to the shard", (each) =>
     Effect.gen(function* () {
       const options = fresh()
       const { commit, store } = yield* smallShards(options)
-      yield* commit(sets(0, 12))
-      yield* idle(store)
+      yield* commit(setWrites(0, 12))
+      yield* awaitFlush(store)
       const { seq } = store.localState
       const paused = yield* pause(store, "read", () => store.localState.head.flushedTo > seq)
       yield* commit(each.writes)
@@ -406,16 +406,16 @@ onCeph("shards", ({ fresh }) => {
     Effect.gen(function* () {
       const options = { ...fresh(), limits: { recentCommits: 3 } }
       const { commit, flushed } = yield* smallShards(options)
-      for (let i = 0; i < 10; i++) yield* commit(sets(0, 1))
+      for (let i = 0; i < 10; i++) yield* commit(setWrites(0, 1))
       yield* flushed
       // The first commit of a process truncates the log.
-      const cutter = clientOf(yield* objectsOf(options))
-      const { cluster } = yield* objectsOf(options)
+      const truncator = clientOf(yield* openScoped(options))
+      const { cluster } = yield* openScoped(options)
       const read = cluster.read.bind(cluster)
       cluster.read = async (object, _, lock) => {
         cluster.read = read
         const page = await read(object, [{ after: "l", max: 2 }], lock)
-        await Effect.runPromise(cutter.set("a", "2"))
+        await Effect.runPromise(truncator.set("a", "2"))
         return page
       }
       const found = yield* Effect.promise(() => new HeadObject(cluster, "", 0).readAfter(0, locking.skip))
@@ -454,7 +454,7 @@ onCeph("shards", ({ fresh }) => {
               })
               assert.strictEqual((yield* commit(writes))._tag, "Committed")
             }
-            const other = yield* objectsOf(options)
+            const other = yield* openScoped(options)
             yield* Effect.promise(() =>
               until(
                 "four objects",
@@ -490,7 +490,7 @@ onCeph("shards", ({ fresh }) => {
             assert.isTrue(all.ranges[0]!.every(({ cell, key }, i) => key === keyAt(i) && textOf(cell.value) === `${i}`))
           })
         )
-        yield* Effect.scoped(emptied(options))
+        yield* Effect.scoped(deleteAllAndCheck(options))
       }),
     isFullScale ? 1_800_000 : 300_000
   )

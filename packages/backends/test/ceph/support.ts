@@ -24,7 +24,7 @@ export const ignoreLease = (store: CephStore): CephStore => {
   return store
 }
 
-export const objectsOf = (options: CephBackend.Options) =>
+export const openScoped = (options: CephBackend.Options) =>
   Effect.acquireRelease(
     Effect.promise(() => openStore(options)),
     (store) => Effect.promise(() => store.close())
@@ -67,10 +67,10 @@ export const clientOf = (store: CephStore) =>
       )
   })
 
-export const sets = (from: number, to: number, text = "1"): Array<Write> =>
+export const setWrites = (from: number, to: number, text = "1"): Array<Write> =>
   Array.from({ length: to - from }, (_, i) => ({ _tag: "Set", key: keyAt(from + i), value: value(text) }))
 
-export const idle = (store: CephStore) => Effect.promise(() => flushOf(store))
+export const awaitFlush = (store: CephStore) => Effect.promise(() => flushOf(store))
 
 /** Pauses the process before its first read or write of a shard for which `isDue` holds. */
 export const pause = (store: CephStore, method: "read" | "write", isDue: (object: string) => boolean) => {
@@ -89,7 +89,7 @@ export const pause = (store: CephStore, method: "read" | "write", isDue: (object
     {
       begun: untilTrue("the pause", () => isPaused),
       /** Lets the process end what it was doing. */
-      end: Effect.andThen(Effect.sync(resumed.resolve), idle(store))
+      end: Effect.andThen(Effect.sync(resumed.resolve), awaitFlush(store))
     }
   )
 }

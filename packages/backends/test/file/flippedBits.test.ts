@@ -60,7 +60,7 @@ const readAll = (file: string) =>
   )
 
 /** Flips each of the bits that `choose` returns, one at a time. */
-const flipping = (name: string, choose: (file: string, random: Prng.Prng) => ReadonlyArray<number>) =>
+const bitFlipTest = (name: string, choose: (file: string, random: Prng.Prng) => ReadonlyArray<number>) =>
   it.live(
     name,
     () =>
@@ -105,11 +105,11 @@ const pagesOf = (file: string): ReadonlyArray<number> => {
 const bitsOf = (offset: number, bytes: number): Array<number> =>
   Array.from({ length: 8 * bytes }, (_, i) => 8 * offset + i)
 
-flipping("a flipped bit anywhere is reported or harmless", (file, random) =>
+bitFlipTest("a flipped bit anywhere is reported or harmless", (file, random) =>
   Array.from({ length: flips }, () => random.below(8 * fs.statSync(file).size))
 )
 
-flipping("a flipped bit in the header of a page, or in its first pointers, is reported or harmless", (file, random) => {
+bitFlipTest("a flipped bit in the header of a page, or in its first pointers, is reported or harmless", (file, random) => {
   const bits = pagesOf(file).flatMap((page) => bitsOf(page, 16))
   return isFullScale ? bits : Array.from({ length: flips }, () => random.pick(bits))
 })

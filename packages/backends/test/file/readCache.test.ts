@@ -22,8 +22,8 @@ const other = DRef.make("other", { value: Schema.Int, initial: 0 })
 const shelf = DMap.make("shelf", { key: Schema.String, value: Schema.Int })
 const both = Tx.transact(Effect.all([mine.get, other.get]))
 
-type Look = Effect.Effect<number, StoreError, Store>
-type On = <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
+type ReadNumber = Effect.Effect<number, StoreError, Store>
+type RunInStore = <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
 
 /**
  * Opens a store that notices other commits only when it reads: file events arrive too late, and the poll is an hour
@@ -42,13 +42,13 @@ const open = (file: string, flushCells?: number) =>
         )
       )
     ),
-    (context): On =>
+    (context): RunInStore =>
       (effect) =>
         Effect.provide(effect, Context.make(Store, Context.get(context, Store)))
   )
 
 /** Opens two stores that have the same version in memory. */
-const onTwo = (name: string, body: (first: On, second: On) => Effect.Effect<void, unknown>) =>
+const withTwoStores = (name: string, body: (first: RunInStore, second: RunInStore) => Effect.Effect<void, unknown>) =>
   it.live(name, () =>
     Effect.scoped(
       Effect.gen(function* () {
@@ -98,14 +98,14 @@ describe("the read cache of a store", () => {
     )
   }
 
-  onTwo("a transaction without writes returns current cells", (first, second) =>
+  withTwoStores("a transaction without writes returns current cells", (first, second) =>
     Effect.gen(function* () {
       yield* first(mine.set(2))
       assert.deepStrictEqual(yield* second(both), [2, 1])
     })
   )
 
-  onTwo("a transaction with writes is based on current cells", (first, second) =>
+  withTwoStores("a transaction with writes is based on current cells", (first, second) =>
     Effect.gen(function* () {
       yield* first(mine.set(2))
       yield* second(Tx.transact(Effect.flatMap(mine.get, (value) => other.set(value * 10))))
@@ -114,7 +114,7 @@ describe("the read cache of a store", () => {
     })
   )
 
-  onTwo("a failing transaction has read current cells", (first, second) =>
+  withTwoStores("a failing transaction has read current cells", (first, second) =>
     Effect.gen(function* () {
       yield* first(mine.set(2))
       const exit = yield* Effect.exit(second(Tx.transact(Effect.flatMap(mine.get, (value) => Effect.fail(value)))))
@@ -122,7 +122,7 @@ describe("the read cache of a store", () => {
     })
   )
 
-  onTwo("Tx.retry does not wait if the condition holds already", (first, second) =>
+  withTwoStores("Tx.retry does not wait if the condition holds already", (first, second) =>
     Effect.gen(function* () {
       yield* first(mine.set(2))
       const waited = Tx.transact(Effect.flatMap(mine.get, (value) => (value === 2 ? Effect.succeed(value) : Tx.retry)))
@@ -130,7 +130,7 @@ describe("the read cache of a store", () => {
     })
   )
 
-  onTwo("a transaction without writes returns a current range", (first, second) =>
+  withTwoStores("a transaction without writes returns a current range", (first, second) =>
     Effect.gen(function* () {
       yield* first(shelf.set("b", 1))
       assert.deepStrictEqual(yield* second(shelf.keys()), ["a", "b"])
@@ -139,7 +139,7 @@ describe("the read cache of a store", () => {
     })
   )
 
-  onTwo("a write that depends on a range is based on a current one", (first, second) =>
+  withTwoStores("a write that depends on a range is based on a current one", (first, second) =>
     Effect.gen(function* () {
       yield* first(shelf.set("b", 1))
       let attempts = 0
@@ -154,9 +154,9 @@ describe("the read cache of a store", () => {
   )
 
   /** Tests a body that reads `mine` and then runs the read `look`. In between, `change` sets both to `value`. */
-  const testOneSnapshot = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: Look) => {
+  const testOneSnapshot = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: ReadNumber) => {
     for (const who of ["another process", "this one"] as const) {
-      onTwo(`a body never sees ${what} of two versions when ${who} commits in between`, (first, second) =>
+      withTwoStores(`a body never sees ${what} of two versions when ${who} commits in between`, (first, second) =>
         Effect.gen(function* () {
           const writer = who === "this one" ? second : first
           const seen: Array<readonly [number, number]> = []
@@ -194,7 +194,7 @@ it.live("a cache miss needs no validating read, and a cache hit still sees commi
       return backend.read(request)
     }
     const context = yield* Layer.build(Layer.fresh(Store.layer(Layer.succeed(Backend, { ...backend, read }))))
-    const second: On = (effect) => Effect.provide(effect, context)
+    const second: RunInStore = (effect) => Effect.provide(effect, context)
     const withReads = <A>(effect: Effect.Effect<A, StoreError, Store>) => {
       const before = reads
       return Effect.map(second(effect), (result): [A, number] => [result, reads - before])

@@ -47,12 +47,12 @@ for (const quietMillis of [0, 1100]) {
         ([what, change]) => {
           const directory = path.join(path.dirname(file), what)
           fs.mkdirSync(directory)
-          const its = path.join(directory, "desk.weft")
-          return using(its, (backend) =>
+          const storeFile = path.join(directory, "desk.weft")
+          return using(storeFile, (backend) =>
             Effect.gen(function* () {
               yield* Effect.sleep(quietMillis)
               yield* client(backend).set("x", "1")
-              change(its)
+              change(storeFile)
               const exit = yield* Effect.exit(client(backend).set("x", "2"))
               assert.match(String(exit), /Closed.*removed/, what)
             })

@@ -30,7 +30,7 @@ const increment = (i: number) => {
 }
 
 /** `countCommits` returns how often the other store has committed. */
-const long = (countCommits: () => number) =>
+const longTransaction = (countCommits: () => number) =>
   Tx.transact(
     Effect.gen(function* () {
       const { number } = yield* Tx.attempt
@@ -62,10 +62,10 @@ describe("transactions of two stores on one file", () => {
         const first = yield* open
         const second = yield* open
         let commits = 0
-        const crowd = Effect.forever(
+        const shortTransactions = Effect.forever(
           Effect.suspend(() => second(increment(commits))).pipe(Effect.tap(() => Effect.sync(() => commits++)))
         )
-        const attempts = yield* Effect.raceFirst(first(long(() => commits)), crowd)
+        const attempts = yield* Effect.raceFirst(first(longTransaction(() => commits)), shortTransactions)
         assert.isAtMost(attempts, maxAttempts, `${commits} commits meanwhile`)
         assert.isAbove(attempts, 1)
       })

@@ -23,7 +23,7 @@ const inDirectory = (name: string, body: (file: string) => Effect.Effect<void, u
 const set = (key: string, text: string) => [{ _tag: "Set", key, value: value(text) } as const]
 
 /** Makes relaxed commits, and copies the files as a crash would leave them. Returns the last version. */
-const crash = (file: string, died: string) =>
+const crash = (file: string, crashedFile: string) =>
   Effect.scoped(
     Effect.gen(function* () {
       const backend = yield* FileBackend.make({ path: file })
@@ -31,7 +31,7 @@ const crash = (file: string, died: string) =>
       const { request } = client(backend)
       yield* backend.commit([{ ...request(set("a", "1")), base }])
       for (let i = 0; i < 5; i++) yield* backend.commit([{ ...request(set("b", `${i}`), "relaxed"), base }])
-      for (const side of ["", "-wal"]) fs.copyFileSync(file + side, died + side)
+      for (const side of ["", "-wal"]) fs.copyFileSync(file + side, crashedFile + side)
       return (yield* backend.read({ keys: [], ranges: [] })).version
     })
   )
@@ -39,17 +39,17 @@ const crash = (file: string, died: string) =>
 describe("relaxed commits", () => {
   inDirectory("survive a crash of all processes, which begins one new epoch; a clean close begins none", (file) =>
     Effect.gen(function* () {
-      const died = `${file}.died`
-      const told = yield* crash(file, died)
+      const crashedFile = `${file}.died`
+      const lastVersion = yield* crash(file, crashedFile)
       const cells = { a: "1", b: "4" }
       // No process is left that knows whether a sync has failed, so the last commits might be lost.
-      const after = yield* opened(died)
-      assert.strictEqual(Version.epochOf(after.version), Version.epochOf(told) + 1)
-      assert.isAbove(after.version, told)
+      const after = yield* opened(crashedFile)
+      assert.strictEqual(Version.epochOf(after.version), Version.epochOf(lastVersion) + 1)
+      assert.isAbove(after.version, lastVersion)
       assert.deepStrictEqual(after.cells, cells)
-      assert.deepStrictEqual(yield* opened(died), after)
+      assert.deepStrictEqual(yield* opened(crashedFile), after)
       // The store was closed, so everything is synced.
-      assert.deepStrictEqual(yield* opened(file), { version: told, cells })
+      assert.deepStrictEqual(yield* opened(file), { version: lastVersion, cells })
     })
   )
 
@@ -57,15 +57,15 @@ describe("relaxed commits", () => {
     Effect.gen(function* () {
       const version = Version.make(Version.maxEpoch, 0)
       new Database({ path: file, journal: "wal", pageBytes: 4096, version }).close()
-      const died = `${file}.died`
-      const told = yield* crash(file, died)
-      const after = yield* opened(died)
-      assert.isAbove(after.version, told)
+      const crashedFile = `${file}.died`
+      const lastVersion = yield* crash(file, crashedFile)
+      const after = yield* opened(crashedFile)
+      assert.isAbove(after.version, lastVersion)
       assert.deepStrictEqual(after.cells, { a: "1", b: "4" })
-      assert.deepStrictEqual(yield* opened(died), after)
+      assert.deepStrictEqual(yield* opened(crashedFile), after)
       const change = yield* Effect.scoped(
-        Effect.flatMap(FileBackend.make({ path: died }), ({ changes }) =>
-          Stream.runHead(changes({ from: told, values: false }))
+        Effect.flatMap(FileBackend.make({ path: crashedFile }), ({ changes }) =>
+          Stream.runHead(changes({ from: lastVersion, values: false }))
         )
       )
       assert.strictEqual(Option.getOrThrow(change)._tag, "Gap")
@@ -113,17 +113,17 @@ describe("relaxed commits", () => {
   inDirectory("are recovered by salvage from a crashed or corrupted store", (file) =>
     Effect.gen(function* () {
       yield* using(file, (backend) => client(backend).commit([...set("k0", "a"), ...set("k1", "a"), ...set("k2", "a")]))
-      const died = `${file}.died`
+      const crashedFile = `${file}.died`
       const texts = yield* using(file, (backend) =>
         Effect.gen(function* () {
           const { commit } = client(backend)
           yield* commit([{ _tag: "Delete", key: "k0" }], "relaxed")
           for (let i = 0; i < 8; i++) yield* commit(set("k1", `new${i}`.padEnd(1500)), "relaxed")
-          for (const side of ["", "-wal"]) fs.copyFileSync(file + side, died + side)
+          for (const side of ["", "-wal"]) fs.copyFileSync(file + side, crashedFile + side)
           return yield* contents(backend)
         })
       )
-      salvage(died, `${file}.1`, ".part")
+      salvage(crashedFile, `${file}.1`, ".part")
       assert.deepStrictEqual(yield* using(`${file}.1`, contents), texts)
       // The log's page with one of the values loses its header. A closed store has the last value elsewhere, too.
       const saved = (from: string, lost: string) =>
@@ -140,8 +140,8 @@ describe("relaxed commits", () => {
           assert.hasAllKeys(others, ["k2"])
           return Number(k1!.slice(3))
         })
-      assert.strictEqual(yield* saved(died, "new3"), 7)
-      assert.isAtLeast(yield* saved(died, "new7"), 3)
+      assert.strictEqual(yield* saved(crashedFile, "new3"), 7)
+      assert.isAtLeast(yield* saved(crashedFile, "new7"), 3)
       assert.strictEqual(yield* saved(file, "new7"), 7)
     })
   )

@@ -15,7 +15,7 @@ import { client, memoryDirectory } from "./support.ts"
 
 const options = { limits: Limits.defaults, cacheBytes: 1e6, maxLogBytes: 1e6, flushCells: 1000 }
 
-const iterations = (count: number) =>
+const eventLoopTicks = (count: number) =>
   Effect.replicateEffect(
     Effect.promise(() => setImmediate()),
     count
@@ -43,11 +43,11 @@ it.live("a process that pauses before each commit, as on a slow disk, keeps the 
   Effect.gen(function* () {
     const { busy, hasLease } = yield* setUp
     for (let commits = 0; commits < 8; commits++) {
-      yield* iterations(24)
+      yield* eventLoopTicks(24)
       assert.isTrue(hasLease(), `after ${commits} commits`)
       yield* busy.set("a", "2")
     }
-    yield* iterations(50)
+    yield* eventLoopTicks(50)
     assert.isFalse(hasLease())
   })
 )
@@ -58,7 +58,7 @@ it.live("a process that stays busy passes the lease on at the end of its time sl
     const waiting = yield* Effect.forkChild(other.set("b", "1"))
     let commits = 0
     while (waiting.pollUnsafe() === undefined) {
-      yield* iterations(24)
+      yield* eventLoopTicks(24)
       clock.millis = ++commits
       yield* busy.set("a", "2")
     }

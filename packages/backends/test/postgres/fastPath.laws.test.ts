@@ -29,7 +29,7 @@ import { bothLayers, clientLayer, locationAt } from "./withSql/support.ts"
 const steps = isFullScale ? 50_000 : 3000
 
 /** Opens stores whose attempts at the fast path are counted. */
-const probed = () => {
+const fastPathProbe = () => {
   let tries = { succeeded: 0, failed: 0 }
   let isAlwaysOpen = false
   class Counting extends CircuitBreaker {
@@ -215,7 +215,7 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
  * Three processes write in a random order. Compares each result with a store in memory that begins at the same version.
  */
 const compare = Effect.fnUntraced(function* (
-  probe: ReturnType<typeof probed>,
+  probe: ReturnType<typeof fastPathProbe>,
   url: string,
   prng: Prng,
   recentCommits: number
@@ -259,7 +259,7 @@ const compare = Effect.fnUntraced(function* (
 })
 
 /** Returns a predicate that matches only the first response that contains `version`. */
-const onceAt = (version: number) => {
+const firstResponseWith = (version: number) => {
   const bytes = Buffer.alloc(8)
   bytes.writeDoubleBE(version)
   let found = 0
@@ -303,7 +303,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   for (const recentCommits of [4, 16_384])
     it.live(`matches the store in memory, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
       Effect.gen(function* () {
-        const probe = probed()
+        const probe = fastPathProbe()
         probe.keepOpen()
         yield* compare(probe, url(), new Prng(seed), recentCommits)
         assert.isEmpty(yield* ask(server(), leakedValues))
@@ -330,7 +330,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live.each([0, 20])("a take finds what another process has put into an empty range, %i commits earlier", (later) =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const options = { schema: fresh().schema, limits: { recentCommits: 4 } }
       const [client, other] = [yield* probe.open(url(), options), yield* open(url(), options)]
       const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
@@ -386,7 +386,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("ignores a duplicate of a resolved request, even after a late request with a lower resolvedBelow", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const client = yield* probe.open(url(), { schema: fresh().schema })
       const resolved = batchOf(client, [increment])
       yield* client.store.commit(resolved)
@@ -403,7 +403,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("rejects a request that has read a lost value, even if the restore began no new epoch", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const original = yield* startServer()
       const network = yield* networkTo(original)
       const client = yield* probe.open(network.url)
@@ -430,7 +430,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("rejects requests from an earlier epoch with TooOld", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const { schema } = fresh()
       const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
       yield* client.store.commit(batchOf(client, [increment]))
@@ -445,7 +445,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("does not commit a duplicate request of a client that was evicted and has returned", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const options = { schema: fresh().schema, limits: { clients: 1 } }
       const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
       const [delayed, batch] = [batchOf(client, [increment])[0]!, batchOf(client, [increment])]
@@ -460,13 +460,13 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("a commit whose response is lost takes effect once", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const network = yield* networkTo(server())
       const client = yield* probe.open(network.url, { schema: fresh().schema })
       yield* client.store.commit(batchOf(client, [increment]))
       const version = (yield* client.version) + 1
       probe.keepOpen()
-      network.cutsAt = onceAt(version)
+      network.cutsAt = firstResponseWith(version)
       assert.deepStrictEqual(yield* client.store.commit(batchOf(client, [increment])), [{ _tag: "Committed", version }])
       assert.strictEqual(yield* client.version, version)
       assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
@@ -481,7 +481,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       yield* client.store.commit(batchOf(client, [increment]))
       const version = (yield* client.version) + 1
       yield* Effect.promise(() => server().ask(`revoke execute on procedure ${schema}.commit_batch from public, weft`))
-      network.cutsAt = onceAt(version)
+      network.cutsAt = firstResponseWith(version)
       const error = yield* Effect.flip(client.store.commit(batchOf(client, [increment])))
       assert.strictEqual(error.reason._tag, "CommitUnknown")
     })
@@ -509,7 +509,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   )
 
   it.live("handles all commits of concurrent PostgresTx transactions that add jobs", () => {
-    const probe = probed()
+    const probe = fastPathProbe()
     const jobs = DJobs.make("mails", { value: Schema.Int })
     const add = (n: number) => PostgresTx.transact(jobs.add(n))
     return Effect.gen(function* () {
@@ -527,7 +527,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("is rarely tried again if it fails each time", () =>
     Effect.gen(function* () {
-      const probe = probed()
+      const probe = fastPathProbe()
       const { schema } = fresh()
       const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
       for (let i = 0; i < 240; i++) {

@@ -30,7 +30,7 @@ import { clientLayer, names, storeLayer } from "./withSql/support.ts"
 const set = (key: string, text: string): Write => ({ _tag: "Set", key, value: value(text) })
 
 /** Makes each batch believe that another process has just committed. */
-const neverAlone = (schema: string): string => `
+const forceGroupCommit = (schema: string): string => `
   alter table ${schema}.log alter writer set default 0, alter written set default 'infinity';
   update ${schema}.log set writer = default, written = default`
 
@@ -41,7 +41,7 @@ onPostgres("receipts", ({ fresh, server, url }) => {
     const { schema } = fresh()
     const options = { schema, limits: { recentCommits: 4 } }
     const [writer, other] = [yield* open(url(), { ...options, outageTimeout: 0 }), yield* open(url(), options)]
-    yield* ask(server(), neverAlone(schema))
+    yield* ask(server(), forceGroupCommit(schema))
     /** Commits as a writer that dies before its receipt. */
     const orphan = Effect.fnUntraced(function* (...writes: ReadonlyArray<Write>) {
       yield* ask(server(), `alter table ${schema}.cells add constraint dies check (store & 3 <> 1) not valid`)
@@ -169,7 +169,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "group commit", () => {
       const server = yield* startServer({ synchronous_commit: "on" })
       const clients = yield* Effect.replicateEffect(open(server.url), 4)
       const before = yield* clients[0]!.version
-      yield* ask(server, neverAlone("weft"))
+      yield* ask(server, forceGroupCommit("weft"))
       yield* untilCommitsWait(server)
       const commits = yield* Effect.forEach(clients, (client, i) => Effect.forkChild(client.set(`${i}`, "new")))
       yield* untilRow(server, `select ${waitingForStandby} and usename = 'weft' having count(*) = 4`)
@@ -185,7 +185,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "group commit", () => {
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
-      yield* ask(server, neverAlone("weft"))
+      yield* ask(server, forceGroupCommit("weft"))
       yield* untilCommitsWait(server)
       yield* Effect.forkChild(client.set("a", "new"))
       yield* untilRow(server, "select from pg_stat_activity where wait_event = 'advisory'")
@@ -197,7 +197,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "group commit", () => {
     Effect.gen(function* () {
       const server = yield* startServer()
       const client = yield* open(server.url, { outageTimeout: 0, limits: { recentCommits: 2 } })
-      yield* ask(server, neverAlone("weft"))
+      yield* ask(server, forceGroupCommit("weft"))
       // A transaction that notifies blocks all others that notify.
       yield* untilCommitsWait(server, "notify others")
       const request = client.request(yield* client.version, [set("a", "new")])

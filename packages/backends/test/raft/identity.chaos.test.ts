@@ -36,7 +36,7 @@ const start = Effect.fnUntraced(function* (options: RaftBackend.Options) {
 type Node = Effect.Success<ReturnType<typeof start>>
 
 /** The disks and the network of three nodes. `given` replaces some of their options. */
-const makeSite = Effect.fnUntraced(function* (given: (id: string) => Options = () => ({})) {
+const makeTestCluster = Effect.fnUntraced(function* (given: (id: string) => Options = () => ({})) {
   const directory = yield* memoryDirectory
   const transport = new LocalNetwork()
   const log = (id: string) => path.join(directory, `${id}.raft`)
@@ -76,7 +76,7 @@ const untilComplete = (node: Node["node"]) =>
 describe("a node with a foreign log", () => {
   it.live("is refused if the log is from another cluster, and both clusters keep their data", () =>
     Effect.gen(function* () {
-      const [staging, production] = yield* Effect.all([makeSite(), makeSite()])
+      const [staging, production] = yield* Effect.all([makeTestCluster(), makeTestCluster()])
       const identities = yield* Effect.all([staging.fill("staging"), production.fill("production")], { concurrency: 2 })
       assert.notStrictEqual(identities[0], identities[1])
       const [a] = yield* production.startAll(["a", "b"])
@@ -92,7 +92,7 @@ describe("a node with a foreign log", () => {
 
   it.live("is refused if the log is from its time as a single node, and keeps its data", () =>
     Effect.gen(function* () {
-      const { refusal, startAll } = yield* makeSite()
+      const { refusal, startAll } = yield* makeTestCluster()
       const alone = startAll(["c"], { members: { c: "c" } })
       yield* Effect.scoped(Effect.flatMap(alone, ([c]) => c!.set("alone")))
       const [a, b] = yield* startAll(["a", "b"], { founding: "majority" })
@@ -109,7 +109,7 @@ describe("a node with a foreign log", () => {
 describe("a lost disk", () => {
   it.live("is refilled by the other nodes, and its node votes only then", () =>
     Effect.gen(function* () {
-      const { fill, lose, refusal, startAll } = yield* makeSite()
+      const { fill, lose, refusal, startAll } = yield* makeTestCluster()
       const identity = yield* fill("kept")
       lose("c")
       // The empty node may have acknowledged a commit that only the third one has now.
@@ -130,7 +130,7 @@ describe("a lost disk", () => {
   it.live.each(["members", "join"] as const)("is refilled even on the only founding node, with %s", (how) =>
     Effect.gen(function* () {
       const at = yield* addresses
-      const { fill, lose, optionsOf, startAll } = yield* makeSite((id) =>
+      const { fill, lose, optionsOf, startAll } = yield* makeTestCluster((id) =>
         id === "a" ? { members: { a: at.a }, tcp: {} } : { join: [at.a], tcp: { listen: at[id as "b"] } }
       )
       yield* fill("kept")
@@ -146,7 +146,7 @@ describe("a lost disk", () => {
 describe("a lost majority", () => {
   it.live("does not start an empty store while the surviving node is down", () =>
     Effect.gen(function* () {
-      const { fill, lose, refusal } = yield* makeSite()
+      const { fill, lose, refusal } = yield* makeTestCluster()
       yield* fill("kept")
       lose("b", "c")
       const briefly = { leaderWaitTimeout: 1500, openTimeout: 1 }
@@ -157,7 +157,7 @@ describe("a lost majority", () => {
 
   it.live("makes opening fail with advice to recover, once the empty nodes meet the survivor", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf } = yield* makeSite()
+      const { fill, lose, optionsOf } = yield* makeTestCluster()
       yield* fill("kept")
       lose("b", "c")
       const starts = ["b", "c", "a"].map((id) => start(optionsOf(id)))
@@ -168,7 +168,7 @@ describe("a lost majority", () => {
 
   it.live("is recovered in a new epoch, also after the empty nodes have founded a new cluster", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf, refusal, startAll } = yield* makeSite()
+      const { fill, lose, optionsOf, refusal, startAll } = yield* makeTestCluster()
       const before = yield* fill("kept")
       lose("b", "c")
       yield* Effect.gen(function* () {
@@ -195,7 +195,7 @@ describe("a lost majority", () => {
 
   it.live("after a recovery, a node with an older log can neither start nor be recovered", () =>
     Effect.gen(function* () {
-      const { fill, optionsOf, refusal, startAll } = yield* makeSite()
+      const { fill, optionsOf, refusal, startAll } = yield* makeTestCluster()
       yield* fill("kept")
       yield* RaftBackend.recover(optionsOf("a"))
       yield* startAll(["a"])
@@ -206,7 +206,7 @@ describe("a lost majority", () => {
 
   it.live("recovery refuses a cluster that works, a running node and a missing log", () =>
     Effect.gen(function* () {
-      const { fill, optionsOf, startAll } = yield* makeSite()
+      const { fill, optionsOf, startAll } = yield* makeTestCluster()
       const refusal = (id: string) => Effect.map(Effect.flip(RaftBackend.recover(optionsOf(id))), String)
       assert.include(yield* refusal("c"), "has no log")
       const identity = yield* fill("kept")
@@ -225,7 +225,7 @@ const addresses = Effect.all({ a: address, b: address, c: address })
 it.live.each(["members", "join"] as const)("nodes reconnect after all addresses change, with the option %s", (how) =>
   Effect.gen(function* () {
     const [before, after] = yield* Effect.all([addresses, addresses])
-    const { fill, optionsOf } = yield* makeSite(() => ({ members: before, tcp: {} }))
+    const { fill, optionsOf } = yield* makeTestCluster(() => ({ members: before, tcp: {} }))
     yield* fill("kept")
     const moved = ([id, listen]: [string, string]) => {
       const { members: _, ...options } = optionsOf(id, { tcp: { listen } })

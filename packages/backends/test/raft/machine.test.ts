@@ -25,7 +25,7 @@ const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>) => {
 }
 
 /** A snapshot that is written while its replica continues. */
-class Saving {
+class SnapshotInProgress {
   private readonly chunks: Iterator<Uint8Array>
   private readonly written: Array<Uint8Array> = []
   private readonly later: Array<ReadonlyArray<CommitRequest>> = []
@@ -71,11 +71,11 @@ const run = (seed: number): void => {
   for (const replica of [first, second]) replica.apply(create)
   const model = new Model(limits)
   const maker = new BatchMaker(model, draw, "r")
-  let saving: Saving | undefined
+  let saving: SnapshotInProgress | undefined
   for (let i = 0; i < 60; i++) {
     const batch = maker.nextBatch()
     model.commit(batch)
-    if (draw.chance(0.2)) saving = new Saving(second)
+    if (draw.chance(0.2)) saving = new SnapshotInProgress(second)
     if (draw.chance(0.3)) {
       const unwatch = second.watchKeys(() => unwatch())
     }
@@ -131,7 +131,7 @@ describe("replicas of a Raft store", () => {
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
     fill(replica, 1, "a")
     const before = cellsOf(replica)
-    const saving = new Saving(replica)
+    const saving = new SnapshotInProgress(replica)
     let restored: StoreMachine | undefined
     let steps = 0
     for (; restored === undefined; steps++) {
@@ -147,10 +147,10 @@ describe("replicas of a Raft store", () => {
     const replica = new StoreMachine()
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
     fill(replica, 1, "a")
-    new Saving(replica).step()
+    new SnapshotInProgress(replica).step()
     fill(replica, 2, "b")
     assert.equal(watchersOf(replica), 1)
-    const next = new Saving(replica)
+    const next = new SnapshotInProgress(replica)
     assert.equal(watchersOf(replica), 1)
     while (next.step() === undefined);
     assert.equal(watchersOf(replica), 0)

@@ -41,7 +41,7 @@ const cluster = (options: Partial<RaftBackend.Options> = {}) => {
 }
 
 /** Waits until no node sends anything to a removed one. */
-const forgotten = (nodes: ReadonlyArray<Context.Context<Replica>>, id: string) =>
+const untilNoPeerOf = (nodes: ReadonlyArray<Context.Context<Replica>>, id: string) =>
   Effect.forEach(nodes, (context) =>
     Effect.repeat(Context.get(context, Replica).node.status, {
       until: ({ peers }) => peers.every((peer) => peer.id !== id),
@@ -49,7 +49,7 @@ const forgotten = (nodes: ReadonlyArray<Context.Context<Replica>>, id: string) =
     })
   )
 
-const setting = (sequence: number, text: string): CommitRequest => ({
+const requestToSet = (sequence: number, text: string): CommitRequest => ({
   id: { client: "test", sequence },
   resolvedBelow: 0,
   base: 0,
@@ -183,13 +183,13 @@ describe("the store on Raft", () => {
     Effect.gen(function* () {
       const { backends, network } = yield* cluster({ leaderWaitTimeout: 50, raftLimits: { requestTicks: 20 } })
       const [a] = backends
-      yield* Effect.retry(a!.commit([setting(0, "first")]), { times: 100 })
+      yield* Effect.retry(a!.commit([requestToSet(0, "first")]), { times: 100 })
       for (const id of ids) network.isolated.add(id)
-      const error = yield* Effect.flip(a!.commit([setting(1, "second")]))
+      const error = yield* Effect.flip(a!.commit([requestToSet(1, "second")]))
       assert.include(["CommitUnknown", "Unavailable"], error.reason._tag)
       assert.strictEqual((yield* Effect.flip(a!.read({ keys: ["k"], ranges: [] }))).reason._tag, "Unavailable")
       network.isolated.clear()
-      const again = Effect.retry(a!.commit([setting(1, "second")]), { times: 100 })
+      const again = Effect.retry(a!.commit([requestToSet(1, "second")]), { times: 100 })
       const [reply] = yield* again
       assert.deepInclude(reply!, (yield* again)[0]!)
       const { cells } = yield* Effect.retry(backends[1]!.read({ keys: ["k", "n"], ranges: [] }), { times: 100 })
@@ -228,13 +228,13 @@ describe("the store on Raft", () => {
       const { backends, network } = yield* cluster({ consistency: "quorum", raftLimits: { electionTicks: 50 } })
       const [a, b] = backends
       assert.strictEqual(a!.capabilities.reads, "local")
-      yield* a!.commit([setting(0, "first")])
+      yield* a!.commit([requestToSet(0, "first")])
       assert.strictEqual((yield* a!.read({ keys: ["k"], ranges: [] })).version, 1)
       network.isolated.add("b")
-      yield* a!.commit([setting(1, "second")])
+      yield* a!.commit([requestToSet(1, "second")])
       assert.isAtMost((yield* b!.read({ keys: ["k"], ranges: [] })).version, 1)
       network.isolated.clear()
-      const stale = { ...setting(2, "third"), reads: [{ key: "k", version: 1 }] }
+      const stale = { ...requestToSet(2, "third"), reads: [{ key: "k", version: 1 }] }
       const [reply] = yield* Effect.retry(b!.commit([stale]), { times: 100 })
       assert.strictEqual(reply!._tag, "Conflict")
     })
@@ -260,9 +260,9 @@ describe("the store on Raft", () => {
     Effect.gen(function* () {
       const node = yield* RaftBackend.make({ id: "a", raftLimits: { maxCommandBytes: 1000 } })
       const backend = Context.get(node, Backend)
-      const { message } = yield* Effect.flip(backend.commit([setting(0, "x".repeat(1000))]))
+      const { message } = yield* Effect.flip(backend.commit([requestToSet(0, "x".repeat(1000))]))
       assert.match(message, /^LimitExceeded.*maxCommandBytes \(1000\)/)
-      assert.strictEqual((yield* backend.commit([setting(0, "short")]))[0]!._tag, "Committed")
+      assert.strictEqual((yield* backend.commit([requestToSet(0, "short")]))[0]!._tag, "Committed")
     })
   )
 
@@ -384,7 +384,7 @@ describe("the store on Raft", () => {
       const [a, b, c] = yield* makeCluster(ids, optionsOf)
       yield* Context.get(c!, Replica).node.stop
       yield* Effect.retry(Context.get(a!, Replica).node.remove("c"), Schedule.spaced(10))
-      if (when === "long ago") yield* forgotten([a!, b!], "c")
+      if (when === "long ago") yield* untilNoPeerOf([a!, b!], "c")
       const error = yield* Effect.flip(
         RaftBackend.make({ ...optionsOf("c"), id: "c", leaderWaitTimeout: 100, openTimeout: 100 })
       )
@@ -411,7 +411,7 @@ describe("the store on Raft", () => {
       assert.strictEqual(yield* Fiber.join(waiting), "Closed")
       assert.strictEqual(yield* reasonOf(count.get), "Closed")
       assert.strictEqual(yield* reasonOf(backend.read({ keys: [], ranges: [] })), "Closed")
-      assert.strictEqual(yield* reasonOf(backend.commit([setting(1, "late")])), "Closed")
+      assert.strictEqual(yield* reasonOf(backend.commit([requestToSet(1, "late")])), "Closed")
       assert.strictEqual(yield* Effect.provideContext(count.addAndGet(1), stores.at(at - 1)!), 2)
     }).pipe(Effect.scoped)
   )

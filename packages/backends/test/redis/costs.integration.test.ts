@@ -128,13 +128,13 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
       const since = yield* client.version
       const alone = yield* countSteps(options.namespace, [], { since, channels: [] })
       for (const key of "abc") yield* client.commit(set(key))
-      const beside = yield* countSteps(options.namespace, [], { since, channels: [] })
-      assert.strictEqual(beside.steps, alone.steps)
+      const afterOthers = yield* countSteps(options.namespace, [], { since, channels: [] })
+      assert.strictEqual(afterOthers.steps, alone.steps)
       // The version watermark, and the list of replies, which has only the empty list of sums.
-      beside.rest.number()
-      beside.rest.array()
-      beside.rest.array()
-      assert.deepStrictEqual(readCacheUpdate(beside).recent, { from: since, missedUpTo: since + 3, commits: [] })
+      afterOthers.rest.number()
+      afterOthers.rest.array()
+      afterOthers.rest.array()
+      assert.deepStrictEqual(readCacheUpdate(afterOthers).recent, { from: since, missedUpTo: since + 3, commits: [] })
     })
   )
 

@@ -18,7 +18,7 @@ import { underTrouble } from "./transfers.ts"
 const durable = { appendonly: "yes", appendfsync: "always" }
 
 /** Cuts bytes off the end of the newest part of a server's AOF (append-only file), as a crash of its machine does. */
-const tear = (server: RedisServer, bytes: number): void => {
+const truncateAof = (server: RedisServer, bytes: number): void => {
   const directory = path.join(server.directory, "appendonlydir")
   const parts = fs.readdirSync(directory).filter((name) => name.endsWith(".incr.aof"))
   const newest = path.join(directory, parts.sort((a, b) => Number(a.split(".")[2]) - Number(b.split(".")[2])).at(-1)!)
@@ -81,7 +81,7 @@ const register = (): void => {
             const lost = yield* client.version
             yield* Effect.promise(async () => {
               await server.stop()
-              tear(server, 5000)
+              truncateAof(server, 5000)
               repairLog(server)
               await server.start()
             })
@@ -107,7 +107,7 @@ const register = (): void => {
       )
       yield* Effect.promise(async () => {
         await server.stop()
-        tear(server, 20)
+        truncateAof(server, 20)
         await server.start()
       })
       yield* Effect.scoped(

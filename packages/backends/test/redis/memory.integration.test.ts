@@ -12,7 +12,7 @@ const cached = ({ store: { readCache } }: Client, key: string): string | undefin
 }
 
 onRedis("the read cache", ({ fresh }) => {
-  const two = Effect.suspend(() => {
+  const openTwo = Effect.suspend(() => {
     const options = fresh()
     return Effect.all([open(options), open(options)])
   })
@@ -20,7 +20,7 @@ onRedis("the read cache", ({ fresh }) => {
   it.live("a process caches its own writes without a read", () =>
     Effect.scoped(
       Effect.gen(function* () {
-        const [one] = yield* two
+        const [one] = yield* openTwo
         yield* one.set("a", "1")
         assert.strictEqual(cached(one, "a"), "1")
         yield* one.commit({ _tag: "Delete", key: "a" })
@@ -32,7 +32,7 @@ onRedis("the read cache", ({ fresh }) => {
   it.live("a commit's response evicts only the keys that another process has changed meanwhile", () =>
     Effect.scoped(
       Effect.gen(function* () {
-        const [one, other] = yield* two
+        const [one, other] = yield* openTwo
         yield* one.set("a", "1")
         yield* one.set("c", "3")
         const base = yield* one.version

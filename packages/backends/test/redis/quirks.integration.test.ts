@@ -118,12 +118,12 @@ onRedis("quirks of Redis", ({ fresh, server: shared }) => {
   it.live("no version is reused after FLUSHALL, even if only new processes call the server", () =>
     Effect.gen(function* () {
       const one = yield* serverOf()
-      const life = Effect.gen(function* () {
+      const runNewProcess = Effect.gen(function* () {
         yield* Effect.andThen(Effect.sleep(2), ask(one, "FLUSHALL"))
         const client = yield* open({ url: one.url })
         return yield* Effect.forEach(["1", "2"], (text) => Effect.andThen(client.set("a", text), client.version))
       }).pipe(Effect.scoped)
-      assert.strictEqual(new Set([...(yield* life), ...(yield* life)]).size, 4)
+      assert.strictEqual(new Set([...(yield* runNewProcess), ...(yield* runNewProcess)]).size, 4)
     }).pipe(Effect.scoped)
   )
 

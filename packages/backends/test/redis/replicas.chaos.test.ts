@@ -22,7 +22,7 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
         const primary = yield* serverOf()
         const first = yield* open({ url: primary.url })
         yield* first.set("a", "1")
-        const copyWith = (settings: object) =>
+        const promotedWith = (settings: object) =>
           Effect.gen(function* () {
             const copy = yield* serverOf({ ...durable, ...settings }, false)
             yield* follow(copy, primary)
@@ -34,13 +34,13 @@ onRedis("replicas of a Redis server", ({ server: shared }) => {
 
         // Delays each key by a second, so that the AOF is not written before the server stops. Valkey 9.1 takes
         // the copied snapshot as its file unless `aof-use-rdb-preamble` is off.
-        const hasty = yield* copyWith({ "rdb-key-save-delay": 1_000_000, "aof-use-rdb-preamble": "no" })
-        const client = yield* open({ url: hasty.url })
+        const withoutAof = yield* promotedWith({ "rdb-key-save-delay": 1_000_000, "aof-use-rdb-preamble": "no" })
+        const client = yield* open({ url: withoutAof.url })
         assert.strictEqual(client.store.capabilities.durability, "memory")
-        yield* restart(hasty)
-        assert.strictEqual(yield* ask(hasty, "DBSIZE"), "0", "it synced each reply, and came up empty")
+        yield* restart(withoutAof)
+        assert.strictEqual(yield* ask(withoutAof, "DBSIZE"), "0", "it synced each reply, and came up empty")
 
-        const synced = yield* copyWith({})
+        const synced = yield* promotedWith({})
         yield* untilOnDisk(yield* open({ url: synced.url }))
         yield* restart(synced)
         assert.strictEqual(yield* (yield* open({ url: synced.url })).get("a"), "1")

@@ -101,9 +101,9 @@ class Load {
   readonly continues = Effect.suspend(() => {
     const [{ items, jobs, locks }, produced] = [{ ...this.progress }, this.produced]
     const { progress } = this
-    const hasGoneOn = () =>
+    const hasProgressed = () =>
       this.lastRead > produced && progress.locks > locks && progress.jobs > jobs && progress.items > items
-    return untilTrue("progress", hasGoneOn)
+    return untilTrue("progress", hasProgressed)
   })
 }
 

@@ -50,7 +50,7 @@ const assertStreamsCommit = Effect.fnUntraced(function* (client: Client) {
 })
 
 /** Subscribes to all changes of a store, and returns them as a queue. */
-const following = Effect.fnUntraced(function* (client: Client) {
+const subscribe = Effect.fnUntraced(function* (client: Client) {
   return yield* Stream.toQueue(client.store.changes({ from: yield* client.version, values: false }), { capacity: 100 })
 })
 
@@ -59,7 +59,7 @@ const assertSharedPoll = Effect.fnUntraced(function* (url: string, nodes: Readon
   const clients = yield* Effect.forEach(numbers(12), (n) =>
     open({ url, namespace: `polled ${n}`, responseTimeout: generousMillis })
   )
-  const changes = yield* Effect.forEach(clients, following)
+  const changes = yield* Effect.forEach(clients, subscribe)
   /** Counts the calls that stores make individually, while each node gets two more shared polls. */
   const ownCalls = Effect.gen(function* () {
     const [before, polls] = [yield* total("cmdstat_evalsha:calls"), yield* total("cmdstat_eval:calls")]
@@ -202,7 +202,7 @@ withRedis("a Redis Cluster of three", () => {
     Effect.gen(function* () {
       const client = yield* open({ url: cluster.url, namespace: "moving", responseTimeout: generousMillis })
       const keys = keysOf("moving")
-      const changes = yield* following(client)
+      const changes = yield* subscribe(client)
       const { node: from, slot } = yield* Effect.promise(() => cluster.ownerOf(keys[0]!))
       const to = cluster.nodes.find((node) => node !== from)!
       const subscribed = (node: RedisServer) =>
@@ -234,10 +234,10 @@ withRedis("stores that share a server", () => {
       const tenant = (namespace: string) => open({ url: server.url, namespace, responseTimeout: generousMillis })
       const scope = yield* Scope.fork(yield* Effect.scope)
       // The client that will be closed opens the shared connections, and subscribes to the same store as `good`.
-      const closed = yield* Scope.provide(Effect.tap(tenant("t1"), following), scope)
+      const closed = yield* Scope.provide(Effect.tap(tenant("t1"), subscribe), scope)
       const [good, corrupt] = [yield* tenant("t1"), yield* tenant("t2")]
-      const changes = yield* following(good)
-      yield* following(corrupt)
+      const changes = yield* subscribe(good)
+      yield* subscribe(corrupt)
       yield* untilStat([server], "pubsub_channels", (channels) => channels === 4)
       yield* Scope.close(scope, Exit.void)
       assert.include((yield* Effect.flip(closed.get("a"))).message, "closed")
@@ -261,7 +261,7 @@ withRedis("stores that share a server", () => {
       const clients = yield* Effect.forEach(numbers(12), (n) =>
         open({ url: server.url, namespace: `t${n}`, responseTimeout: generousMillis })
       )
-      const changes = yield* Effect.forEach(clients, following)
+      const changes = yield* Effect.forEach(clients, subscribe)
       yield* Effect.promise(() =>
         until("a warning", async () => logs.find((line) => line.includes("may not use channels")))
       )

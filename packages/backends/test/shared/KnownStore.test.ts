@@ -34,7 +34,7 @@ const describeStep = (known: KnownStore, step: ReturnType<KnownStore["next"]>): 
   return step.above === known.version ? `new epoch at ${step.location}` : `open ${step.location}`
 }
 
-const play = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Opening): void => {
+const checkExchanges = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Opening): void => {
   let asked = first
   for (const [found, expected] of exchanges) {
     const step = known.next(asked ?? known.opening(), { ...home, ...found })
@@ -45,7 +45,7 @@ const play = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Ope
 
 const openHome = (reconnect = () => {}) => {
   const known = new KnownStore("the test", reconnect)
-  play(known, [[{}, "accept same"]])
+  checkExchanges(known, [[{}, "accept same"]])
   return known
 }
 
@@ -105,7 +105,7 @@ const cases: Record<string, ReadonlyArray<Exchange>> = {
 }
 
 describe("a process has seen version 1:50 at time 1000, and finds", () => {
-  for (const [name, exchanges] of Object.entries(cases)) it(name, () => play(openHome(), exchanges))
+  for (const [name, exchanges] of Object.entries(cases)) it(name, () => checkExchanges(openHome(), exchanges))
 })
 
 it.for<[string, ...Exchange]>([
@@ -120,14 +120,14 @@ it.for<[string, ...Exchange]>([
   const known = openHome()
   const asked = known.opening()
   known.note(v(1, 51), 1001)
-  play(known, [exchange], asked)
+  checkExchanges(known, [exchange], asked)
   expect(known.version).toBeGreaterThanOrEqual(v(1, 51))
 })
 
 it("another store is Denied if it was created while the process still used its own", () => {
   const known = openHome()
   known.note(home.version, 2000)
-  play(known, [[{ ...elsewhere, createdMillis: 1500 }, "Denied"]])
+  checkExchanges(known, [[{ ...elsewhere, createdMillis: 1500 }, "Denied"]])
 })
 
 it("the caller's request for a new epoch is carried over to a new location", () => {
@@ -140,7 +140,7 @@ it.for([
   ["second", 1]
 ] as const)("another store on the %s server causes %i new connections", ([server, count]) => {
   let connections = 0
-  play(
+  checkExchanges(
     openHome(() => connections++),
     [[{ ...elsewhere, server }, "Denied"]]
   )

@@ -18,7 +18,7 @@ const keys = ["mails", "orders", "users"].map((name) => encode([name]))
 /**
  * A store with a pool of connections, whose notifications carry no data: they only wake the listener to read the log.
  */
-class FarStore implements ChangeReader.ChangeSource {
+class ReorderingStore implements ChangeReader.ChangeSource {
   readonly commits: Array<CommitRecord> = []
   /** The messages in flight: calls, responses and notifications. */
   readonly travelling: Array<() => void> = []
@@ -58,7 +58,7 @@ const settle = Effect.replicateEffect(Effect.yieldNow, 3, { discard: true })
 
 const run = Effect.fnUntraced(function* (seed: number) {
   const prng = Prng.make(seed)
-  const store = new FarStore()
+  const store = new ReorderingStore()
   const changes = yield* ChangeReader.make(store)
   const streams: Array<{ key: string; from: number; seen: Array<number>; fiber: Fiber.Fiber<void, unknown> }> = []
   const anyKey = () => keys[prng.below(keys.length)]!

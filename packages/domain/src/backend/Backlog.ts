@@ -36,13 +36,13 @@ const maxPeriodFactor = 1.25
  * A period without growth reduces `growthTime` by only this fraction of its length. Work may arrive in waves, and the
  * gap between two waves must not hide an overload.
  */
-const recovery = 0.25
+const recoveryFactor = 0.25
 
 /**
  * A queue counts as growing if this many times as much work arrives as ends. Callers that wait for their results before
  * they send more stay below this ratio.
  */
-const growth = 1.25
+const growthRatio = 1.25
 
 export class Backlog {
   readonly maxQueueMillis: number
@@ -52,14 +52,14 @@ export class Backlog {
   /** The throughput of the last period, in pieces of work per millisecond. */
   private rate = 0
   /** How long the queue has grown, in units of `maxQueueMillis`. */
-  private grown = 0
-  private lastMillis = 0
+  private growthTime = 0
+  private lastLatencyMillis = 0
   /**
    * The errors of `tooLate`, by what was refused. They are reused, because making an error costs as much as a call, and
    * under overload most calls may be refused.
    */
   private readonly errors = new Map<string, StoreError>()
-  private unloadedMillis: number | undefined
+  private baseLatencyMillis: number | undefined
   /**
    * The length of the longest period since the queue was last short. After an outage it is about as long as the outage,
    * and waiting work gets that much extra time.
@@ -72,19 +72,19 @@ export class Backlog {
 
   /** How long work may wait at present. */
   get maxWaitMillis(): number {
-    return this.grown >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
+    return this.growthTime >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
   }
 
   /** How long work should take once it has left the queue: the latency without load, plus half of `maxQueueMillis`. */
   get targetMillis(): number {
-    return this.maxQueueMillis / 2 + (this.unloadedMillis ?? 0)
+    return this.maxQueueMillis / 2 + (this.baseLatencyMillis ?? 0)
   }
 
   /** How much work has ended within the last `targetMillis`, roughly. */
   get recentlyEnded(): number {
     const { targetMillis } = this
     // The present period counts, too. Otherwise a sudden burst would be limited by the low rate of the last period.
-    return Math.max(this.rate * targetMillis, this.ended * Math.min(1, targetMillis / this.lastMillis))
+    return Math.max(this.rate * targetMillis, this.ended * Math.min(1, targetMillis / this.lastLatencyMillis))
   }
 
   /**
@@ -92,8 +92,8 @@ export class Backlog {
    * processes may have loaded the store all along, so the estimate is at most `maxQueueMillis`.
    */
   took(millis: number): void {
-    this.lastMillis = millis
-    this.unloadedMillis = Math.min(this.unloadedMillis ?? this.maxQueueMillis, millis)
+    this.lastLatencyMillis = millis
+    this.baseLatencyMillis = Math.min(this.baseLatencyMillis ?? this.maxQueueMillis, millis)
   }
 
   arrive(count: number): void {
@@ -112,12 +112,12 @@ export class Backlog {
 
   private endPeriod(elapsed: number, oldestMillis: number): void {
     const length = elapsed / this.maxQueueMillis
-    const isLong = oldestMillis >= (this.maxQueueMillis * periodFactor) / 2
-    this.grown =
-      isLong && this.arrived > this.ended * growth
-        ? Math.min(overloadFactor + 1, this.grown + Math.min(length, maxPeriodFactor))
-        : Math.max(0, this.grown - recovery * length)
-    this.stallMillis = isLong ? Math.max(this.stallMillis, elapsed) : 0
+    const isQueueLong = oldestMillis >= (this.maxQueueMillis * periodFactor) / 2
+    this.growthTime =
+      isQueueLong && this.arrived > this.ended * growthRatio
+        ? Math.min(overloadFactor + 1, this.growthTime + Math.min(length, maxPeriodFactor))
+        : Math.max(0, this.growthTime - recoveryFactor * length)
+    this.stallMillis = isQueueLong ? Math.max(this.stallMillis, elapsed) : 0
     this.rate = this.ended / elapsed
     this.periodStart += elapsed
     this.arrived = this.ended = 0

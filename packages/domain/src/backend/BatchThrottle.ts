@@ -10,7 +10,7 @@ import { Backlog } from "./Backlog.ts"
  * Each batch may have this many requests more than the last response time justifies. The addition matters more for a
  * client with small batches, so competing clients end up with equal shares, as in FAST TCP.
  */
-const spareRequests = 2
+const additiveIncrease = 2
 
 /** A batch may have this many requests unless the server is known to be slow. */
 const firstBatchLength = 16
@@ -44,15 +44,15 @@ export class BatchThrottle {
   recordResponse(length: number, sentMillis: number, oldestSince: number | undefined, load = length): void {
     const now = this.now()
     const millis = Math.max(now - sentMillis, 0.001)
-    if (load <= spareRequests) this.backlog.took(millis)
-    const share = spareRequests + Math.floor((load * this.backlog.targetMillis) / millis)
-    this.maxBatchLength = Math.min(share, Math.max(firstBatchLength, this.maxBatchLength, maxGrowth * load))
+    if (load <= additiveIncrease) this.backlog.took(millis)
+    const targetLength = additiveIncrease + Math.floor((load * this.backlog.targetMillis) / millis)
+    this.maxBatchLength = Math.min(targetLength, Math.max(firstBatchLength, this.maxBatchLength, maxGrowth * load))
     this.backlog.end(length, now, oldestSince)
   }
 
   /** Records that the server has not processed a batch. */
   refused(oldestSince: number | undefined): void {
-    this.maxBatchLength = spareRequests
+    this.maxBatchLength = additiveIncrease
     this.backlog.end(0, this.now(), oldestSince)
   }
 }

@@ -23,7 +23,7 @@ import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf, prefixOf } from "../core/keys/Channels.ts"
 
 /** The initial and the maximum credit of a channel, in keys. */
-const firstCredit = 128
+const initialCredit = 128
 const maxCredit = 4096
 
 /**
@@ -59,7 +59,7 @@ const maxChannelBytes = 256
 const maxIdleCalls = 1024
 
 /** After a process has asked for a turn, this many calls ask for the values of all heard channels. */
-const turnCalls = 32
+const freeValueCalls = 32
 
 /** About what a commit adds to a response besides its keys, in bytes. */
 const commitBytes = 16
@@ -94,7 +94,7 @@ interface Selection {
 }
 
 export class CacheInterest {
-  private readonly used = new Map<Channel, TrackedChannel>()
+  private readonly tracked = new Map<Channel, TrackedChannel>()
   /**
    * `missedVersion` is the latest version that the cache has learned of as a commit of others. `filteredVersion` is the
    * latest such version for which it has received only the keys of some channels.
@@ -108,71 +108,71 @@ export class CacheInterest {
    * gains nothing if this process is the only writer. So this number moves on only while the list saves more bytes in
    * the responses than it costs, or while some channel is not heard.
    */
-  private filtersUntil = maxIdleCalls
+  private lastFilteredCall = maxIdleCalls
   /** The calls before this number ask for values without credit. */
-  private turnsUntil = 0
+  private freeValuesUntilCall = 0
 
   /** Returns the channels for the next call. */
   ask(): ReadonlyArray<Channel> {
-    if (++this.calls % maxIdleCalls === 0) this.forgetUnused()
-    return this.calls > this.filtersUntil ? allKeys : (this.selection ??= this.select()).named
+    if (++this.calls % maxIdleCalls === 0) this.evictUnused()
+    return this.calls > this.lastFilteredCall ? allKeys : (this.selection ??= this.select()).named
   }
 
   /** Returns the channels whose values the next call asks for. */
   askValues(): ReadonlyArray<Channel> | undefined {
     const { named, withValues } = (this.selection ??= this.select())
-    return this.calls < this.turnsUntil ? named : withValues
+    return this.calls < this.freeValuesUntilCall ? named : withValues
   }
 
   /** Notes that a turn will read from these channels. They earn credit, so that their cells outlive foreign commits. */
   expectTurn(channels: ReadonlyArray<Channel>): void {
-    this.turnsUntil = this.calls + turnCalls
+    this.freeValuesUntilCall = this.calls + freeValueCalls
     for (const channel of channels) this.addCredit(this.use(channel), roundTripCredit)
   }
 
-  private forgetUnused(): void {
-    for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - maxIdleCalls) this.used.delete(channel)
+  private evictUnused(): void {
+    for (const [channel, { usedAt }] of this.tracked) if (usedAt < this.calls - maxIdleCalls) this.tracked.delete(channel)
     this.selection = undefined
   }
 
   private select(): Selection {
-    const heard = [...this.used.values()].filter(({ credit }) => credit > 0)
-    const named = heard.filter((used) => !this.isPartOfHeard(used)).map(({ channel }) => channel)
-    const paying = heard.filter(({ valueCredit }) => valueCredit > 0).map(({ channel }) => channel)
-    return { heard, named, unheard: this.outside(named), withValues: paying.length > 0 ? paying : undefined }
+    const heard = [...this.tracked.values()].filter(({ credit }) => credit > 0)
+    const named = heard.filter((tracked) => !this.isCoveredByWiderChannel(tracked)).map(({ channel }) => channel)
+    const valueChannels = heard.filter(({ valueCredit }) => valueCredit > 0).map(({ channel }) => channel)
+    return { heard, named, unheard: this.channelsNotCoveredBy(named), withValues: valueChannels.length > 0 ? valueChannels : undefined }
   }
 
   /** A call need not name a part of a collection that it names as a whole. */
-  private isPartOfHeard({ channel, within }: TrackedChannel): boolean {
-    return within.some((wider) => wider !== channel && (this.used.get(wider)?.credit ?? 0) > 0)
+  private isCoveredByWiderChannel({ channel, within }: TrackedChannel): boolean {
+    return within.some((wider) => wider !== channel && (this.tracked.get(wider)?.credit ?? 0) > 0)
   }
 
-  private outside(channels: ReadonlyArray<Channel>): ReadonlyArray<TrackedChannel> {
+  private channelsNotCoveredBy(channels: ReadonlyArray<Channel>): ReadonlyArray<TrackedChannel> {
     const named = new Set(channels)
-    return [...this.used.values()].filter(({ within }) => !within.some((each) => named.has(each)))
+    return [...this.tracked.values()].filter(({ within }) => !within.some((each) => named.has(each)))
   }
 
   /** Notes that the cache holds or looks up data of a channel, and starts tracking the channel if it is new. */
   use(channel: Channel): TrackedChannel {
-    let used = this.used.get(channel)
-    if (used === undefined) {
-      const fits = this.used.size < maxChannels && channel.length <= maxChannelBytes
+    let tracked = this.tracked.get(channel)
+    if (tracked === undefined) {
+      const fits = this.tracked.size < maxChannels && channel.length <= maxChannelBytes
       if (!fits && channel !== everything) return this.use(everything)
       const within = prefixesOf(channel)
-      used = {
+      tracked = {
         channel,
         within,
         since: this.filteredVersion,
-        credit: firstCredit,
+        credit: initialCredit,
         valueCredit: 0,
         usedAt: 0,
         earnedAt: -1
       }
-      this.used.set(channel, used)
+      this.tracked.set(channel, tracked)
       this.selection = undefined
     }
-    used.usedAt = this.calls
-    return used
+    tracked.usedAt = this.calls
+    return tracked
   }
 
   /**
@@ -184,29 +184,29 @@ export class CacheInterest {
    * the same map: the store returns 2,100 cells with this rule, and 724,000 without it.
    */
   hasSince(channel: Channel, version: Version, cells = 0): boolean {
-    const used = this.use(channel)
-    if (version < this.missedVersion) this.earn(used, cells)
-    return version >= used.since
+    const tracked = this.use(channel)
+    if (version < this.missedVersion) this.earn(tracked, cells)
+    return version >= tracked.since
   }
 
   /** Whether the next call will ask for a channel. If not, the channel earns credit, because a caller wants it. */
   willHear(channel: Channel): boolean {
-    const used = this.use(channel)
-    if (this.calls >= this.filtersUntil || used.credit > 0) return true
-    this.earn(used)
+    const tracked = this.use(channel)
+    if (this.calls >= this.lastFilteredCall || tracked.credit > 0) return true
+    this.earn(tracked)
     return false
   }
 
-  private earn(used: TrackedChannel, cells = 0): void {
-    const usual = used.earnedAt === this.calls ? cellCredit : roundTripCredit
-    this.addCredit(used, cells > roundTripCredit ? cells : usual)
-    used.earnedAt = this.calls
+  private earn(tracked: TrackedChannel, cells = 0): void {
+    const standardCredit = tracked.earnedAt === this.calls ? cellCredit : roundTripCredit
+    this.addCredit(tracked, cells > roundTripCredit ? cells : standardCredit)
+    tracked.earnedAt = this.calls
   }
 
-  private addCredit(used: TrackedChannel, amount: number): void {
-    const wasHeard = used.credit > 0
-    used.credit = Math.min(used.credit + amount, maxCredit)
-    if (used.credit > 0 !== wasHeard) this.selection = undefined
+  private addCredit(tracked: TrackedChannel, amount: number): void {
+    const wasHeard = tracked.credit > 0
+    tracked.credit = Math.min(tracked.credit + amount, maxCredit)
+    if (tracked.credit > 0 !== wasHeard) this.selection = undefined
   }
 
   /**
@@ -214,10 +214,10 @@ export class CacheInterest {
    * store sends a value only together with its key. `wasSent` says whether the store had sent that value.
    */
   earnForValue(channel: Channel, wasSent: boolean): void {
-    const used = this.use(channel)
+    const tracked = this.use(channel)
     const amount = wasSent ? roundTripCredit : trialCredit
-    this.addCredit(used, amount)
-    this.addValueCredit(used, amount)
+    this.addCredit(tracked, amount)
+    this.addValueCredit(tracked, amount)
   }
 
   /**
@@ -225,19 +225,19 @@ export class CacheInterest {
    * Without that value, the transaction would have read the cell, which costs less than a failed commit.
    */
   chargeOutdatedValue(channel: Channel): void {
-    const used = this.use(channel)
-    if (used.valueCredit > 0) this.addValueCredit(used, -roundTripCredit)
+    const tracked = this.use(channel)
+    if (tracked.valueCredit > 0) this.addValueCredit(tracked, -roundTripCredit)
   }
 
   chargeValues(values: ReadonlyArray<Entry>): void {
-    if (this.calls < this.turnsUntil) return
+    if (this.calls < this.freeValuesUntilCall) return
     for (const { cell, key } of values) this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
   }
 
-  private addValueCredit(used: TrackedChannel, amount: number): void {
-    const wasAsked = used.valueCredit > 0
-    used.valueCredit = Math.min(used.valueCredit + amount, maxCredit)
-    if (used.valueCredit > 0 !== wasAsked) this.selection = undefined
+  private addValueCredit(tracked: TrackedChannel, amount: number): void {
+    const wasAsked = tracked.valueCredit > 0
+    tracked.valueCredit = Math.min(tracked.valueCredit + amount, maxCredit)
+    if (tracked.valueCredit > 0 !== wasAsked) this.selection = undefined
   }
 
   /** Whether the cache has heard of each change of any key after a version. */
@@ -254,18 +254,18 @@ export class CacheInterest {
     this.missedVersion = to
     if (!asked.includes(everything)) {
       this.filteredVersion = to
-      const missed = asked === named ? unheard : this.outside(asked)
+      const missed = asked === named ? unheard : this.channelsNotCoveredBy(asked)
       for (let i = 0; i < missed.length; i++) missed[i]!.since = to
     }
     // Estimates how many bytes the list of channels saves in a response, less its own length in the call.
     let savedBytes = (to - from) * commitBytes
     if (commits.length > 0) savedBytes += this.chargeKeys(heard, commits)
     for (let i = 0; i < heard.length; i++) {
-      const used = heard[i]!
-      savedBytes -= used.channel.length
-      this.addCredit(used, -searchCost / heard.length)
+      const tracked = heard[i]!
+      savedBytes -= tracked.channel.length
+      this.addCredit(tracked, -searchCost / heard.length)
     }
-    if (savedBytes > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + maxIdleCalls
+    if (savedBytes > 0 || heard.length < this.tracked.size) this.lastFilteredCall = this.calls + maxIdleCalls
   }
 
   /**
@@ -276,9 +276,9 @@ export class CacheInterest {
     let unwantedBytes = 0
     for (const { keys } of commits) {
       for (const key of keys) {
-        const payers = prefixesOf(key).filter((channel) => channels.has(channel))
-        if (payers.length === 0) unwantedBytes += key.length
-        for (const channel of payers) this.addCredit(this.used.get(channel)!, -1)
+        const chargedChannels = prefixesOf(key).filter((channel) => channels.has(channel))
+        if (chargedChannels.length === 0) unwantedBytes += key.length
+        for (const channel of chargedChannels) this.addCredit(this.tracked.get(channel)!, -1)
       }
     }
     return unwantedBytes
@@ -287,6 +287,6 @@ export class CacheInterest {
   /** Called when the cache drops everything. Its next version may be a lower one. */
   restart(): void {
     this.missedVersion = this.filteredVersion = -1
-    for (const used of this.used.values()) used.since = -1
+    for (const tracked of this.tracked.values()) tracked.since = -1
   }
 }

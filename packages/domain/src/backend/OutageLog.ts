@@ -27,7 +27,7 @@ const probeMillis = 1_500
 const stepsPerProbe = 6
 
 /** If the store responds to this many probes in a row while failures continue, the failures concern only some calls. */
-const steadyProbes = 3
+const probesUntilPartial = 3
 
 export interface Options {
   /** What messages call the unreachable party: "the store". */
@@ -65,7 +65,7 @@ export class OutageLog {
   /** Probes in a row that got a response in time. */
   private timelyProbes = 0
   /** The message of the last failure. */
-  private why = ""
+  private lastFailure = ""
 
   constructor(options: Options) {
     this.label = options.label
@@ -74,27 +74,27 @@ export class OutageLog {
   }
 
   /** The store may be down. That is logged if it does not respond to a probe. */
-  suspect(why: string): void {
+  suspect(lastFailure: string): void {
     if (this.state !== "calm" && this.state !== "unwritten") return
     this.state = this.state === "calm" ? "suspect" : "failing"
-    this.why = why
+    this.lastFailure = lastFailure
     this.timelyProbes = 0
-    this.fork(this.watch())
+    this.fork(this.probeLoop())
   }
 
   /**
    * Reports that an attempt has failed, and that the call will be sent again. This is logged if a probe fails, too, or
    * if such failures continue for `probesUntilPartial` probes.
    */
-  attemptFailed(why: string): void {
+  attemptFailed(lastFailure: string): void {
     this.hasFailedSinceProbe = this.state !== "calm"
-    this.why = why
-    this.suspect(why)
+    this.lastFailure = lastFailure
+    this.suspect(lastFailure)
   }
 
   /** A call has failed. That is logged immediately. */
-  callFailed(why: string): void {
-    this.attemptFailed(why)
+  callFailed(lastFailure: string): void {
+    this.attemptFailed(lastFailure)
     if (this.state !== "suspect") return
     this.state = "failing"
     this.fork(this.warning())
@@ -112,11 +112,11 @@ export class OutageLog {
 
   private warning(): Effect.Effect<void> {
     return Effect.logWarning(
-      `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.why}`
+      `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.lastFailure}`
     )
   }
 
-  private watch(): Effect.Effect<void> {
+  private probeLoop(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (;;) {
         yield* Effect.sleep(probeMillis)
@@ -127,10 +127,10 @@ export class OutageLog {
         this.isDown = false
         // A response from a different store does not end the outage.
         if (hasCode(error, "OtherStore")) continue
-        const lacksWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
+        const awaitsSuccessfulWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
         if (isOutage(error)) yield* this.moveTo("down")
-        else if (!this.hasFailedSinceProbe) return yield* this.moveTo(lacksWrite ? "unwritten" : "calm")
-        else if (++this.timelyProbes >= steadyProbes && !lacksWrite) yield* this.moveTo("partial")
+        else if (!this.hasFailedSinceProbe) return yield* this.moveTo(awaitsSuccessfulWrite ? "unwritten" : "calm")
+        else if (++this.timelyProbes >= probesUntilPartial && !awaitsSuccessfulWrite) yield* this.moveTo("partial")
         this.hasFailedSinceProbe = false
       }
     })
@@ -163,7 +163,7 @@ export class OutageLog {
         this.timelyProbes = 0
         return last === "suspect" || last === "partial" ? this.warning() : Effect.void
       case "partial":
-        if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.why}`)
+        if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.lastFailure}`)
         return last === "suspect" ? this.warning() : Effect.void
     }
   }

@@ -111,8 +111,8 @@ export class Outages {
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
         // A loop that waits for a change never succeeds, even when the store is back: it just continues waiting. So a
         // try that has lasted for a while counts as a success, and the backoff starts from its first value again.
-        const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
-        millis = hasLasted ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
+        const ranLongEnough = nowMillis - retryAtMillis > maxBackoffMillis
+        millis = ranLongEnough ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
         retryAtMillis = nowMillis + millis
         // An outage may never end, so this sleep is interruptible even within an uninterruptible region. An
         // interruption then ends the retries, and the caller gets the store's error.

@@ -41,7 +41,7 @@ const maxCallSize = 1024
  * The longest time that reads wait for more reads to share their call, in milliseconds. They wait while other calls are
  * in flight, and one of these may be large, or on a silent connection.
  */
-const maxShareMillis = 50
+const maxLingerMillis = 50
 
 interface QueuedRead {
   readonly request: ReadRequest
@@ -141,7 +141,7 @@ class Batcher {
     calls.start(this.sendSoon)
   }
 
-  private readonly scheduleLater = Effect.map(Effect.sleep(maxShareMillis), () => {
+  private readonly scheduleLater = Effect.map(Effect.sleep(maxLingerMillis), () => {
     this.timer = undefined
     this.schedule(true)
   })
@@ -149,9 +149,9 @@ class Batcher {
   /** The other fibers run first, so that their reads join the call. */
   private readonly sendSoon = Effect.map(Effect.yieldNow, () => {
     const { queue, throttle } = this
-    if (throttle !== undefined) refuseLate(queue, throttle, throttle.now())
+    if (throttle !== undefined) rejectOverdueReads(queue, throttle, throttle.now())
     this.isScheduled = false
-    if (queue.size > 0) this.send(takeCall(queue, throttle?.maxBatchLength))
+    if (queue.size > 0) this.send(dequeueForCall(queue, throttle?.maxBatchLength))
     this.schedule()
   })
 
@@ -159,7 +159,7 @@ class Batcher {
   private send(reads: ReadonlyArray<QueuedRead>): void {
     const { cache, send } = this.options
     const sentMillis = this.throttle?.now() ?? 0
-    const { indexes, joined } = reads.length === 1 ? alone(reads[0]!.request) : join(reads)
+    const { indexes, joined } = reads.length === 1 ? singleRequest(reads[0]!.request) : mergeRequests(reads)
     this.callsInFlight++
     this.readsInFlight += reads.length
     let asked: CacheRequest
@@ -170,7 +170,7 @@ class Batcher {
       const exit = orDefect((): Exit.Exit<ReadonlyArray<ReadReply>, StoreError> => {
         if (Exit.isFailure(response)) return Exit.failCause(response.cause)
         cache.addRead(joined, response.value, asked)
-        return Exit.succeed(split(reads, indexes, response.value, cache))
+        return Exit.succeed(splitReply(reads, indexes, response.value, cache))
       })
       this.calls.observe(this.readsInFlight + this.queue.size)
       this.callsInFlight--
@@ -232,7 +232,7 @@ const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): voi
  * Fails the reads that have waited too long for a call. Reads that keep a session alive or release a lock are never
  * refused (`core/sessions/keepAliveCalls.ts`).
  */
-const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
+const rejectOverdueReads = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
   const latest = now - backlog.maxWaitMillis
   const late: Array<QueuedRead> = []
   for (const read of queue) {
@@ -245,7 +245,7 @@ const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: num
 }
 
 /** Removes the reads of the next call from the queue. */
-const takeCall = (queue: Set<QueuedRead>, maxReads = Infinity): ReadonlyArray<QueuedRead> => {
+const dequeueForCall = (queue: Set<QueuedRead>, maxReads = Infinity): ReadonlyArray<QueuedRead> => {
   const reads: Array<QueuedRead> = []
   let size = 0
   for (const read of queue) {
@@ -269,13 +269,13 @@ interface Joined {
   readonly indexes?: Indexes
 }
 
-const alone = ({ keys, ranges }: ReadRequest): Joined => ({ joined: { keys, ranges } })
+const singleRequest = ({ keys, ranges }: ReadRequest): Joined => ({ joined: { keys, ranges } })
 
 /**
  * Returns one request for all reads. Reads often ask for the same key or range, such as a hot key or the list of a
  * map's indexes. The request lists it once, so the store looks it up and sends it once.
  */
-const join = (reads: ReadonlyArray<QueuedRead>): Joined => {
+const mergeRequests = (reads: ReadonlyArray<QueuedRead>): Joined => {
   const [keys, ranges] = [new Distinct<Key>(), new Distinct<Range>()]
   for (const { request } of reads) {
     for (const key of request.keys) keys.add(key, key)
@@ -298,7 +298,7 @@ class Distinct<A> {
 }
 
 /** Returns the reply to each read, from the reply to all of them. */
-const split = (
+const splitReply = (
   reads: ReadonlyArray<QueuedRead>,
   indexes: Indexes | undefined,
   all: ReadReply,

@@ -45,10 +45,10 @@ const maxRanges = 32
 const entryBytes = 200
 
 /** Marks a cell that has changed since it was cached. */
-const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
+const staleCell: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
 
 /** A sentinel value for a key that has no cell. Its version says since when the key is known to be absent. */
-const absent = new Value(new Uint8Array(3))
+const absentValue = new Value(new Uint8Array(3))
 
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
 interface CachedRange {
@@ -199,7 +199,7 @@ export class ReadCache implements Backend.ReadCache {
     const changed = this.log.changedKeys(version, this.log.version)
     if (changed === "unknown") return
     keys.forEach((key, i) => {
-      if (!changed.has(key)) this.putRead(key, reply.cells[i] ?? { version, value: absent }, version)
+      if (!changed.has(key)) this.putRead(key, reply.cells[i] ?? { version, value: absentValue }, version)
     })
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
@@ -234,9 +234,9 @@ export class ReadCache implements Backend.ReadCache {
     update: CacheUpdate,
     asked: CacheRequest
   ): void {
-    if (this.hasForeignCells) this.judgeValues(requests, replies)
+    if (this.hasForeignCells) this.accountForSentValues(requests, replies)
     if (update.version <= this.log.version) return
-    const own: Array<ReadonlyArray<Write> | undefined> = []
+    const ownWrites: Array<ReadonlyArray<Write> | undefined> = []
     const first = (update.recent?.missedUpTo ?? update.version) + 1
     for (let i = 0; i < replies.length; i++) {
       const reply = replies[i]!
@@ -244,16 +244,16 @@ export class ReadCache implements Backend.ReadCache {
       // request that changes nothing has the version of the commit before it, hence `??=`. A request with a known id
       // has the earlier version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version >= first)
-        own[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
+        ownWrites[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
     }
-    this.advance(update, asked, own)
+    this.advance(update, asked, ownWrites)
   }
 
   /**
    * The store can send the new values of cells that other processes have changed, which costs traffic. This tells
    * `interest` whether that pays: which of these cells a successful commit has read, and which have caused a conflict.
    */
-  private judgeValues(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>): void {
+  private accountForSentValues(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>): void {
     replies.forEach((reply, i) => {
       const { reads, writes } = requests[i]!
       const keys = reply._tag === "Conflict" ? reply.keys : reply._tag === "Committed" && writes.length > 0 ? reads : []
@@ -284,7 +284,7 @@ export class ReadCache implements Backend.ReadCache {
   private advance(
     { recent, values, version }: CacheUpdate,
     asked: CacheRequest,
-    own?: ReadonlyArray<ReadonlyArray<Write> | undefined>
+    ownWrites?: ReadonlyArray<ReadonlyArray<Write> | undefined>
   ): void {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
@@ -301,32 +301,32 @@ export class ReadCache implements Backend.ReadCache {
     for (let i = 0; i < commits.length; i++) {
       const commit = commits[i]!
       if (commit.version <= log.version) continue
-      if (commit.version <= missedUpTo) this.applyMissed(commit, cells)
-      else this.apply(commit, own?.[commit.version - missedUpTo - 1])
+      if (commit.version <= missedUpTo) this.applyForeignCommit(commit, cells)
+      else this.applyOwnCommit(commit, ownWrites?.[commit.version - missedUpTo - 1])
     }
     log.skipTo(version)
   }
 
   /** Applies a commit that was made outside the completed call. `cells` has the new values that the store has sent. */
-  private applyMissed({ keys, version }: CommitKeys, cells: ReadonlyMap<Key, Cell> | undefined): void {
+  private applyForeignCommit({ keys, version }: CommitKeys, cells: ReadonlyMap<Key, Cell> | undefined): void {
     this.log.skipTo(version - 1)
     for (const key of keys) {
       const cell = cells?.get(key)
       const isSent = cell?.version === version
-      this.putWritten(key, isSent ? cell : outdated, version, isSent)
+      this.putWritten(key, isSent ? cell : staleCell, version, isSent)
     }
     this.log.push(keys)
   }
 
   /** Applies a commit of the completed call itself. Without its `writes`, the keys are marked as stale. */
-  private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
+  private applyOwnCommit({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
     this.log.skipTo(version - 1)
     const written = writes === undefined ? undefined : this.writtenBy(writes, version)
     for (let i = 0; i < keys.length; i++) {
       const key = keys[i]!
-      const cell = written?.get(key) ?? outdated
+      const cell = written?.get(key) ?? staleCell
       // The deletion of a key that was never cached, such as that of a job, is not kept. It is hardly ever read again.
-      if (cell.value !== absent || this.cells.peek(key) !== undefined) this.putWritten(key, cell, version)
+      if (cell.value !== absentValue || this.cells.peek(key) !== undefined) this.putWritten(key, cell, version)
     }
     this.log.push(keys)
   }
@@ -337,17 +337,17 @@ export class ReadCache implements Backend.ReadCache {
     for (let i = 0; i < writes.length; i++) {
       const write = writes[i]!
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
-      else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
+      else if (write._tag === "Delete") written.set(write.key, { value: absentValue, version })
       else if (write._tag === "Append") {
         // The tickets of locks are not cached by their keys. They are only read as ranges, and each would soon be
         // deleted, stay here as an absent key, and push out a useful cell.
         if (!write.prefix.startsWith(SystemKeys.shared.locks))
           written.set(appendKey(write, version), { value: write.value, version })
-      } else if (write._tag === "Count") written.set(write.key, outdated)
+      } else if (write._tag === "Count") written.set(write.key, staleCell)
       else if (write._tag === "Add") {
         const { value } = written.get(write.key) ?? this.peekCell(write.key)
-        const sum = value === absent ? 0 : toCounter(value)
-        written.set(write.key, sum === undefined ? outdated : { value: fromCounter(sum + write.delta), version })
+        const sum = value === absentValue ? 0 : toCounter(value)
+        written.set(write.key, sum === undefined ? staleCell : { value: fromCounter(sum + write.delta), version })
       }
       // The store decides which keys any other write changes.
       else return undefined
@@ -358,8 +358,8 @@ export class ReadCache implements Backend.ReadCache {
   /** Returns `staleCell` unless the cache has the cell of a key at its version. */
   private currentCell(key: Key): Cell {
     const cached = this.cells.get(key)
-    if (cached === undefined || cached.cell === outdated) return outdated
-    return this.interest.hasSince(this.channelOfKey(key), cached.knownAt) ? cached.cell : outdated
+    if (cached === undefined || cached.cell === staleCell) return staleCell
+    return this.interest.hasSince(this.channelOfKey(key), cached.knownAt) ? cached.cell : staleCell
   }
 
   private channelOfKey(key: Key): Channel {
@@ -375,7 +375,7 @@ export class ReadCache implements Backend.ReadCache {
     const cached = this.cells.peek(key)
     return cached !== undefined && cached.knownAt >= this.interest.use(this.channelOfKey(key)).since
       ? cached.cell
-      : outdated
+      : staleCell
   }
 
   private currentRange(range: Range): CachedRange | undefined {
@@ -400,22 +400,22 @@ export class ReadCache implements Backend.ReadCache {
 
   private cellAt(key: Key, at: Version): Cell | "unknown" | undefined {
     const cell = this.currentCell(key)
-    if (cell === outdated || cell.version > at) return "unknown"
-    return cell.value === absent ? undefined : cell
+    if (cell === staleCell || cell.version > at) return "unknown"
+    return cell.value === absentValue ? undefined : cell
   }
 
   private putRead(key: Key, given: Cell, knownAt: Version): void {
     const before = this.cells.peek(key)
     const cell = this.admit(key, given)
-    if (cell === outdated && before === undefined) return
+    if (cell === staleCell && before === undefined) return
     const { value, version } = cell
-    const isFirstMiss = value === absent && before?.isFirstMiss !== false
+    const isFirstMiss = value === absentValue && before?.isFirstMiss !== false
     this.cells.setRead(key, { version, value, cell, knownAt, isFirstMiss, wasSent: before?.wasSent })
   }
 
   private putWritten(key: Key, given: Cell, knownAt: Version, wasSent?: boolean): void {
     const cell = this.admit(key, given)
-    if (cell === outdated && this.cells.peek(key) === undefined) return
+    if (cell === staleCell && this.cells.peek(key) === undefined) return
     this.hasForeignCells ||= wasSent !== undefined
     this.cells.setWritten(key, { version: cell.version, value: cell.value, cell, knownAt, isFirstMiss: false, wasSent })
   }
@@ -425,7 +425,7 @@ export class ReadCache implements Backend.ReadCache {
    * cache now needs the changes of its channel.
    */
   private admit(key: Key, cell: Cell): Cell {
-    if (cell === outdated || cell.value.memoryBytes > this.maxValueBytes) return outdated
+    if (cell === staleCell || cell.value.memoryBytes > this.maxValueBytes) return staleCell
     this.interest.use(this.channelOfKey(key))
     return cell
   }

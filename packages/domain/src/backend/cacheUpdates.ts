@@ -53,8 +53,8 @@ export const cacheUpdateOf = (
   const from = version - all.length
   const asked = new Set(channels)
   const commits = all.flatMap((changed, i) => {
-    const isWhole = from + i >= missedUpTo || asked.has(everything)
-    const keys = isWhole ? changed : changed.filter((key) => prefixesOf(key).some((channel) => asked.has(channel)))
+    const listsAllKeys = from + i >= missedUpTo || asked.has(everything)
+    const keys = listsAllKeys ? changed : changed.filter((key) => prefixesOf(key).some((channel) => asked.has(channel)))
     return keys.length === 0 ? [] : { version: from + i + 1, keys }
   })
   return { version, recent: { from, missedUpTo, commits } }

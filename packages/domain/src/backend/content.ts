@@ -68,10 +68,10 @@ const comparison =
   (areOpaqueAlike: (a: object, b: object) => boolean) =>
   (first: unknown, second: unknown, mode: Mode): boolean => {
     // A value may be deep or have cycles. So this does not recurse, and looks at each pair once.
-    const open = [first, second]
+    const pendingPairs = [first, second]
     const seen = new Map<object, Set<object>>()
-    while (open.length > 0) {
-      const [b, a] = [open.pop(), open.pop()]
+    while (pendingPairs.length > 0) {
+      const [b, a] = [pendingPairs.pop(), pendingPairs.pop()]
       if (Object.is(a, b)) continue
       if (!isObjectKeyword(a) || !isObjectKeyword(b)) return false
       const partners = seen.get(a) ?? new Set()
@@ -82,7 +82,7 @@ const comparison =
       if (kind !== otherKind || (kind === "Opaque" && !areOpaqueAlike(a, b))) return false
       if (mode === "exact" && Object.getPrototypeOf(a) !== Object.getPrototypeOf(b)) return false
       if (left.length !== right.length) return false
-      for (let i = 0; i < left.length; i++) if (!Object.is(left[i], right[i])) open.push(left[i], right[i])
+      for (let i = 0; i < left.length; i++) if (!Object.is(left[i], right[i])) pendingPairs.push(left[i], right[i])
     }
     return true
   }

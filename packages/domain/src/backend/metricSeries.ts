@@ -22,7 +22,7 @@ const removedShare = 1 / 8
 /** The names of each label in a registry, the least recently used first. */
 type Names = Partial<Record<Label, { readonly names: Set<string>; last?: string }>>
 
-const namesIn = sharedByCopies("metricNames", () => new WeakMap<Metric.MetricRegistry, Names | "unlimited">())
+const namesByRegistry = sharedByCopies("metricNames", () => new WeakMap<Metric.MetricRegistry, Names | "unlimited">())
 
 /** Removes the series of Weft's own metrics whose labels match. */
 const remove = (registry: Metric.MetricRegistry, matches: (labels: Metric.Metric.AttributeSet) => boolean): void => {
@@ -35,9 +35,9 @@ const remove = (registry: Metric.MetricRegistry, matches: (labels: Metric.Metric
  */
 export const useLabel = (context: Context.Context<never>, label: Label, name: string): void => {
   const registry = Context.get(context, Metric.MetricRegistry)
-  let all = namesIn.get(registry)
+  let all = namesByRegistry.get(registry)
   if (all === "unlimited") return
-  if (all === undefined) namesIn.set(registry, (all = {}))
+  if (all === undefined) namesByRegistry.set(registry, (all = {}))
   const used = (all[label] ??= { names: new Set() })
   if (used.last === name) return
   used.last = name
@@ -52,7 +52,7 @@ export const useLabel = (context: Context.Context<never>, label: Label, name: st
 
 /** Lifts the limits for a registry that serves only one scrape. It may have any number of queues that exist. */
 export const withoutLabelLimits = (registry: Metric.MetricRegistry): Metric.MetricRegistry => {
-  namesIn.set(registry, "unlimited")
+  namesByRegistry.set(registry, "unlimited")
   return registry
 }
 

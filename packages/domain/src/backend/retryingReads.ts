@@ -20,9 +20,9 @@ export const retryingReads = (backend: Reads, outages: Outages, closed: Effect.E
   changes: (request) =>
     Stream.suspend(() => {
       let { from } = request
-      let opened = 0
-      const rest = Stream.suspend(() => {
-        opened++
+      let subscribeCount = 0
+      const resumed = Stream.suspend(() => {
+        subscribeCount++
         return Stream.mapArray(backend.changes({ ...request, from }), (changes) => {
           const last = changes.at(-1)!
           from = last._tag === "Gap" ? last.to : last.version
@@ -31,9 +31,9 @@ export const retryingReads = (backend: Reads, outages: Outages, closed: Effect.E
       })
       // If a server refuses a new stream because it has too many, the caller gets that error. A stream that has run
       // before retries.
-      const isNew = () => opened === 1 && from === request.from
+      const isNew = () => subscribeCount === 1 && from === request.from
       return outages.retryStream(
-        Stream.transformPull(rest, (pull) => Effect.succeed(Effect.raceFirst(closed, pull))),
+        Stream.transformPull(resumed, (pull) => Effect.succeed(Effect.raceFirst(closed, pull))),
         (error) => isTransient(error) && !(isNew() && isRefusedBy(error, "maxSubscriptions"))
       )
     })

@@ -16,7 +16,7 @@ import { maxTurnWaitMillis, maxUserTurns, turnLeaseMillis, TurnQueue, turnUseOf 
 import type { Backend } from "./Backend.ts"
 import type { StoreError } from "./StoreError.ts"
 
-type Store = Backend["Service"]
+type BackendService = Backend["Service"]
 type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 
 interface Waiter {
@@ -31,7 +31,7 @@ interface Waiter {
 }
 
 class TurnGranter {
-  private readonly store: Store
+  private readonly store: BackendService
   private readonly fork: Fork
   private readonly queue = new TurnQueue<Waiter>()
   /**
@@ -40,7 +40,7 @@ class TurnGranter {
    */
   private readonly counts = new Map<string | undefined, number>()
 
-  constructor(store: Store, fork: Fork) {
+  constructor(store: BackendService, fork: Fork) {
     this.store = store
     this.fork = fork
   }
@@ -48,30 +48,30 @@ class TurnGranter {
   readonly read = (request: ReadRequest): Effect.Effect<ReadReply, StoreError> => {
     const { turn } = request
     if (turn === undefined) return this.store.read(request)
-    return Effect.flatMap(this.take(turn), (hasTurn) =>
+    return Effect.flatMap(this.acquire(turn), (hasTurn) =>
       Effect.map(this.store.read({ keys: request.keys, ranges: request.ranges }), (reply) => ({ ...reply, hasTurn }))
     )
   }
 
   readonly commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> => {
-    const use = turnUseOf(requests)
-    if (use === undefined) return this.store.commit(requests)
+    const turnInfo = turnUseOf(requests)
+    if (turnInfo === undefined) return this.store.commit(requests)
     return Effect.suspend(() => {
-      const taken = this.queue.size === 0 ? [] : requests.map((request) => this.queue.takenKeyOf(request))
+      const leasedKeys = this.queue.size === 0 ? [] : requests.map((request) => this.queue.takenKeyOf(request))
       // A request that writes a key of another client's turn must be rejected. But it may be a copy of a request that
       // has taken effect already. So it goes to the store as a *seal*, which rejects its id unless an earlier copy has
       // taken effect. Requests that depend on a rejected one have no effect either.
       const sent = requests.map((request, i): CommitRequest =>
-        taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
+        leasedKeys[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
       // The turns that end with this batch. They end after the store has replied, whatever the reply is.
-      const endedWaiters = use.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(use.client, turnNumber) ?? [])
+      const endedWaiters = turnInfo.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(turnInfo.client, turnNumber) ?? [])
       const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
-          taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
+          leasedKeys[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: leasedKeys[i] } : reply
         )
       )
-      return endedWaiters.reduce((rest, waiter) => Effect.ensuring(rest, this.endLater(waiter)), replies)
+      return endedWaiters.reduce((rest, waiter) => Effect.ensuring(rest, this.endEffect(waiter)), replies)
     })
   }
 
@@ -79,7 +79,7 @@ class TurnGranter {
    * Waits for a turn, and returns whether it was granted. The request replaces the client's earlier request with the
    * same `turnNumber`.
    */
-  private take({ client, keys, turnNumber, user }: TurnRequest): Effect.Effect<boolean> {
+  private acquire({ client, keys, turnNumber, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
       const earlier = this.queue.waiterOf(client, turnNumber)
       if (earlier !== undefined) this.end(earlier)
@@ -88,7 +88,7 @@ class TurnGranter {
       this.count(waiter, 1)
       if (this.queue.join(client, keys, waiter, turnNumber)) this.begin([waiter])
       else this.endAfter(waiter, maxTurnWaitMillis)
-      return Effect.onInterrupt(Deferred.await(waiter.granted), () => this.endLater(waiter))
+      return Effect.onInterrupt(Deferred.await(waiter.granted), () => this.endEffect(waiter))
     })
   }
 
@@ -98,27 +98,27 @@ class TurnGranter {
     else this.counts.set(user, count)
   }
 
-  private begin(begun: ReadonlyArray<Waiter>): void {
-    for (const waiter of begun) this.endAfter(waiter, turnLeaseMillis)
-    for (const { granted } of begun) Deferred.doneUnsafe(granted, Effect.succeed(true))
+  private begin(newHolders: ReadonlyArray<Waiter>): void {
+    for (const waiter of newHolders) this.endAfter(waiter, turnLeaseMillis)
+    for (const { granted } of newHolders) Deferred.doneUnsafe(granted, Effect.succeed(true))
   }
 
   private endAfter(waiter: Waiter, millis: number): void {
     waiter.timer?.interruptUnsafe()
-    waiter.timer = this.fork(Effect.delay(this.endLater(waiter), millis))
+    waiter.timer = this.fork(Effect.delay(this.endEffect(waiter), millis))
   }
 
-  private endLater(waiter: Waiter): Effect.Effect<void> {
+  private endEffect(waiter: Waiter): Effect.Effect<void> {
     return Effect.sync(() => this.end(waiter))
   }
 
   /** Ends a turn or the wait for one, and begins the turns of the waiters that it has blocked. */
   private end(waiter: Waiter): void {
     if (this.queue.waiterOf(waiter.client, waiter.turnNumber) !== waiter) return
-    const begun = this.queue.leave(waiter.client, waiter.turnNumber)
+    const newHolders = this.queue.leave(waiter.client, waiter.turnNumber)
     this.count(waiter, -1)
     waiter.timer?.interruptUnsafe()
-    this.begin(begun)
+    this.begin(newHolders)
     Deferred.doneUnsafe(waiter.granted, Effect.succeed(false))
   }
 }
@@ -127,7 +127,7 @@ class TurnGranter {
  * Returns a store whose `read` and `commit` support turns. The caller must set `Capabilities.hasKeyTurns`, so that
  * clients ask for them.
  */
-export const withTurns = <S extends Store>(store: S): Effect.Effect<S, never, Scope.Scope> =>
+export const withTurns = <S extends BackendService>(store: S): Effect.Effect<S, never, Scope.Scope> =>
   Effect.map(FiberSet.makeRuntime(), (fork) => {
     const { commit, read } = new TurnGranter(store, fork)
     return { ...store, read, commit }

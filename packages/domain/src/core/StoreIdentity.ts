@@ -114,14 +114,14 @@ export const withEpoch = (bounds: ReadonlyArray<Version>, last: Version, first: 
  * Whether an epoch in `bounds` has reached a version. A version older than all remembered epochs is assumed to be
  * there.
  */
-const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => {
+const isInEpochBounds = (bounds: ReadonlyArray<Version>, version: Version): boolean => {
   const start = bounds.findLastIndex((bound, i) => i % 2 === 0 && bound <= version)
   if (start < 0) return bounds.length > 2 * maxPastEpochs
   return version <= (bounds[start + 1] ?? Infinity)
 }
 
 /** Whether the store still has every commit that the process has seen. */
-const hasAll = ({ origin, location, version }: Found, seen: Seen): boolean => {
+const hasAllSeenCommits = ({ origin, location, version }: Found, seen: Seen): boolean => {
   if (seen.version > version) return false
   // The store is in another location now. It has what the move or the restore has copied.
   if (seen.place !== location.name) return origin !== undefined && seen.version <= origin.upTo
@@ -130,7 +130,7 @@ const hasAll = ({ origin, location, version }: Found, seen: Seen): boolean => {
     return !origin.hasReplaced || seen.version <= origin.upTo
   const { checkpoint, epochBounds } = location
   if (checkpoint !== undefined && seen.atMillis < checkpoint.atMillis && seen.version > checkpoint.version) return false
-  return epochBounds === undefined || isWithin(epochBounds, seen.version)
+  return epochBounds === undefined || isInEpochBounds(epochBounds, seen.version)
 }
 
 /**
@@ -141,7 +141,7 @@ const hasAll = ({ origin, location, version }: Found, seen: Seen): boolean => {
 export const compare = (seen: Seen, found: Found, isSuccessor: boolean): Verdict => {
   if (seen.place !== found.location.name && seen.identity !== identityOf(found))
     return isSuccessor ? "emptied" : "other"
-  if (hasAll(found, seen)) return "same"
+  if (hasAllSeenCommits(found, seen)) return "same"
   // On Ceph, an emptied store begins anew under its old name.
   return found.origin === undefined && seen.version < (found.location.epochBounds?.[0] ?? 0) ? "emptied" : "wentBack"
 }

@@ -61,7 +61,7 @@ type Taken = Effect.Success<ReturnType<Service["take"]>>
 const maxRemoved = 256
 
 /** An attempt that has failed, and when to try again. */
-class Failed extends Error {
+class AttemptFailed extends Error {
   /** `undefined`: never. */
   readonly backoff: Duration.Duration | undefined
 
@@ -78,9 +78,9 @@ class Failed extends Error {
  */
 const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
   Schedule.setInputType<unknown>(),
-  Schedule.while(({ input }) => !(input instanceof Failed) || input.backoff !== undefined),
+  Schedule.while(({ input }) => !(input instanceof AttemptFailed) || input.backoff !== undefined),
   Schedule.modifyDelay(({ input }) =>
-    Effect.succeed(input instanceof Failed && input.backoff !== undefined ? input.backoff : Duration.seconds(1))
+    Effect.succeed(input instanceof AttemptFailed && input.backoff !== undefined ? input.backoff : Duration.seconds(1))
   )
 )
 
@@ -168,11 +168,11 @@ const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
  * may have had effects already. Without the checkpoint, the workflow would assume that the item has not started, and
  * remove it.
  */
-const noteBegun = ({ saveCheckpoint }: ItemRun) =>
+const markStarted = ({ saveCheckpoint }: ItemRun) =>
   Effect.ignore(retryingInOutages(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
 
 /** Describes an attempt that has failed, with its backoff. */
-const failedBy = Effect.fnUntraced(function* (
+const attemptFailureOf = Effect.fnUntraced(function* (
   cause: Cause.Cause<unknown>,
   { attempts }: Taken,
   { maxAttempts, name, retryDelay }: TakeOptions
@@ -180,10 +180,10 @@ const failedBy = Effect.fnUntraced(function* (
   const error = Cause.squash(cause)
   // Effect wraps the error of the Schema in a private class.
   if (PersistedQueue.isDeadLetterCause(cause) && !name.startsWith(prefixes.item))
-    return new Failed(
+    return new AttemptFailed(
       Predicate.hasProperty(error, "cause") && Cause.isCause(error.cause) ? Cause.squash(error.cause) : error
     )
-  return new Failed(error, attempts < maxAttempts ? yield* retryDelay(attempts) : undefined)
+  return new AttemptFailed(error, attempts < maxAttempts ? yield* retryDelay(attempts) : undefined)
 })
 
 /**
@@ -201,9 +201,9 @@ const take = (
   Effect.uninterruptibleMask((restore) =>
     Effect.gen(function* () {
       const taken = yield* Deferred.make<Taken, StoreError>()
-      const ended = yield* Deferred.make<"done" | "cutOff", Failed>()
+      const ended = yield* Deferred.make<"done" | "cutOff", AttemptFailed>()
       const handled = yield* Deferred.make<void>()
-      const [store, taker] = [yield* Store, yield* Effect.fiber]
+      const [store, takingFiber] = [yield* Store, yield* Effect.fiber]
       const { maxAttempts, name } = options
       const isItem = name.startsWith(prefixes.item)
       let [isTaken, isCompleted] = [false, false]
@@ -217,17 +217,17 @@ const take = (
         // If the lease of the first element was lost, `process` calls the handler again with the next element. This
         // take has already delivered an element, so the next element is requeued.
         if (isTaken) return requeue
-        if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
+        if (attempts > maxAttempts) return Effect.fail(new AttemptFailed("its process has ended at the last attempt"))
         isTaken = true
         const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
         const completeAndNote = Effect.andThen(complete(), noteCompleted)
         // The workflow engine looks this up, to complete the job in the same commit that stores the item's result.
-        if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
+        if (isItem) takenItems.set(takingFiber, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         const commit = (how: "done" | "cutOff") =>
           how === "done"
             ? retryingInOutages(Store, Tx.transact(completeAndNote))
-            : Effect.andThen(noteBegun(run), requeue)
+            : Effect.andThen(markStarted(run), requeue)
         // The element may have been removed meanwhile, or have gone to another process. If the handler just returned,
         // `process` would then wait for the next element, and the caller with it. So the handler completes the job
         // itself, which fails with `LeaseLost` in that case. And if the end of the session interrupts the handler, it
@@ -256,7 +256,7 @@ const take = (
           if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, "done")
           else if (Cause.hasInterruptsOnly(exit.cause))
             yield* isItem ? Deferred.succeed(ended, "cutOff") : Fiber.interrupt(running)
-          else yield* Deferred.fail(ended, yield* failedBy(exit.cause, found, options))
+          else yield* Deferred.fail(ended, yield* attemptFailureOf(exit.cause, found, options))
           // After a success, wait until the handler has completed the job. In an outage, that takes until the lease
           // ends at most.
           const outcome = Exit.isSuccess(exit) ? restore(Deferred.await(handled)) : Effect.void

@@ -44,7 +44,7 @@ export interface Options {
 }
 
 const Bucket = Schema.Struct({ tokens: Schema.Number, refilledMillis: Schema.Number })
-const Learned = Schema.Union([
+const AdaptiveState = Schema.Union([
   Schema.Struct({ phase: Schema.Literal("cooldown"), epoch: Schema.Int, endMillis: Schema.Number }),
   Schema.Struct({
     phase: Schema.Literal("learning"),
@@ -66,7 +66,7 @@ const Learned = Schema.Union([
  * The Schema of a stored state, with the time at which it was written. That time is by the *limit's clock*. If the
  * clocks of the processes differ, that is the fastest one that has used this limit (`FutureTimes.ts`).
  */
-const timed = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
+const withTimestamp = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
 
 type States<S> = DMap.DMap<string, { readonly state: S; readonly atMillis: number }>
 
@@ -107,8 +107,8 @@ const limiterError = (cause: StoreError) =>
 export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateLimiterStore, never, Store> => {
   checkOptions("WeftRateLimiter.layerStore", options, { name: true })
   const { name = "effect/rate-limits" } = options
-  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: timed(Bucket), partitionBy: "local" })
-  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: timed(Learned), partitionBy: "local" })
+  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: withTimestamp(Bucket), partitionBy: "local" })
+  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: withTimestamp(AdaptiveState), partitionBy: "local" })
 
   return Layer.effect(
     RateLimiter.RateLimiterStore,
@@ -124,9 +124,9 @@ export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateL
        * Runs `self` outside the caller's transaction. Under `Tx.explain`, which must take no tokens, it runs `joinable`
        * without a commit instead. `joinable` does the same as `self`, but can run inside a transaction.
        */
-      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
+      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joinable = () => self) =>
         Effect.withFiber((fiber) => {
-          const chosen = isExplained(fiber) ? withoutCommit(joining(), Store) : self
+          const chosen = isExplained(fiber) ? withoutCommit(joinable(), Store) : self
           return refuseInWorkflow(fiber) ?? Effect.mapError(Effect.updateContext(chosen, ownContext), limiterError)
         })
       return RateLimiter.RateLimiterStore.of({

@@ -37,7 +37,7 @@ export const waitWhilePaused = (tx: TxView): void => {
 /** How long a backup that has failed tries to remove its pause. The pause expires anyway. */
 const cleanupMillis = 2_000
 
-const lapsed = (maxMillis: number): StoreError =>
+const pauseExpired = (maxMillis: number): StoreError =>
   unavailable(
     `The copies did not finish while arrivals were paused (maxPause is ${maxMillis} ms), or a partition began a new epoch. No backup was made, and the stores are unchanged. Try again, or raise maxPause`
   )
@@ -52,22 +52,22 @@ export const make = Effect.fnUntraced(function* (backend: Backend["Service"], ba
   // A store that `copyFrom` has closed for writes still accepts a commit that has the fence in its read set. So such a
   // store can be backed up.
   const [cell] = (yield* backend.read({ keys: [fence], ranges: [] })).cells
-  const pass = fenceOf(cell)?.state === "closed" ? [{ key: fence, version: cell!.version }] : []
+  const fenceRead = fenceOf(cell)?.state === "closed" ? [{ key: fence, version: cell!.version }] : []
   let written: { readonly version: Version; readonly expiryMillis: number } | undefined
   const commit = Effect.fnUntraced(function* (expiryMillis: number | undefined) {
     const version = yield* writer.commit({
       base: written?.version ?? (yield* backend.read({ keys: [], ranges: [] })).version,
-      reads: [{ key, version: written?.version ?? 0 }, ...pass],
+      reads: [{ key, version: written?.version ?? 0 }, ...fenceRead],
       writes: [
         expiryMillis === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value: fromCounter(expiryMillis) }
       ]
     })
-    if (version === undefined) return yield* lapsed(maxMillis)
+    if (version === undefined) return yield* pauseExpired(maxMillis)
     written = expiryMillis === undefined ? undefined : { version, expiryMillis }
     return version
   })
   const end = Effect.gen(function* () {
-    if ((yield* storeNow(backend)) >= written!.expiryMillis) return yield* lapsed(maxMillis)
+    if ((yield* storeNow(backend)) >= written!.expiryMillis) return yield* pauseExpired(maxMillis)
     yield* commit(undefined)
   })
   yield* Effect.addFinalizer(() =>

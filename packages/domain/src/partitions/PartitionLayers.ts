@@ -31,7 +31,7 @@ type Build<A, E, R> = (
  */
 const maxWaitSeconds = 30
 /** Time before a Layer that has failed in the background is built again. */
-const interval = "30 seconds"
+const rebuildDelay = "30 seconds"
 
 const stillBuilding = ({ engine }: StoreShape) =>
   storeError(
@@ -52,26 +52,26 @@ export const none =
  */
 export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStores<E>, build: Build<A, E, R>) {
   // Closes all Layers at the same time, because each may wait for its running jobs.
-  const layers = yield* Scope.fork(yield* Effect.scope, "parallel")
+  const layerScope = yield* Scope.fork(yield* Effect.scope, "parallel")
   const background = yield* Scope.fork(yield* Effect.scope, "parallel")
   const context = yield* Effect.context<R>()
   const builds = new Map<number, Fiber.Fiber<Context.Context<A | Store>, E>>()
 
   // A build has its own fiber and context, because several callers share it, and a caller may be inside a transaction.
-  const built = (index: number, store: StoreShape) => {
+  const buildOnce = (index: number, store: StoreShape) => {
     const known = builds.get(index)
     const exit = known?.pollUnsafe()
     if (known !== undefined && (exit === undefined || Exit.isSuccess(exit))) return Fiber.join(known)
     const fiber = Effect.runSync(
-      Effect.setContext(Effect.forkIn(build(index, store, layers, inside), background), context)
+      Effect.setContext(Effect.forkIn(build(index, store, layerScope, servicesInsideLayer), background), context)
     )
     builds.set(index, fiber)
     return Fiber.join(fiber)
   }
-  const servicesAt: ServicesAt<A, E> = (index) => Effect.flatMap(stores.at(index), (store) => built(index, store))
-  const inside: ServicesAt<A, E> = (index) =>
+  const servicesAt: ServicesAt<A, E> = (index) => Effect.flatMap(stores.at(index), (store) => buildOnce(index, store))
+  const servicesInsideLayer: ServicesAt<A, E> = (index) =>
     Effect.flatMap(stores.at(index), (store) =>
-      Effect.timeoutOrElse(built(index, store), {
+      Effect.timeoutOrElse(buildOnce(index, store), {
         duration: `${maxWaitSeconds} seconds`,
         orElse: () => Effect.fail(stillBuilding(store))
       })
@@ -81,7 +81,7 @@ export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStore
   const buildLater = (index: number): Effect.Effect<unknown> =>
     Effect.catchCause(stores.outages[index]!.retry(servicesAt(index), isOutage), (cause) => {
       const message = `The Layer of partition ${index} cannot be built, so the calls of that partition fail. This process will retry.`
-      return Effect.andThen(Effect.logError(message, cause), Effect.delay(buildLater(index), interval))
+      return Effect.andThen(Effect.logError(message, cause), Effect.delay(buildLater(index), rebuildDelay))
     })
   yield* Effect.forEach(
     stores.outages,

@@ -146,8 +146,8 @@ export const establish = Effect.fnUntraced(function* (
     yield* Effect.forEach(all, (each) => run(each, (tx) => markerIn(tx) ?? refuseData(each, tx)), unbounded)
   // Partition 0 is read again, because another process may have marked it since `found` was read.
   const { isNew, ...marker } = yield* isUnmarked ? writeMarker(first, undefined) : verify(first, undefined)
-  const unsure = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
-  yield* Effect.forEach(unsure, (each) => (isNew ? writeMarker : verify)(each, marker.set), unbounded)
+  const unverified = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
+  yield* Effect.forEach(unverified, (each) => (isNew ? writeMarker : verify)(each, marker.set), unbounded)
   // All partitions are marked now, so `isNew` is removed from the marker of partition 0.
   if (isNew) yield* run(first, (tx) => tx.set(partitionMarker, jsonValue(marker)))
   return marker.set
@@ -217,7 +217,7 @@ export const endFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition
   yield* Effect.forEach(all.slice(1), open, unbounded)
   yield* open(all[0]!)
   // The copy is complete, so a failure must not say otherwise. A checkpoint that stays does no harm.
-  const forget = (each: Partition) =>
+  const deleteCheckpoints = (each: Partition) =>
     Effect.ignore(run(each, (tx) => tx.deleteRange(checkpoints.start, checkpoints.end)))
-  yield* Effect.forEach(all, forget, unbounded)
+  yield* Effect.forEach(all, deleteCheckpoints, unbounded)
 })

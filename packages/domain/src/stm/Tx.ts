@@ -147,7 +147,7 @@ export type StoreOf<O> = O extends { readonly store: infer S } ? (S extends Stor
 export const transact: <A, E, R>(
   self: Effect.Effect<A, E, R> & NoPromise<A>
 ) => Effect.Effect<A, E | StoreError, Store | Needs<R, Store>> = (self: AnyEffect, extra?: Options) => {
-  if (extra && areOptions(extra))
+  if (extra && looksLikeOptions(extra))
     throw new TypeError(
       "Tx.transact takes no options. Use Tx.transactWith(body, options). Instead of Effect.fn(body, Tx.transact), use Tx.fn(name)(body)"
     )
@@ -158,7 +158,7 @@ export const transact: <A, E, R>(
  * In `Effect.fn(body, Tx.transact)`, `extra` is the first argument of a call, which may have a `timeout`, a `label` or a
  * method `retry` of its own. So only a Schedule or a store counts, and only in an object that has nothing but options.
  */
-const areOptions = (extra: Options): boolean =>
+const looksLikeOptions = (extra: Options): boolean =>
   Object.getPrototypeOf(extra) === Object.prototype &&
   Object.keys(extra).every((name) => Object.hasOwn(txOptionNames, name)) &&
   (isSchedule(extra.retry) || Context.isKey(extra.store))
@@ -363,20 +363,20 @@ export interface Fn<O> {
   ): (...args: Args) => CallOf<O, Eff, A>
   <Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
     body: (this: unassigned, ...args: Args) => Body<Eff, A>,
-    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+    ...transforms: Transforms<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
   ): (...args: Args) => Last<I>
   <Self, Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
     body: (this: Self, ...args: Args) => Body<Eff, A>,
-    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+    ...transforms: Transforms<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
   ): (this: Self, ...args: Args) => Last<I>
   <Self, Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
     options: { readonly self: Self },
     body: (this: Self, ...args: Args) => Body<Eff, A>,
-    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+    ...transforms: Transforms<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
   ): (...args: Args) => Last<I>
 }
 type Body<Eff, A> = (Generator<Eff, A, never> | (Eff & Effect.Effect<A, any, any>)) & NoPromise<A>
-type Changes<Args extends Array<any>, A, B, C, D, E, F, G, H, I> = [
+type Transforms<Args extends Array<any>, A, B, C, D, E, F, G, H, I> = [
   b: (call: A, ...args: Args) => B,
   c?: (call: B, ...args: Args) => C,
   d?: (call: C, ...args: Args) => D,
@@ -440,13 +440,13 @@ export const fn: {
   const definition = Definition.ofFunction(name, callSite())
   const all = { ...options, label: name, definition }
   const store = all.store ?? Store
-  return (first: any, ...changes: Array<any>) => {
-    const body = typeof first === "function" ? first : changes.shift().bind(first.self)
+  return (first: any, ...transforms: Array<any>) => {
+    const body = typeof first === "function" ? first : transforms.shift().bind(first.self)
     const make = functionBody(name, body)
     const transactional = function (this: unknown, ...args: Array<any>): any {
       let call: unknown = run(make.apply(this, args), store, all)
-      if (changes.length === 0) return call
-      for (const change of changes) call = change(call, ...args)
+      if (transforms.length === 0) return call
+      for (const transform of transforms) call = transform(call, ...args)
       // A transform such as `Effect.orDie` makes a new failure, which needs the function's stack frame, too.
       return Effect.isEffect(call) ? definition.around(call) : call
     }

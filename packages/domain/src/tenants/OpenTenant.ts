@@ -55,7 +55,7 @@ export class OpenTenant<A, E> {
       if (this.isInvalid && this.work.isRunning)
         return yield* Effect.asVoid(Effect.forkIn(close, scope, { startImmediately: true, uninterruptible: true }))
       if (this.keeper || this.isInvalid || !(this.work.isRunning || this.hasDueWork)) return yield* close
-      const keep = Effect.onExit(this.untilDone, () => {
+      const keep = Effect.onExit(this.untilWorkIsDone, () => {
         this.keeper = this.hasDueWork = undefined
         return close
       })
@@ -63,7 +63,7 @@ export class OpenTenant<A, E> {
     }).pipe(withoutYield)
   }
 
-  private readonly untilDone = Effect.gen({ self: this }, function* () {
+  private readonly untilWorkIsDone = Effect.gen({ self: this }, function* () {
     const { work } = this
     for (let isDue = true; isDue || work.isRunning;) {
       work.hasTaken = false

@@ -43,7 +43,7 @@ export class TenantStores<E, R, D> {
    * (`marker.ts`).
    */
   open(tenant: Identity, scope: Scope.Scope, given?: StoreOptions): Effect.Effect<Opened, E | StoreError, R> {
-    return Effect.tap(this.unchecked(tenant.name, false, scope, given), ({ store }) => marker.guard(store, tenant))
+    return Effect.tap(this.openUnchecked(tenant.name, false, scope, given), ({ store }) => marker.guard(store, tenant))
   }
 
   /** A tenant's store for a script. It writes no reports. */
@@ -51,7 +51,7 @@ export class TenantStores<E, R, D> {
     return Layer.effect(
       Store,
       Effect.flatMap(Effect.all([this.directory.find(name), Effect.scope]), ([tenant, scope]) =>
-        Effect.map(this.open(tenant, scope, asTool), ({ store }) => store)
+        Effect.map(this.open(tenant, scope, withoutReports), ({ store }) => store)
       )
     )
   }
@@ -93,7 +93,7 @@ export class TenantStores<E, R, D> {
             yield* Effect.catchIf(marker.markEmpty(store, tenant, this.directory.id), isNoSuchTenant, () => Effect.void)
           const { erase } = yield* marker.prepareErase(store, tenant)
           yield* this.directory.advance(name, "removing")
-          yield* Effect.mapError(erase, unfinished(name))
+          yield* Effect.mapError(erase, unfinishedRemoval(name))
         })
       )
       yield* this.directory.wakeUps.jobs.remove(name)
@@ -131,31 +131,31 @@ export class TenantStores<E, R, D> {
   /** Opens a tenant's store while `run` runs, without checking its marker. */
   use<A, E2, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, E2, R2>) {
     return Effect.scopedWith((scope) =>
-      Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), ({ store }) => run(store))
+      Effect.flatMap(this.openUnchecked(name, mayCreate, scope, withoutReports), ({ store }) => run(store))
     )
   }
 
-  private unchecked(name: string, mayCreate: boolean, scope: Scope.Scope, given?: StoreOptions) {
+  private openUnchecked(name: string, mayCreate: boolean, scope: Scope.Scope, given?: StoreOptions) {
     const backend = Layer.suspend(() => this.options.backend(name))
     return Effect.gen({ self: this }, function* () {
       const built = yield* Layer.buildWithScope(Layer.provide(backend, Layer.succeed(MayCreate, mayCreate)), scope)
       const layer = Store.layer(Layer.succeedContext(built), { ...this.options.store, ...given })
-      const ofStore = yield* Scope.fork(scope)
-      const store = Context.get(yield* Layer.buildWithScope(layer, ofStore), Store)
+      const storeScope = yield* Scope.fork(scope)
+      const store = Context.get(yield* Layer.buildWithScope(layer, storeScope), Store)
       const closeWith = (error: StoreError) =>
         Effect.suspend(() => {
           store.engine.refuseWith(error)
-          return Scope.close(ofStore, Exit.void)
+          return Scope.close(storeScope, Exit.void)
         })
       return { store, closeWith } satisfies Opened
     }).pipe(withTenantLimits)
   }
 }
 
-const asTool: StoreOptions = { reportInterval: 0 }
+const withoutReports: StoreOptions = { reportInterval: 0 }
 
 /** Rewords an error from the middle of a removal. The original says that nothing was changed. */
-const unfinished = (name: string) => (cause: StoreError) =>
+const unfinishedRemoval = (name: string) => (cause: StoreError) =>
   unavailable(
     `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is fixed, or leave that to a process with the \`layer\` of its class: ${cause.message}`,
     { cause }

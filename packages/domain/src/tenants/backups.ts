@@ -22,13 +22,13 @@ import type { TenantStores } from "./TenantStores.ts"
 type Stores<R, D> = TenantStores<StoreError, R, D>
 
 /** A file in the folder. The checksum distinguishes it from a file of another backup. */
-const Copy = Schema.Struct({ file: Schema.String, checksum: Schema.String })
-type Copy = typeof Copy.Type
+const BackupFile = Schema.Struct({ file: Schema.String, checksum: Schema.String })
+type BackupFile = typeof BackupFile.Type
 
 /** Only a tenant that was ready has a `copy`. */
-const Listed = Schema.Struct({ tenant: Schema.String, entry: Entry, copy: Schema.optional(Copy) })
+const ManifestEntry = Schema.Struct({ tenant: Schema.String, entry: Entry, copy: Schema.optional(BackupFile) })
 
-const Manifest = Schema.fromJsonString(Schema.Struct({ directory: Copy, tenants: Schema.Array(Listed) }))
+const Manifest = Schema.fromJsonString(Schema.Struct({ directory: BackupFile, tenants: Schema.Array(ManifestEntry) }))
 
 const manifestFile = "tenants.json"
 
@@ -40,7 +40,7 @@ const halfRestored = "some tenants have their old data, or refuse all processes.
 const notEmpty = "Its store is not empty. Nothing was changed. To replace the stores' contents, add --replace"
 
 /** Adds the owner's name to an error, because the error of a store does not name its tenant. */
-const naming =
+const withOwnerName =
   (owner: string) =>
   <E>(cause: E): E | StoreError => {
     if (!StoreError.is(cause)) return cause
@@ -58,7 +58,7 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
   yield* (yield* FileSystem.FileSystem).makeDirectory(folder, { recursive: true, mode: 0o700 })
   const summaries: Array<Backup.Summary & { readonly file: string; readonly tenant?: string | undefined }> = []
   const save = <Id = Store>(file: string, tenant?: string, options?: Backup.BackupOptions<Id>) =>
-    Effect.map(Backup.toFile(`${folder}/${file}`, options), (summary): Copy => {
+    Effect.map(Backup.toFile(`${folder}/${file}`, options), (summary): BackupFile => {
       summaries.push({ ...summary, file, tenant })
       return { file, checksum: summary.checksum }
     })
@@ -95,7 +95,7 @@ export const verify = Effect.fnUntraced(function* (folder: string) {
     )
   )
   const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { ...copy, tenant }))
-  const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: Copy & { readonly tenant?: string }) {
+  const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: BackupFile & { readonly tenant?: string }) {
     const summary = yield* Backup.verify(Backup.fromFile(`${folder}/${file}`))
     if (summary.checksum === checksum) return { ...summary, file, tenant }
     return yield* invalidInput(`${file} is from a different backup. Nothing was changed. Use all files of one backup`)
@@ -115,11 +115,11 @@ export const restore = Effect.fnUntraced(function* <R, D>(
 ) {
   const { directory } = stores
   const { manifest, summaries } = yield* verify(folder)
-  const prepare = (store: StoreShape, { file }: Copy) =>
+  const prepare = (store: StoreShape, { file }: BackupFile) =>
     Effect.provideService(prepareRestore(Backup.fromFile(`${folder}/${file}`), Store, replace), Store, store)
-  const ofDirectory = yield* Effect.mapError(
+  const directorySteps = yield* Effect.mapError(
     prepare(yield* directory.store, manifest.directory),
-    naming("The directory")
+    withOwnerName("The directory")
   )
   // After a restore that was killed, the directory is unreadable. It then counts as empty. Removed tenants still stay
   // removed, because their own stores refuse the restore.
@@ -130,7 +130,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
   const present = yield* readEntries
   const copies = manifest.tenants.flatMap(({ copy, ...listed }) => (copy === undefined ? [] : { copy, ...listed }))
   const removed = new Set(copies.map(({ tenant }) => tenant).filter((tenant) => isRemoved(present.get(tenant))))
-  const inTenants = <E, R2>(use: (steps: typeof ofDirectory) => Effect.Effect<unknown, E, R2>) =>
+  const forEachTenant = <E, R2>(use: (steps: typeof directorySteps) => Effect.Effect<unknown, E, R2>) =>
     Effect.forEach(
       copies.filter(({ tenant }) => !removed.has(tenant)),
       ({ copy, entry: { token }, tenant }) =>
@@ -140,18 +140,18 @@ export const restore = Effect.fnUntraced(function* <R, D>(
           )
           .pipe(
             Effect.catchIf(isNoSuchTenant, () => Effect.sync(() => removed.add(tenant))),
-            Effect.mapError(naming(`The tenant ${JSON.stringify(tenant)}`))
+            Effect.mapError(withOwnerName(`The tenant ${JSON.stringify(tenant)}`))
           ),
       inParallel
     )
   // Not all stores can be open at the same time, so a first pass only checks them.
-  yield* inTenants(() => Effect.void)
+  yield* forEachTenant(() => Effect.void)
   yield* onBegin
-  const run = ({ close, fill, open }: typeof ofDirectory) => Effect.all([close, fill, open])
+  const run = ({ close, fill, open }: typeof directorySteps) => Effect.all([close, fill, open])
   const restoreDirectory = Effect.gen(function* () {
     // The application has continued to create and remove tenants since the first read.
     const entries = yield* readEntries
-    yield* run(ofDirectory)
+    yield* run(directorySteps)
     for (const { copy, entry, tenant } of manifest.tenants) {
       if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
@@ -168,7 +168,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       inParallel
     )
   })
-  yield* whileClosed(Effect.andThen(inTenants(run), restoreDirectory), halfRestored)
+  yield* whileClosed(Effect.andThen(forEachTenant(run), restoreDirectory), halfRestored)
   return {
     summaries: summaries.filter(({ tenant }) => tenant === undefined || !removed.has(tenant)),
     removed,

@@ -11,7 +11,7 @@ import type * as Scope from "effect/Scope"
 import { sharedByCopies } from "../backend/copies.ts"
 
 /** How many scopes use the labels of each tenant, by registry. A tenant may open again while it is still closing. */
-const usersIn = sharedByCopies("tenantMetrics", () => new WeakMap<object, Map<string, number>>())
+const refCountsByRegistry = sharedByCopies("tenantMetrics", () => new WeakMap<object, Map<string, number>>())
 
 /** Returns the caller's attributes with those of a tenant. `tenants` is the id of the `Tenants.Service` class. */
 export const metricLabels = Effect.fnUntraced(function* (
@@ -20,18 +20,18 @@ export const metricLabels = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Metric.Metric.AttributeSet, never, Scope.Scope> {
   const tenant = typeof name === "string" ? name : Formatter.format(name)
   const registry = yield* Metric.MetricRegistry
-  const users = usersIn.get(registry) ?? new Map<string, number>()
-  usersIn.set(registry, users)
+  const refCounts = refCountsByRegistry.get(registry) ?? new Map<string, number>()
+  refCountsByRegistry.set(registry, refCounts)
   const key = JSON.stringify([tenants, tenant])
   const release = () => {
-    users.set(key, users.get(key)! - 1)
-    if (users.get(key)! > 0) return
-    users.delete(key)
+    refCounts.set(key, refCounts.get(key)! - 1)
+    if (refCounts.get(key)! > 0) return
+    refCounts.delete(key)
     for (const [series, { attributes }] of registry)
       if (attributes?.["tenants"] === tenants && attributes["tenant"] === tenant) registry.delete(series)
   }
   yield* Effect.acquireRelease(
-    Effect.sync(() => users.set(key, (users.get(key) ?? 0) + 1)),
+    Effect.sync(() => refCounts.set(key, (refCounts.get(key) ?? 0) + 1)),
     () => Effect.sync(release)
   )
   return { ...(yield* Metric.CurrentMetricAttributes), tenants, tenant }

@@ -72,21 +72,21 @@ interface Stuck {
 
 const stuckKey = (queue: string): Key => encode([queue, null, "stuck"])
 
-const stuckIn = (tx: TxView, queue: string, state: number): Stuck | undefined => {
+const readStuck = (tx: TxView, queue: string, state: number): Stuck | undefined => {
   const stored = tx.get(stuckKey(queue))
   // The cast is right, because only `markStuck` writes this cell.
   const stuck = stored && (jsonOf(stored) as Stuck)
   return stuck?.state === state && stuck.sinceMillis <= tx.nowMillis() + maxSkewMillis ? stuck : undefined
 }
 
-const firstIn = (start: Key, limit = 1) => ({ start, end: prefixEnd(start), limit })
+const headRange = (start: Key, limit = 1) => ({ start, end: prefixEnd(start), limit })
 
 const inboxOf = ({ name }: JobStates) => InboxCells.rangeOf(name, "waiting").start
 
-type Entry = readonly [identity: string, millis: number]
+type TimedItem = readonly [identity: string, millis: number]
 
 /** Returns the first job of each list that needs a worker, with its time. */
-const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
+const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<TimedItem> => {
   const skipped = Math.min(tx.counter(cells.setAsideCounter), maxSkippedJobs)
   const delayed = cells.listJobs(tx, "delayed", { limit: skipped + 1 })
   const readable = delayed.filter(({ metadata }) => metadata.setAside === undefined)
@@ -94,10 +94,10 @@ const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
   const unreadable = delayed.flatMap(({ id, metadata }) => (metadata.setAside === undefined ? [] : [id]))
   const timeOf = (metadata: JobMetadata) => (hasWrongTime(metadata, tx.nowMillis()) ? 0 : Math.floor(metadata.ready))
   return [
-    ...tx.range(firstIn(cells.lists.waiting)).map(({ key }): Entry => [key, rateLimitEnd(tx, cells.name, key)]),
-    ...tx.range(firstIn(inboxOf(cells))).map(({ key }): Entry => [key, 0]),
-    ...readable.slice(0, 1).map(({ id, metadata }): Entry => [id + metadata.ready, timeOf(metadata)]),
-    ...unreadable.toSorted().map((id): Entry => [id, 0])
+    ...tx.range(headRange(cells.lists.waiting)).map(({ key }): TimedItem => [key, rateLimitEnd(tx, cells.name, key)]),
+    ...tx.range(headRange(inboxOf(cells))).map(({ key }): TimedItem => [key, 0]),
+    ...readable.slice(0, 1).map(({ id, metadata }): TimedItem => [id + metadata.ready, timeOf(metadata)]),
+    ...unreadable.toSorted().map((id): TimedItem => [id, 0])
   ]
 }
 
@@ -106,7 +106,7 @@ const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
  * would skip that time because its previous job is unfinished. A schedule with `startWithin` always counts, since its
  * previous job may have expired by then.
  */
-const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
+const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<TimedItem> =>
   storedSchedules(tx, cells, maxPausedSchedules)
     .filter((each) => each.metadata.schedule!.startWithin !== undefined || !isBusy(tx, cells, each))
     .map(({ id, metadata: { ready } }) => [id + ready, Math.floor(ready)])
@@ -127,14 +127,14 @@ const workOf = (tx: TxView, cells: JobStates): Work => {
   const { heldUntilMillis = 0, isPaused } = controlsOf(tx, controlsKey(queue))
   const active = cells.listJobs(tx, "active", { limit: 1 })
   const entries = [
-    ...(isPaused ? [] : firstJobs(tx, cells)).map(([id, millis]): Entry => [id, Math.max(millis, heldUntilMillis)]),
+    ...(isPaused ? [] : firstJobs(tx, cells)).map(([id, millis]): TimedItem => [id, Math.max(millis, heldUntilMillis)]),
     ...(isPaused || heldUntilMillis > now ? scheduledTimes(tx, cells) : []),
-    ...active.map(({ id, metadata }): Entry => [id, nextCheckAt(tx, metadata)]),
-    ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }): Entry => [tag + dueMillis, dueMillis])
+    ...active.map(({ id, metadata }): TimedItem => [id, nextCheckAt(tx, metadata)]),
+    ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }): TimedItem => [tag + dueMillis, dueMillis])
   ]
   const due = entries.flatMap(([identity, millis]) => (millis <= now ? [identity] : []))
   const state = murmur3([tx.versionOf(controlsKey(queue)), active[0]?.id, ...due].join())
-  const retryMillis = stuckIn(tx, queue, state)?.untilMillis ?? now
+  const retryMillis = readStuck(tx, queue, state)?.untilMillis ?? now
   const atMillis = Math.min(...entries.map(([, millis]) => (millis <= now ? retryMillis : millis)))
   return { queue, atMillis, inMillis: atMillis - now, state, hasActiveJob: active.length > 0 }
 }
@@ -147,7 +147,7 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
   const queues = [...all].flatMap(([name, kind]) => (kind === "DJobs" ? [new JobStates(name)] : []))
   const keys = queues.flatMap(({ name, setAsideCounter }) => [controlsKey(name), setAsideCounter, stuckKey(name)])
   const listsOf = ({ lists, onDeadQueue }: JobStates) => [lists.active, lists.waiting, lists.delayed, onDeadQueue.list]
-  const ranges = queues.flatMap((cells) => [...listsOf(cells), inboxOf(cells)].map((list) => firstIn(list)))
+  const ranges = queues.flatMap((cells) => [...listsOf(cells), inboxOf(cells)].map((list) => headRange(list)))
   return Operation.make(Store, "tenant.nextWork", (tx) => {
     tx.prefetch(keys, ranges)
     const found = queues.map((cells) => workOf(tx, cells)).filter(({ inMillis }) => inMillis < neverMillis)
@@ -161,7 +161,7 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
  */
 export const markStuck = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "tenant.putOff", (tx) => {
-    const [before, now] = [stuckIn(tx, queue, state), tx.nowMillis()]
+    const [before, now] = [readStuck(tx, queue, state), tx.nowMillis()]
     // A parked worker does not hold the scheduler's role, so this also checks the local workers.
     const hasWorker =
       localWork.get(tx.store)?.limits.has(queue) === true || new JobStates(queue).schedulerOf(tx) !== undefined

@@ -71,7 +71,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   const isAnyKept = Latch.makeUnsafe()
   const current = (name: K) => Option.getOrUndefined(MutableHashMap.get(byName, name))
   const openEntry = Effect.fnUntraced(function* (name: K, entry: Scope.Scope) {
-    const scope = yield* Scope.fork(all)
+    const scope = yield* Scope.fork(tenantsScope)
     yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
     const labels = yield* Scope.provide(metricLabels(id, name), scope)
     const tenant = new OpenTenant<Store | A, E>()
@@ -83,13 +83,13 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     const onClose = ({ engine }: StoreShape) => Effect.map(beginClosing, () => engine.fork(tenant.work.unblockClose))
     // An `RcMap` keeps a failure for as long as callers keep asking. Invalidating the entry may interrupt this fiber,
     // so another fiber does it.
-    const forget = Effect.forkDetach(invalidate(name), { startImmediately: true })
+    const invalidateLater = Effect.forkDetach(invalidate(name), { startImmediately: true })
     MutableHashMap.set(byName, name, tenant)
     yield* open(name, scope, memoMap).pipe(
       Effect.provideService(Metric.CurrentMetricAttributes, labels),
       Effect.provideService(OwnWork, tenant.work),
       Effect.tap((built) => Scope.addFinalizer(scope, onClose(Context.get(built, Store)))),
-      Effect.onError(() => (current(name) === tenant ? forget : Effect.void)),
+      Effect.onError(() => (current(name) === tenant ? invalidateLater : Effect.void)),
       Deferred.into(tenant.context),
       Effect.forkIn(entry, { startImmediately: true })
     )
@@ -106,21 +106,21 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     let release = Scope.close(reference, Exit.void)
     yield* Effect.addFinalizer(() => forTenant(name, release))
     const tenant = yield* Scope.provide(RcMap.get(tenants, name), reference)
-    release = Effect.map(tenant.release(reference, all), () => void (tenant.keeper && isAnyKept.openUnsafe()))
+    release = Effect.map(tenant.release(reference, tenantsScope), () => void (tenant.keeper && isAnyKept.openUnsafe()))
     return tenant
   })
   const use = (name: K) => Layer.effectContext(Effect.flatMap(acquire(name), (tenant) => tenant.use))
-  const used = yield* LayerMap.make(use, { idleTimeToLive })
+  const callersMap = yield* LayerMap.make(use, { idleTimeToLive })
   const invalidate = Effect.fnUntraced(function* (name: K): Effect.fn.Return<void> {
     const tenant = current(name)
-    yield* Effect.andThen(RcMap.invalidate(tenants, name), used.invalidate(name))
+    yield* Effect.andThen(RcMap.invalidate(tenants, name), callersMap.invalidate(name))
     const closed = tenant?.invalidate() ?? Effect.void
     // The close waits for the fibers of the tenant's Layer. So such a fiber would deadlock if it waited for the close.
     if ((yield* OwnWork) === undefined) yield* Effect.interruptible(closed)
   }, Effect.uninterruptible)
-  const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))
+  const contextEffectOption = (name: K) => Effect.when(callersMap.contextEffect(name), RcMap.has(tenants, name))
   // An `RcMap` closes one entry after the other, and each may wait for its running jobs. This scope closes all tenants
   // before that, in parallel.
-  const all: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
-  return { map: { ...used, invalidate, contextEffectOption }, byName, isAnyKept, acquire }
+  const tenantsScope: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
+  return { map: { ...callersMap, invalidate, contextEffectOption }, byName, isAnyKept, acquire }
 })

@@ -46,12 +46,12 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
       const { closeWith, store } = yield* untraced(stores.open(tenant, scope))
       // Once invalidated, the tenant closes as soon as its callers have left. The close interrupts this fiber, so
       // another fiber invalidates it.
-      const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
+      const invalidateLater: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
       // Closes the store of a removed tenant without waiting for its callers, who may stay for long. The store may be
       // deleted meanwhile, and any call would then create it anew.
       const stopIfRemoved = (error: StoreError) =>
         isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
-      const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(forget, stopIfRemoved(error)))
+      const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(invalidateLater, stopIfRemoved(error)))
       yield* Effect.forkIn(Effect.flatMap(untraced(awaitRefusal(store, tenant)), onRefusal), scope)
       yield* Scope.provide(untraced(keepWakeUp(wakeUps, { hasWorkers, name, store })), scope)
       return yield* buildLayer(options.layer, name, store, scope)

@@ -21,7 +21,7 @@ const errorsOf = <C extends { readonly name: string }>(collection: C) =>
     all.flatMap(({ message, severity }) => (severity === "error" ? [message] : []))
   )
 
-const start = <C extends { readonly name: string }>(collection: C) =>
+const runLayerCheck = <C extends { readonly name: string }>(collection: C) =>
   Effect.scoped(Layer.build(Migrations.layerCheck([collection])))
 
 const Named = Schema.Struct({ name: text })
@@ -40,7 +40,7 @@ for (const written of ["never", "before", "after"]) {
       const [error, ...others] = yield* errorsOf(mapOf(Named))
       assert.match(error!, /key 1\b.*rollback.*has dropped the field, add a Migrations\.migration /)
       assert.isEmpty(others)
-      yield* start(mapOf(Named))
+      yield* runLayerCheck(mapOf(Named))
       yield* fails(mapOf(Named).modify(1, rename), "Undecodable", /rollback.*has dropped the field/)
 
       if (written === "before") assert.match((yield* errorsOf(mapOf(Named, dropNote))).join(), /storedVersion: 2/)
@@ -104,7 +104,7 @@ it.effect("check reports a value that a reverse migration can't update, or that 
     yield* mapOf(text.pipe(Schema.decodeTo(key, { decode, encode: SchemaGetter.transform(String) }))).set(0, 1)
     const readOnly = mapOf(text.pipe(Schema.decodeTo(key, { decode, encode: SchemaGetter.forbidden(() => "no") })))
     assert.match((yield* errorsOf(readOnly)).join(), /can be read, but not written back/)
-    yield* start(readOnly)
+    yield* runLayerCheck(readOnly)
   }).pipe(inMemory)
 )
 
@@ -117,7 +117,7 @@ it.effect("layerCheck fails for an unreadable entry, even after many entries tha
     yield* before.set(20, { name: "Barbara" })
     const after = mapOf(Schema.Struct({ name: Short }))
     assert.lengthOf(yield* errorsOf(after), 11)
-    yield* fails(start(after), "SchemaMismatch", /key 20\b/)
+    yield* fails(runLayerCheck(after), "SchemaMismatch", /key 20\b/)
   }).pipe(inMemory)
 )
 
@@ -197,7 +197,7 @@ it.effect("check reports a dropped field in a DDoc if an update can remove the o
     const replace = () => ({ bob: { name: "Bob" } })
     yield* fails(doc.update(replace), "Undecodable", /would lose/)
     assert.match((yield* errorsOf(doc)).join(), /has dropped the field/)
-    yield* start(doc)
+    yield* runLayerCheck(doc)
     const mended = DDoc.make("doc", { value, initial: {}, migrations: [Migrations.migration(Before, (all) => all)] })
     yield* gives(errorsOf(mended), [])
     yield* mended.update(replace)

@@ -86,7 +86,7 @@ for (const [name, [[before, old], [after, next], ...earlier]] of Object.entries(
       const step1 = () => release(before, Migrations.migrationBack(struct(after), down, { up }))
       const step2 = () => release(after, Migrations.migration(struct(before), up))
       let size = 0
-      const works = Effect.fnUntraced(function* (map: ReturnType<typeof release>, valueOf: typeof up) {
+      const assertWorks = Effect.fnUntraced(function* (map: ReturnType<typeof release>, valueOf: typeof up) {
         assert.deepEqual(
           (yield* Migrations.check([map])).flatMap(({ message, severity }) => (severity === "error" ? [message] : [])),
           [],
@@ -98,15 +98,15 @@ for (const [name, [[before, old], [after, next], ...earlier]] of Object.entries(
           Array.from({ length: size }, (_, id) => [id, valueOf({ id })])
         )
       })
-      for (const fields of [...earlier, before]) yield* works(release(fields), down)
+      for (const fields of [...earlier, before]) yield* assertWorks(release(fields), down)
       for (let round = 0; round < 2; round++) {
-        for (let i = 0; i < 2; i++) yield* Effect.andThen(works(step1(), down), works(step2(), up))
+        for (let i = 0; i < 2; i++) yield* Effect.andThen(assertWorks(step1(), down), assertWorks(step2(), up))
         yield* Migrations.migrate(step2())
-        yield* works(release(after), up)
+        yield* assertWorks(release(after), up)
         yield* Migrations.migrate(step1(), { ahead: true })
-        yield* Effect.andThen(works(step1(), down), works(step2(), up))
+        yield* Effect.andThen(assertWorks(step1(), down), assertWorks(step2(), up))
         yield* Migrations.migrate(step1())
-        yield* works(release(before), down)
+        yield* assertWorks(release(before), down)
       }
     }).pipe(inMemory)
   )

@@ -89,7 +89,7 @@ class History {
   }
 
   /** Returns the release, changed as the error `message` of `check` advises. */
-  private advised(release: Release, { last }: Tenant, message: string): Release {
+  private applyAdvice(release: Release, { last }: Tenant, message: string): Release {
     this.log.push(message)
     const version = /storedVersion: (\d+)/.exec(message)?.[1]
     const advice = /Add another|Add a migration|has dropped the field/.exec(message)?.[0]
@@ -100,14 +100,14 @@ class History {
     return { ...release, migrations: [...release.migrations, last] }
   }
 
-  private checked(release: Release, tenants: ReadonlyArray<Tenant>): Effect.Effect<Release, unknown> {
+  private checkUntilClean(release: Release, tenants: ReadonlyArray<Tenant>): Effect.Effect<Release, unknown> {
     return Effect.gen({ self: this }, function* () {
       this.log.push(`${textOf(release)} from ${release.migrations.map(textOf).join(" ")}`)
       assert.isBelow(this.log.length, 200, "The advice does not end")
       for (const tenant of tenants) {
         const found = yield* Migrations.check([mapOf(release)]).pipe(asNewProcess(tenant))
         const error = found.find(({ severity }) => severity === "error")
-        if (error !== undefined) return yield* this.checked(this.advised(release, tenant, error.message), tenants)
+        if (error !== undefined) return yield* this.checkUntilClean(this.applyAdvice(release, tenant, error.message), tenants)
       }
       return release
     })
@@ -145,7 +145,7 @@ class History {
       for (let number = 1; number <= 6; number++) {
         const awake = tenants.filter((_, i) => i === 0 || number === 6 || this.random.chance(0.35))
         this.log.push(`Release ${number}, in the stores ${awake.map((each) => tenants.indexOf(each)).join()}`)
-        release = yield* this.checked(drawRelease(this.random, release, number), awake)
+        release = yield* this.checkUntilClean(drawRelease(this.random, release, number), awake)
         for (const tenant of awake) yield* this.use(release, tenant)
       }
     }).pipe(Effect.scoped)

@@ -175,7 +175,7 @@ const cellRanges: ReadonlyArray<Range> = [...prefixes, encode(["mails"])].map((s
  * One process with a cache and several calls in flight, while other processes write. `checked` counts how often each
  * case was checked.
  */
-const history = (random: Prng, checked: { cells: number; logs: number; filtered: number }): void => {
+const checkRandomHistory = (random: Prng, checked: { cells: number; logs: number; filtered: number }): void => {
   const [store, cache] = [new Machine({}), new ReadCache()]
   const responses: Array<() => void> = []
   let sequence = 0
@@ -247,7 +247,7 @@ const history = (random: Prng, checked: { cells: number; logs: number; filtered:
 it("the cache equals the store at its version, whatever the channels and the order of responses", () => {
   const random = new Prng(chooseSeed())
   const checked = { cells: 0, logs: 0, filtered: 0 }
-  for (let i = 0; i < 40; i++) history(random, checked)
+  for (let i = 0; i < 40; i++) checkRandomHistory(random, checked)
   for (const count of Object.values(checked)) expect(count).toBeGreaterThan(20)
 })
 

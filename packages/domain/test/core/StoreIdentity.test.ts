@@ -33,8 +33,8 @@ const filled = (name: string, origin: Partial<Origin>, location: Partial<Locatio
   version: v(2, 90)
 })
 
-const bounded = (...epochBounds: ReadonlyArray<Version>) => atHome(epochBounds.at(-1)! + 90, { epochBounds })
-const checked = (version: Version, atMillis: number) => atHome(v(1, 90), { checkpoint: { version, atMillis } })
+const withEpochBounds = (...epochBounds: ReadonlyArray<Version>) => atHome(epochBounds.at(-1)! + 90, { epochBounds })
+const withCheckpoint = (version: Version, atMillis: number) => atHome(v(1, 90), { checkpoint: { version, atMillis } })
 const shortEpoch = { epochBounds: [v(1, 0), v(1, 49), v(2, 0)] }
 
 describe("the verdict of compare if a process has seen version 1:50, and finds", () => {
@@ -45,18 +45,18 @@ describe("the verdict of compare if a process has seen version 1:50, and finds",
     ["an earlier epoch", atHome(v(0, 90)), "wentBack"],
     ["a later epoch without bounds", atHome(v(2, 0)), "same"],
 
-    ["an epoch that began at that version", bounded(v(1, 50)), "same"],
-    ["an epoch that ended at that version", bounded(v(1, 0), v(1, 50), v(2, 0)), "same"],
-    ["an epoch that ended before it", bounded(v(1, 0), v(1, 49), v(2, 0)), "wentBack"],
-    ["its epoch among several", bounded(0, 9, v(1, 0), v(1, 60), v(2, 0)), "same"],
-    ["a copy that has skipped its epoch", bounded(0, 9, v(2, 0)), "wentBack"],
-    ["a copy that has begun its epoch again", bounded(0, 9, v(1, 51)), "wentBack"],
-    ["a store that began after that version", bounded(v(1, 51)), "emptied"],
+    ["an epoch that began at that version", withEpochBounds(v(1, 50)), "same"],
+    ["an epoch that ended at that version", withEpochBounds(v(1, 0), v(1, 50), v(2, 0)), "same"],
+    ["an epoch that ended before it", withEpochBounds(v(1, 0), v(1, 49), v(2, 0)), "wentBack"],
+    ["its epoch among several", withEpochBounds(0, 9, v(1, 0), v(1, 60), v(2, 0)), "same"],
+    ["a copy that has skipped its epoch", withEpochBounds(0, 9, v(2, 0)), "wentBack"],
+    ["a copy that has begun its epoch again", withEpochBounds(0, 9, v(1, 51)), "wentBack"],
+    ["a store that began after that version", withEpochBounds(v(1, 51)), "emptied"],
 
-    ["a later checkpoint below that version", checked(v(1, 49), 1001), "wentBack"],
-    ["a later checkpoint at that version", checked(v(1, 50), 1001), "same"],
-    ["a lower checkpoint of the same time", checked(v(1, 49), 1000), "same"],
-    ["an earlier checkpoint", checked(v(1, 49), 999), "same"],
+    ["a later checkpoint below that version", withCheckpoint(v(1, 49), 1001), "wentBack"],
+    ["a later checkpoint at that version", withCheckpoint(v(1, 50), 1001), "same"],
+    ["a lower checkpoint of the same time", withCheckpoint(v(1, 49), 1000), "same"],
+    ["an earlier checkpoint", withCheckpoint(v(1, 49), 999), "same"],
 
     ["a new location with all commits", filled("new", {}), "same"],
     ["a new location with later commits", filled("new", { upTo: v(1, 51) }), "same"],
@@ -91,7 +91,7 @@ it.for([
 ] as const)("a loss %i epochs ago counts as %s", ([count, verdict]) => {
   let bounds: ReadonlyArray<Version> = [v(1, 0)]
   for (let epoch = 1; epoch <= count; epoch++) bounds = withEpoch(bounds, v(epoch, 49), v(epoch + 1, 0))
-  expect(compare(seen, bounded(...bounds), false)).toBe(verdict)
+  expect(compare(seen, withEpochBounds(...bounds), false)).toBe(verdict)
 })
 
 it.for([

@@ -39,13 +39,13 @@ it("takes of one batch don't read again what the earlier ones have taken", () =>
 
 it("a search in an empty range does not scan the changed keys outside it", () => {
   const cells = new CellsInBatch({ cell: () => undefined, entries: () => [] })
-  let looks = 0
+  let comparisons = 0
   for (const { key } of queue) {
     // Each comparison with a string calls this key's `toString`, which counts the comparisons.
     cells.set(
       {
         toString: () => {
-          looks++
+          comparisons++
           return key
         }
       } as string,
@@ -53,7 +53,7 @@ it("a search in an empty range does not scan the changed keys outside it", () =>
     )
     assert.isEmpty(cells.entries("idle", "idlf", 1))
   }
-  assert.isAtMost(looks, 8 * length * Math.log2(length))
+  assert.isAtMost(comparisons, 8 * length * Math.log2(length))
 })
 
 it("the deletion of a range reads none of its cells by key, which the file store would cache", () => {

@@ -61,21 +61,21 @@ const rank = (p: Key.Part): number =>
                 : p instanceof Key.Stamp
                   ? 7
                   : 8 // prettier: one table
-const three = (a: any, b: any) => (a < b ? -1 : a > b ? 1 : 0)
+const threeWay = (a: any, b: any) => (a < b ? -1 : a > b ? 1 : 0)
 const compare = (a: Key.Part, b: Key.Part): number => {
-  if (rank(a) !== rank(b)) return three(rank(a), rank(b))
+  if (rank(a) !== rank(b)) return threeWay(rank(a), rank(b))
   if (typeof a === "string" && typeof b === "string") return Math.sign(Buffer.compare(Buffer.from(a), Buffer.from(b)))
   if (a instanceof Uint8Array && b instanceof Uint8Array) return Math.sign(Buffer.compare(a, b))
-  if (a instanceof Key.Stamp && b instanceof Key.Stamp) return three(a.version, b.version) || three(a.index, b.index)
+  if (a instanceof Key.Stamp && b instanceof Key.Stamp) return threeWay(a.version, b.version) || threeWay(a.index, b.index)
   if (Array.isArray(a) && Array.isArray(b)) return compareTuples(a, b)
-  return three(a, b)
+  return threeWay(a, b)
 }
 const compareTuples = (a: ReadonlyArray<Key.Part>, b: ReadonlyArray<Key.Part>): number => {
   for (let i = 0; i < a.length && i < b.length; i++) {
     const c = compare(a[i]!, b[i]!)
     if (c !== 0) return c
   }
-  return three(a.length, b.length)
+  return threeWay(a.length, b.length)
 }
 
 const texts = [
@@ -165,7 +165,7 @@ describe("keys", () => {
       const a = randomTuple(next)
       const b = next(3) === 0 ? [...a.slice(0, next(a.length + 1)), ...randomTuple(next)] : randomTuple(next)
       const [ka, kb] = [encode(a), encode(b)]
-      if (three(ka, kb) !== compareTuples(a, b)) expect.fail(`order of ${hex(ka)} and ${hex(kb)}; ${replay}`)
+      if (threeWay(ka, kb) !== compareTuples(a, b)) expect.fail(`order of ${hex(ka)} and ${hex(kb)}; ${replay}`)
       if (compareTuples(decode(ka), a) !== 0) expect.fail(`round trip of ${hex(ka)}; ${replay}`)
       const [p, q] = [randomPart(next, 0), randomPart(next, 0)]
       if (compare(p, q) !== 0 && encodePart(q).startsWith(encodePart(p))) {

@@ -15,7 +15,7 @@ const rowOf = (key: string, version: number): Entry => ({ key, cell: { value: ne
 
 it("returns what the store has in the cached ranges", () => {
   const random = Prng.make(seed)
-  let told = 0
+  let hits = 0
   for (let round = 0; round < 100; round++) {
     const known = new KnownRows(random.chance(0.2) ? 2_000 : 1e9)
     const store = new Map<string, Entry>()
@@ -46,7 +46,7 @@ it("returns what the store has in the cached ranges", () => {
         }
         const found = known.range(range)
         if (found !== undefined) {
-          told++
+          hits++
           expect(found, `${replay} (${round}, ${step})`).toEqual(read(range))
         }
         // Loads each uncached part of the range.
@@ -60,7 +60,7 @@ it("returns what the store has in the cached ranges", () => {
       }
     }
   }
-  expect(told, replay).toBeGreaterThan(500)
+  expect(hits, replay).toBeGreaterThan(500)
 })
 
 describe("memory", () => {

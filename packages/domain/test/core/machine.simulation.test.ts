@@ -72,7 +72,7 @@ const run = (seed: number): void => {
       open.push({ snapshot, cells: new Map(model.cells) })
     }
     const batch = maker.nextBatch()
-    const { delta, replies } = Apply.apply(partial(model, batch), batch)
+    const { delta, replies } = Apply.apply(restrictedView(model, batch), batch)
     const expected = model.commit(batch)
     assert.deepEqual(replies, expected, "a view of only the needed cells gives the same replies as the full store")
     for (const [key, cell] of delta.cells) assert.deepEqual(cellToArray(cell), cellToArray(model.cell(key)))
@@ -147,7 +147,7 @@ const compareAt = (snapshot: MachineSnapshot, cells: Kept, draw: Prng.Prng): voi
 /**
  * A view of only the keys, ranges and clients that `Apply.needs` lists for the batch. Any other read fails the test.
  */
-const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View => {
+const restrictedView = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View => {
   const { keys, ranges, clients } = Apply.needs(batch)
   const isAppended = (key: Key): boolean =>
     batch.some(({ writes }) =>

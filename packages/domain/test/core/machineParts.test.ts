@@ -16,7 +16,7 @@ import * as Version from "../../src/core/commits/Version.ts"
 import { textValue } from "../../testing/backend/values.ts"
 import * as Prng from "../../testing/Prng.ts"
 
-const random = (name: string, run: (draw: Prng.Prng) => void): void => {
+const randomized = (name: string, run: (draw: Prng.Prng) => void): void => {
   it(name, () => {
     const seed = Prng.chooseSeed()
     try {
@@ -53,7 +53,7 @@ const set = (key: string, value = "v"): Write => ({ _tag: "Set", key, value: tex
 const del = (key: string): Write => ({ _tag: "Delete", key })
 
 describe("KeyRanges", () => {
-  random("find and findBefore agree with a model after random adds and cuts of overlapping ranges", (draw) => {
+  randomized("find and findBefore agree with a model after random adds and cuts of overlapping ranges", (draw) => {
     for (let round = 0; round < 200; round++) {
       const ranges = new KeyRanges()
       const span = 30
@@ -81,7 +81,7 @@ describe("KeyRanges", () => {
 })
 
 describe("OrderedKeys", () => {
-  random("stays sorted through 20,000 insertions and removals in rising, falling and random order", (draw) => {
+  randomized("stays sorted through 20,000 insertions and removals in rising, falling and random order", (draw) => {
     const ordered = new OrderedKeys<string>()
     const model = new Set<string>()
     const key = (i: number): string => `${i}`.padStart(6, "0")
@@ -130,7 +130,7 @@ describe("OrderedKeys", () => {
     compare()
   })
 
-  random("stays sorted with 150,000 keys, and after most are removed from the blocks that have grown", (draw) => {
+  randomized("stays sorted with 150,000 keys, and after most are removed from the blocks that have grown", (draw) => {
     const ordered = new OrderedKeys<string>()
     const key = (i: number): string => `${i}`.padStart(6, "0")
     const count = 150_000
@@ -151,7 +151,7 @@ describe("OrderedKeys", () => {
 })
 
 describe("Outcomes", () => {
-  random("keeps only the last outcomesPerClient outcomes of each of the most recent clients", (draw) => {
+  randomized("keeps only the last outcomesPerClient outcomes of each of the most recent clients", (draw) => {
     for (const window of [1, 5, 20, 64]) rememberWindow(draw, window)
   })
 
@@ -272,7 +272,7 @@ describe("Machine", () => {
     }
   })
 
-  random("knows whether writes or deletions changed a range, since a recent or an old version", (draw) => {
+  randomized("knows whether writes or deletions changed a range, since a recent or an old version", (draw) => {
     const machine = new Machine({ limits: { recentCommits: 2000 } })
     const write = writer(machine)
     const log: Array<string> = []

@@ -53,7 +53,7 @@ const copy = (servers: Servers, options: Options = {}, into = "01", from = "old"
     Error
   >
 
-const during = (self: Effect.Effect<unknown, unknown>): Options => ({
+const whileCopying = (self: Effect.Effect<unknown, unknown>): Options => ({
   onProgress: ({ phase }) => (phase === "copy" ? Effect.orDie(Effect.asVoid(self)) : Effect.void)
 })
 
@@ -63,7 +63,7 @@ const markerOf = (servers: Servers, name: string) =>
     return value && (jsonOf(value) as Marker)
   })
 
-const marks = (state: "closed" | "open", { writes }: CommitRequest) =>
+const setsMarkerTo = (state: "closed" | "open", { writes }: CommitRequest) =>
   writes.some(
     (each) =>
       each._tag === "Set" &&
@@ -72,7 +72,7 @@ const marks = (state: "closed" | "open", { writes }: CommitRequest) =>
   )
 
 /** Runs a copy whose commits fail from the first one for which `fails` holds. */
-const failing = (servers: Servers, fails: (request: CommitRequest, name: string) => boolean, options?: Options) => {
+const copyWithFailure = (servers: Servers, fails: (request: CommitRequest, name: string) => boolean, options?: Options) => {
   let hasFailed = false
   const view = servers.through((store, name) => ({
     commit: (requests) =>
@@ -85,7 +85,7 @@ const failing = (servers: Servers, fails: (request: CommitRequest, name: string)
 
 /** Copies everything, and fails before it opens a partition. */
 const copyWithoutOpening = (servers: Servers, options?: Options) =>
-  failing(servers, (request) => marks("open", request), options)
+  copyWithFailure(servers, (request) => setsMarkerTo("open", request), options)
 
 const reopen = (servers: Servers) => Move.cancel({ from: servers.layer("old") })
 
@@ -118,7 +118,7 @@ describe("the targets", () => {
 
   test("are refused if an application writes to a target after the check, but before it is closed", function* (servers) {
     yield* Effect.provide(Effect.void, servers.partitions(2).layer)
-    const { proceed, hasStalled, view } = servers.holding((request, name) => name === "1" && marks("closed", request))
+    const { proceed, hasStalled, view } = servers.holding((request, name) => name === "1" && setsMarkerTo("closed", request))
     const refusal = yield* Effect.forkChild(messageOf(copy(view)))
     yield* Effect.all([hasStalled.await, servers.in("1", visits.add(1)), proceed.open])
     assert.include(yield* Fiber.join(refusal), "has collections")
@@ -127,7 +127,7 @@ describe("the targets", () => {
   })
 
   test("are closed in order: partition 0 first", function* (servers) {
-    const { proceed, view } = servers.holding((request, name) => name === "0" && marks("closed", request))
+    const { proceed, view } = servers.holding((request, name) => name === "0" && setsMarkerTo("closed", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "1"), 1000)
     yield* Effect.andThen(proceed.open, Fiber.join(fiber))
@@ -135,7 +135,7 @@ describe("the targets", () => {
   })
 
   test("are opened with partition 0 last, and their checkpoints are then deleted", function* (servers) {
-    const { proceed, view } = servers.holding((request, name) => name === "1" && marks("open", request))
+    const { proceed, view } = servers.holding((request, name) => name === "1" && setsMarkerTo("open", request))
     const fiber = yield* Effect.forkChild(copy(view))
     const marker = yield* Effect.delay(markerOf(servers, "0"), 1000)
     yield* Effect.andThen(proceed.open, Fiber.join(fiber))
@@ -144,7 +144,7 @@ describe("the targets", () => {
   })
 
   test("may fail to open partway: the source stays closed, and a second run opens the remaining targets", function* (servers) {
-    assert.isTrue(yield* failing(servers, (request, name) => name === "0" && marks("open", request)))
+    assert.isTrue(yield* copyWithFailure(servers, (request, name) => name === "0" && setsMarkerTo("open", request)))
     assert.include(yield* messageOf(servers.in("old", visits.add(1))), "closed for writes")
     yield* copy(servers)
   })
@@ -152,14 +152,14 @@ describe("the targets", () => {
   test("count as complete even if deleting the checkpoints fails, and refuse a second copy", function* (servers) {
     const forgets = ({ writes }: CommitRequest) =>
       writes.some((each) => each._tag === "DeleteRange" && each.start === checkpoints.start)
-    assert.isFalse(yield* failing(servers, forgets))
+    assert.isFalse(yield* copyWithFailure(servers, forgets))
     assert.include(yield* messageOf(copy(servers)), "has collections")
   })
 
   test("accept no writes from a run that another run has taken over", function* (servers) {
     yield* servers.in("other", balances.set(9, 9))
-    const stopped = Effect.exit(copy(servers, during(Effect.interrupt), "01", "other"))
-    assert.include(yield* messageOf(copy(servers, during(stopped))), "taken over")
+    const stopped = Effect.exit(copy(servers, whileCopying(Effect.interrupt), "01", "other"))
+    assert.include(yield* messageOf(copy(servers, whileCopying(stopped))), "taken over")
     assert.isEmpty(yield* entriesIn(servers))
   })
 
@@ -202,7 +202,7 @@ describe("a second run", () => {
       if (request.writes.some(({ _tag }) => _tag.startsWith("Delete")) && name !== "old") cleared.add(name)
       return false
     }
-    assert.isTrue(yield* failing(servers, isAfterClear))
+    assert.isTrue(yield* copyWithFailure(servers, isAfterClear))
     yield* Effect.andThen(change(1), copy(servers))
     assert.deepStrictEqual(yield* entriesIn(servers), { 0: 0, 1: 1, 2: 2, 3: 3 })
   })
@@ -279,7 +279,7 @@ describe("the source", () => {
       Effect.sync(() => servers.silent.add("old")),
       Effect.interrupt
     )
-    const fiber = yield* Effect.forkChild(copy(servers, during(silence)))
+    const fiber = yield* Effect.forkChild(copy(servers, whileCopying(silence)))
     yield* Effect.sleep("1 minute")
     const hasEnded = fiber.pollUnsafe() !== undefined
     servers.silent.clear()
@@ -311,7 +311,7 @@ describe("the source", () => {
       }
       return name === "old" ? { capabilities: { ...store.capabilities, hasInbox: true }, commit, external, read } : {}
     })
-    yield* Effect.exit(copy(view, during(Effect.interrupt)))
+    yield* Effect.exit(copy(view, whileCopying(Effect.interrupt)))
     assert.deepStrictEqual(events.slice(0, 3), ["close", "wait", "look"])
     assert.isUndefined(yield* servers.cells("old", (tx) => tx.get(sqlFence)))
     const served = servers.through(({ capabilities }) => ({ capabilities: { ...capabilities, hasInbox: true } }))
@@ -326,14 +326,14 @@ describe("the source", () => {
           ? Stream.succeed({ _tag: "Gap", reason: "trimmed", version: 0 } as never)
           : store.changes(request)
     }))
-    const options = { ...during(servers.in("memory", visits.add(1))), leave: ["visits"] }
+    const options = { ...whileCopying(servers.in("memory", visits.add(1))), leave: ["visits"] }
     assert.include(yield* messageOf(copy(view, options, "01", "memory")), "has written to the source")
   })
 
   test("in memory fails the copy if one commit changes both copied and skipped collections", function* (servers) {
     yield* servers.in("memory", balances.set(1, 1))
     const writes = Effect.andThen(visits.add(1), Tx.transact(Effect.all([visits.add(1), balances.set(1, 2)])))
-    const options = { ...during(servers.in("memory", writes)), leave: ["visits"] }
+    const options = { ...whileCopying(servers.in("memory", writes)), leave: ["visits"] }
     assert.include(yield* messageOf(copy(servers, options, "01", "memory")), "has written to the source")
   })
 
@@ -341,7 +341,7 @@ describe("the source", () => {
     const Old = servers.partitions(1, () => "memory")
     const inOld = Effect.provide(yield* Layer.build(Layer.provideMerge(Old.at(0), Old.layer)))
     yield* inOld(balances.set(1, 1))
-    const { onProgress } = during(inOld(balances.set(1, 2)))
+    const { onProgress } = whileCopying(inOld(balances.set(1, 2)))
     const copied = servers.partitions(2).copyFrom(Old, { collections: [balances], onProgress })
     assert.include(yield* messageOf(inOld(copied)), "has written to the source")
   })

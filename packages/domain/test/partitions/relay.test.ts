@@ -16,7 +16,7 @@ import { messageOf, Servers, simulate, writesTo } from "./support.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.String })
 const cells = new OutboxCells("jobs")
-const isArrival = (request: CommitRequest) => writesTo(cells.receipts, request)
+const isDeliveryCommit = (request: CommitRequest) => writesTo(cells.receipts, request)
 
 const start = Effect.fnUntraced(function* (servers: Servers) {
   const Shards = servers.partitions(3)
@@ -35,7 +35,7 @@ const waitingIn = (servers: Servers, name = "1", queue = jobs) =>
 /** The stores, which refuse each arrival for which `errorOf` returns an error. */
 const refusing = (servers: Servers, errorOf: (request: CommitRequest) => StoreError | undefined) =>
   servers.through((store) => ({
-    commit: (requests) => requests.filter(isArrival).map(errorOf).find(Boolean) ?? store.commit(requests)
+    commit: (requests) => requests.filter(isDeliveryCommit).map(errorOf).find(Boolean) ?? store.commit(requests)
   }))
 
 const test = (name: string, body: (servers: Servers) => Effect.fn.Return<void, unknown, Scope.Scope>) =>
@@ -92,7 +92,7 @@ test("the job of a slow transaction arrives after its commit", function* (server
 })
 
 test("a relay still delivers after its sender has released the lock around `send`", function* (servers) {
-  const { proceed, view } = servers.holding(isArrival)
+  const { proceed, view } = servers.holding(isDeliveryCommit)
   const { at, send } = yield* start(view)
   yield* at(0, Lock.write("/a").withLock(send("")))
   yield* Effect.delay(proceed.open, 100)
@@ -105,15 +105,15 @@ describe("a relay that stalls before it delivers its batch", () => {
   const newer = DJobs.make("jobs", { value: Schema.Struct({ n: Schema.Int, note: Schema.optionalKey(Schema.String) }) })
 
   /** Sends a job, whose relay stalls before the commit in the target. `proceed` resumes the relay. */
-  const sendLate = Effect.fnUntraced(function* <A>(servers: Servers, queue: DJobs.DJobs<A>, value: A) {
-    const { proceed, hasStalled, view } = servers.holding(isArrival)
+  const sendAndStall = Effect.fnUntraced(function* <A>(servers: Servers, queue: DJobs.DJobs<A>, value: A) {
+    const { proceed, hasStalled, view } = servers.holding(isDeliveryCommit)
     const { at, Shards } = yield* start(view)
     yield* Effect.andThen(at(0, Shards.send(queue, { index: 1 }, value)), hasStalled.await)
     return { proceed: Effect.delay(proceed.open, 100) }
   })
 
   test("does not duplicate a job that another relay has delivered", function* (servers) {
-    const { proceed } = yield* sendLate(servers, jobs, "late")
+    const { proceed } = yield* sendAndStall(servers, jobs, "late")
     yield* Effect.andThen((yield* start(servers)).send("early"), proceed)
     assert.strictEqual(yield* waitingIn(servers), 2)
   })
@@ -131,14 +131,14 @@ describe("a relay that stalls before it delivers its batch", () => {
   })
 
   test("delivers a job that a relay with an older Schema has skipped", function* (servers) {
-    const { proceed } = yield* sendLate(servers, newer, { n: 1, note: "new" })
+    const { proceed } = yield* sendAndStall(servers, newer, { n: 1, note: "new" })
     const { at, Shards } = yield* start(servers)
     yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), proceed)
     assert.strictEqual((yield* Effect.delay(servers.in("1", newer.counts), 200)).waiting, 2)
   })
 
   test("delivers no job twice if another relay has since skipped a whole batch", function* (servers) {
-    const { proceed } = yield* sendLate(servers, newer, { n: 1 })
+    const { proceed } = yield* sendAndStall(servers, newer, { n: 1 })
     const outbox = yield* outboxOf(newer)
     const { at, Shards } = yield* start(servers)
     yield* Effect.andThen(at(0, Shards.send(older, { index: 1 }, { n: 2 })), Effect.sleep(100))
@@ -158,7 +158,7 @@ describe("a relay that stalls before it delivers its batch", () => {
   })
 
   test("retries immediately after a failover of the target", function* (servers) {
-    const { proceed } = yield* sendLate(servers, jobs, "late")
+    const { proceed } = yield* sendAndStall(servers, jobs, "late")
     yield* Effect.andThen(servers.failOver("1"), proceed)
     assert.strictEqual(yield* waitingIn(servers), 1)
   })
@@ -166,7 +166,7 @@ describe("a relay that stalls before it delivers its batch", () => {
   test("adds nothing once a restore has marked the target", function* (servers) {
     let arrivals = 0
     // The first arrival opens the queue, which checks the marker, too.
-    const { proceed, hasStalled, view } = servers.holding((request) => isArrival(request) && ++arrivals === 2)
+    const { proceed, hasStalled, view } = servers.holding((request) => isDeliveryCommit(request) && ++arrivals === 2)
     const { send } = yield* start(view)
     yield* Effect.all([send("first"), Effect.delay(send("late"), 100), hasStalled.await])
     const receipt = servers.cells("1", (tx) => tx.versionOf(cells.receiptKey(0)))

@@ -18,7 +18,7 @@ type Interrupt = (work: Work, afterEach?: Work) => Effect.Effect<void, never, St
 /** Runs `work` in another process, which then ends. */
 type Elsewhere = (work: Work) => Effect.Effect<unknown>
 
-const play = (
+const runScenario = (
   story: (interrupt: Interrupt, elsewhere: Elsewhere) => Generator<Work, void>,
   limits: Partial<Limits> = {}
 ) => {
@@ -84,23 +84,23 @@ const writes: Record<string, Work> = {
   "an offer": other.offer(5)
 }
 
-const staying = Object.entries(writes).flatMap(([name, write]): Array<[string, Work]> => [
+const preservedCommits = Object.entries(writes).flatMap(([name, write]): Array<[string, Work]> => [
   [name, write],
   [`${name} before a take`, inOneTransaction(write, queue.take)]
 ])
 
 it.each<[string, Work]>([
-  ...staying,
+  ...preservedCommits,
   ["a write after a take", inOneTransaction(queue.take, counter.add(5))],
   ["a write in a branch after a take", inOneTransaction(queue.take, inOneTransaction(counter.add(5)))],
   ["a take in a branch after a write", inOneTransaction(counter.add(5), inOneTransaction(queue.take))],
   ["a take with an onCommit", Tx.transact(Effect.andThen(queue.take, Tx.onCommit(Effect.void)))]
 ])("an interrupted commit is preserved: %s", async (_, work) => {
   let expected: unknown
-  await play(function* () {
+  await runScenario(function* () {
     expected = yield* Effect.andThen(Effect.all([fill, work]), contents)
   })
-  await play(function* (interrupt) {
+  await runScenario(function* (interrupt) {
     yield* Effect.andThen(fill, interrupt(work))
     expect(yield* contents).toEqual(expected)
   })
@@ -128,7 +128,7 @@ it.each(
     "together with the removal of an absent key": inOneTransaction(queue.take, map.remove(7))
   })
 )("interrupted takes are requeued: %s", (_, work) =>
-  play(function* (interrupt) {
+  runScenario(function* (interrupt) {
     const before = yield* Effect.andThen(fill, contents)
     yield* interrupt(work)
     expect(yield* contents).toEqual(before)
@@ -136,7 +136,7 @@ it.each(
 )
 
 it("a take is requeued although another operation of its transaction has failed midway", () =>
-  play(function* (interrupt) {
+  runScenario(function* (interrupt) {
     const unique = DMap.indexed("unique", { ...numbers, indexes: { value: { ...byValue, unique: true } } })
     const refused = Effect.flip(unique.setMany([2, 3].map((key) => [key, 7] as const)))
     yield* Effect.all([fill, unique.set(1, 1), interrupt(inOneTransaction(refused, queue.take, refused))])
@@ -150,7 +150,7 @@ it.each(
     "updated an index": inOneTransaction(other.take, indexed.by.value.keys())
   })
 )("a take is requeued although Weft has %s in its commit", (_, work) =>
-  play(function* (interrupt, elsewhere) {
+  runScenario(function* (interrupt, elsewhere) {
     const life = { timeToLive: 100 }
     yield* Effect.andThen(fill, other.clear)
     // This process would remove its own items as soon as they expire, and index its own entry immediately.
@@ -162,13 +162,13 @@ it.each(
 )
 
 it("an entry whose key was set again is skipped, and the other items are requeued", () =>
-  play(function* (interrupt) {
+  runScenario(function* (interrupt) {
     yield* Effect.andThen(fill, interrupt(inOneTransaction(map.takeFirst(), queue.take), map.set(1, 9)))
     expect(yield* Effect.all([map.entries(), map.size, queue.values()])).toEqual([[[1, 9]], 1, [1, 2]])
   }))
 
 it.each([1, 2, 3, 4])("a queue that a requeue has overfilled accepts no offer until it has room (capacity %i)", (capacity) =>
-  play(function* (interrupt) {
+  runScenario(function* (interrupt) {
     const bounded = DQueue.make("bounded", { value: Schema.Int, capacity })
     yield* bounded.offerAll(Array.range(1, capacity))
     const refill = yield* Effect.cached(bounded.offerIfRoom(9))
@@ -183,7 +183,7 @@ it.each([1, 2, 3, 4])("a queue that a requeue has overfilled accepts no offer un
 )
 
 it("sizes, indexes and totals are right after each commit of a large requeue", () =>
-  play(
+  runScenario(
     function* (interrupt) {
       const byLength = { key: Schema.Int, of: (text: string) => [text.length] }
       const texts = DMap.indexed("texts", {
@@ -220,7 +220,7 @@ it("sizes, indexes and totals are right after each commit of a large requeue", (
   ))
 
 it("an entry is requeued although its index keys fill most of a commit", () =>
-  play(
+  runScenario(
     function* (interrupt) {
       const of = (count: number) => Array.makeBy(count, (i) => `${i}`.padEnd(200))
       const tagged = DMap.indexed("tagged", { ...numbers, indexes: { tag: { key: Schema.String, of } } })

@@ -18,7 +18,7 @@ import { farStore } from "./verify/support/farStore.ts"
 const types = { key: Schema.String, value: Schema.Int }
 const accounts = DMap.make("accounts", types)
 const deposit = accounts.update("ada", (n) => n + 1)
-const never = { retry: Schedule.recurs(0) }
+const noRetries = { retry: Schedule.recurs(0) }
 
 const simulate = <A>(program: () => Generator<Effect.Effect<any, unknown, Scope.Scope>, A>) =>
   new Sim({}).run(Effect.scoped(Effect.gen(program)))
@@ -45,7 +45,7 @@ it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
     yield* other.run(deposit)
-    yield* own.run(Tx.transactWith(Effect.andThen(note, body), never))
+    yield* own.run(Tx.transactWith(Effect.andThen(note, body), noRetries))
     expect(reasons).toEqual(["first", "restart"])
     expect(own.stats).toMatchObject({ localConflicts: 0, foreignConflicts: 0 })
   })
@@ -67,7 +67,7 @@ it("a stale View restarts the attempt, and does not count as a conflict", () =>
     const view = yield* own.run(View.make(accounts.get("ada")))
     yield* other.run(deposit)
     // The body writes, because the conflicts of a reader never count for a Schedule.
-    const [, seen] = yield* own.run(Tx.transactWith(Effect.all([note, view.get, accounts.set("bob", 1)]), never))
+    const [, seen] = yield* own.run(Tx.transactWith(Effect.all([note, view.get, accounts.set("bob", 1)]), noRetries))
     expect([seen, reasons]).toEqual([Option.some(1), ["first", "restart"]])
   }))
 
@@ -89,14 +89,14 @@ it("a new epoch, or an index that another process has added, uses up no retry", 
   simulate(function* () {
     const { other, own, server } = yield* twoProcesses
     yield* server.raiseEpoch!(server.sync!.version)
-    yield* own.run(Tx.transactWith(deposit, never))
+    yield* own.run(Tx.transactWith(deposit, noRetries))
     const indexed = DMap.indexed("accounts", {
       ...types,
       indexes: { sum: { key: Schema.Int, of: (n: number) => [n] } }
     })
     yield* other.run(indexed.set("bob", 5))
-    yield* own.run(Tx.transactWith(deposit, never))
-    expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), never))).toHaveLength(1)
+    yield* own.run(Tx.transactWith(deposit, noRetries))
+    expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), noRetries))).toHaveLength(1)
   }))
 
 it("building an index is not a conflict for the other fibers of the transaction that needs it", () =>
@@ -111,7 +111,7 @@ it("building an index is not a conflict for the other fibers of the transaction 
     const reads = Effect.forever(Effect.suspend(() => Effect.delay(indexed.get(`absent ${read++}`), 1)))
     // After a first read from the cache, the conflict would count as a stale read.
     const body = Effect.all([indexed.get("unknown"), Effect.raceFirst(indexed.by.first.get(2), reads)])
-    const [, found] = yield* own.run(Tx.transactWith(body, never))
+    const [, found] = yield* own.run(Tx.transactWith(body, noRetries))
     expect(found).toHaveLength(1)
   }))
 
@@ -127,7 +127,7 @@ it("only the first abort on cached data counts as a stale read, and later aborts
 it("a conflict with the same process counts immediately, although the read came from the cache", () =>
   simulate(function* () {
     const { note, own, reasons } = yield* twoProcesses
-    const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, Tx.outside(deposit)]), never)))
+    const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, Tx.outside(deposit)]), noRetries)))
     expect(error).toMatchObject({ _tag: "RetriesExhausted", conflict: { attempt: 1, local: true } })
     expect(reasons).toEqual(["first"])
   }))
@@ -139,7 +139,7 @@ it("a transaction that keeps restarting gets no priority, and fails with Contend
       expect(own.engine.localPriority.isInUse).toBe(false)
       return tx.restart("the test had asked for it")
     })
-    const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, restart]), never)))
+    const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, restart]), noRetries)))
     expect(error).toMatchObject({ reason: { _tag: "Unavailable", code: "Contended" } })
     expect(error.message).toContain("256 times (maxRestarts), the last time because the test had asked for it")
     expect(reasons).toHaveLength(maxRestarts + 1)

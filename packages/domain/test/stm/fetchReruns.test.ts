@@ -13,7 +13,7 @@ import { Sim } from "../../testing/Sim.ts"
 import * as FarStore from "../support/FarStore.ts"
 
 /** Runs `work` on a remote store, with a time limit of 50 round trips. */
-const farAway = <A>(work: Effect.Effect<A, unknown, Store>) =>
+const onRemoteStore = <A>(work: Effect.Effect<A, unknown, Store>) =>
   FarStore.openProcess(FarStore.remote(MemoryBackend.make())).pipe(
     Effect.flatMap(({ run }) => run(Effect.timeout(work, 100))),
     Effect.scoped,
@@ -34,7 +34,7 @@ describe.each([
       { value: "reindex", ...reindex, onDuplicate: "debounce", delay: "1 second" },
       { value: "paid", group: "ada" }
     ])
-    const [, , counts] = await farAway(Effect.all([jobs.add("reindex", reindex), batch, jobs.counts]))
+    const [, , counts] = await onRemoteStore(Effect.all([jobs.add("reindex", reindex), batch, jobs.counts]))
     expect(counts).toMatchObject({ waiting: 1, blocked: 1, delayed: 1 })
   })
 
@@ -43,7 +43,7 @@ describe.each([
     const mail = { value: "mail", children: [jobs.ref("report")] }
     const first = jobs.addMany([{ value: "load", id: "load" }, report])
     const second = Tx.transact(jobs.addMany([report, mail, report, mail]))
-    const [, , counts] = await farAway(Effect.all([first, second, jobs.counts]))
+    const [, , counts] = await onRemoteStore(Effect.all([first, second, jobs.counts]))
     expect(counts).toMatchObject({ waiting: 1, blocked: 3 })
   })
 })
@@ -57,7 +57,7 @@ it("concurrent operations of one transaction each keep their own values of tx.dr
       tx.get(key)
       return [first, tx.draw(next)]
     })
-  const drawn = await farAway(Tx.transact(Effect.forEach(["a", "b"], drawAround, { concurrency: 2 })))
+  const drawn = await onRemoteStore(Tx.transact(Effect.forEach(["a", "b"], drawAround, { concurrency: 2 })))
   expect(drawn.flat().toSorted()).toEqual([0, 1, 2, 3])
 })
 
@@ -67,5 +67,5 @@ it("tx.nextIndex returns the same index when an operation runs again after a fet
     tx.get("a")
     return index
   })
-  expect(await farAway(indexBeforeFetch)).toBe(0)
+  expect(await onRemoteStore(indexBeforeFetch)).toBe(0)
 })

@@ -142,7 +142,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
   )
 }
 
-const courses = [
+const scenarios = [
   {
     name: "in memory",
     sync: true,
@@ -187,7 +187,7 @@ const courses = [
   }
 ]
 
-for (const course of courses) {
+for (const course of scenarios) {
   describe(`interruption at every suspension point, ${course.name}`, () => {
     it("commits everything or nothing, and reports which", async () => {
       const whole = await interruptAt(-1, course)

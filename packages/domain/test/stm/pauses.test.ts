@@ -74,7 +74,7 @@ const withLimit = <A, E>(body: Effect.Effect<A, E, Store | Tx.Transaction>, limi
   )
 
 /** Fires the timeout of a transaction while its fiber is preempted. Its body has `operations` steps. */
-const endTime = (operations: number) =>
+const timeOutWhilePreempted = (operations: number) =>
   Effect.gen(function* () {
     const limit = yield* Deferred.make<void>()
     const body = Effect.gen(function* () {
@@ -120,7 +120,7 @@ for (const { layer, name } of setups) {
     test(
       "a transaction that reports a timeout has written nothing",
       Effect.gen(function* () {
-        const ends = yield* Effect.forEach(range(960, 1030), endTime)
+        const ends = yield* Effect.forEach(range(960, 1030), timeOutWhilePreempted)
         // Some have ended in time, and some have not.
         expect(new Set(ends).size).toBe(2)
       })

@@ -52,7 +52,7 @@ const buy = Tx.fn("buy")(function* (item: string, between: Effect.Effect<unknown
 })
 
 /** Advances the `TestClock` until an effect has ended. */
-const inTime = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+const advancingClock = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.flatMap(Effect.forkChild(self), (fiber) =>
     Effect.andThen(
       Effect.repeat(TestClock.adjust(1), { until: () => fiber.pollUnsafe() !== undefined }),
@@ -86,7 +86,7 @@ describe("a report", () => {
       yield* near.run(buy("pears"))
       yield* Effect.flip(near.run(buy("")))
       const interfere = yield* Effect.cached(Effect.promise(() => Effect.runPromise(near.run(stock.set("apples", 5)))))
-      yield* inTime(far.run(buy("apples", Effect.andThen(interfere, Effect.sleep(50)))))
+      yield* advancingClock(far.run(buy("apples", Effect.andThen(interfere, Effect.sleep(50)))))
       yield* TestClock.adjust(2 * reportInterval)
       const { times, ...stats } = (yield* reported(server)).get("buy")!
       assert.deepInclude(stats, { calls: 3, errors: 1, detail: "NoItem", conflicts: 1, roundTrips: 4 })
@@ -120,7 +120,7 @@ describe("a report", () => {
       const server = MemoryBackend.make()
       const { run } = yield* open(server)
       const hang = (timeout: number) => run(Tx.transactWith(Effect.never, { label: "hang", timeout }))
-      yield* inTime(Effect.all([Effect.flip(hang(5)), Effect.timeoutOption(hang(50), 5)]))
+      yield* advancingClock(Effect.all([Effect.flip(hang(5)), Effect.timeoutOption(hang(50), 5)]))
       yield* TestClock.adjust(reportInterval)
       assert.deepInclude((yield* reported(server)).get("hang"), { calls: 1, errors: 1, detail: "TransactionTimeout" })
     })
@@ -130,12 +130,12 @@ describe("a report", () => {
     Effect.gen(function* () {
       const { backend, batches } = watched(MemoryBackend.make())
       const { run, stats } = yield* open(backend)
-      yield* inTime(run(buy("apples")))
+      yield* advancingClock(run(buy("apples")))
       yield* Effect.forkChild(run(Tx.transact(Effect.flatMap(stock.has("plums"), Tx.check))))
       yield* TestClock.adjust(reportInterval)
       const attempts = stats.attempts
       batches.length = 0
-      yield* inTime(run(stock.set("pears", 1)))
+      yield* advancingClock(run(stock.set("pears", 1)))
       assert.deepStrictEqual(batches, ["other,report"])
       yield* TestClock.adjust("1 hour")
       assert.strictEqual(batches.filter((batch) => batch.includes("report")).length, 1)
@@ -171,7 +171,7 @@ describe("a report", () => {
         const { run, stats } = yield* openProcess(remote({ ...server, commit }), { reportInterval: millis }).pipe(
           Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
         )
-        yield* inTime(run(Effect.replicateEffect(buy("apples"), 60)))
+        yield* advancingClock(run(Effect.replicateEffect(buy("apples"), 60)))
         return { reports, costs: [stats.attempts, stats.batches] }
       })
       const [off, on, refused] = [yield* workWith(0, false), yield* workWith(20, false), yield* workWith(20, true)]
@@ -190,7 +190,7 @@ describe("a report", () => {
           Effect.map(() => void (isSilent = thenSilent)),
           Effect.scoped
         )
-      yield* inTime(visit(false))
+      yield* advancingClock(visit(false))
       assert.strictEqual((yield* reported(server)).get("buy")?.calls, 1)
       const closing = yield* Effect.forkChild(visit(true))
       yield* TestClock.adjust(520)
@@ -226,7 +226,7 @@ describe("the history", () => {
         for (const { run } of processes) yield* run(visit)
         yield* TestClock.adjust(2 * reportInterval)
         if (round === 5)
-          yield* inTime(
+          yield* advancingClock(
             Effect.forEach(processes, ({ engine }, i) => Effect.delay(rollUp(engine), i), { concurrency: 4 })
           )
       }
@@ -241,8 +241,8 @@ describe("the history", () => {
       const server = MemoryBackend.make()
       const processes = yield* Effect.replicateEffect(open(remote(server)), 64)
       const round = Effect.forEach(processes, ({ run }, i) => run(buy(`item ${i}`)), { concurrency: 64 })
-      yield* inTime(Effect.forEach(processes, ({ run }, i) => run(stock.set(`item ${i}`, 0))))
-      for (let i = 0; i < 3; i++) yield* Effect.andThen(inTime(round), TestClock.adjust(reportInterval))
+      yield* advancingClock(Effect.forEach(processes, ({ run }, i) => run(stock.set(`item ${i}`, 0))))
+      for (let i = 0; i < 3; i++) yield* Effect.andThen(advancingClock(round), TestClock.adjust(reportInterval))
       yield* TestClock.adjust(reportInterval)
       assert.deepInclude((yield* reported(server)).get("buy"), { calls: 3 * 64, conflicts: 0 })
       assert.isBelow(server.sync!.range(Cells.newReports).length, 64)
@@ -387,7 +387,7 @@ describe("a store that closes", () => {
       for (let millis = 18; millis < 32; millis++) {
         yield* TestClock.setTime(1_000 * millis)
         const opened = openProcess(remote(server), { reportInterval: 20 })
-        yield* inTime(
+        yield* advancingClock(
           Effect.scoped(Effect.flatMap(opened, ({ run }) => Effect.andThen(run(visit), Effect.sleep(millis))))
         )
       }

@@ -207,14 +207,14 @@ describe("items of a caller that was interrupted before its result arrived", () 
     const faults = new Faults({ seed, rates, maxDelay: 3 })
     const random = new Prng(seed)
     const queue = DQueue.make("queue", { value: Schema.Int })
-    const sturdy = <A>(self: Effect.Effect<A, StoreError, Store>) => Effect.retry(self, Schedule.spaced("1 millis"))
+    const retrying = <A>(self: Effect.Effect<A, StoreError, Store>) => Effect.retry(self, Schedule.spaced("1 millis"))
     return Effect.gen(function* () {
       const items = Array.from({ length: 60 }, (_, i) => i)
-      yield* sturdy(queue.offerAll(items))
+      yield* retrying(queue.offerAll(items))
       const received: Array<number> = []
       while (received.length < items.length) {
         // If the store does not respond, the item is requeued later.
-        const taker = yield* Effect.forkChild(Effect.map(sturdy(queue.take), (item) => void received.push(item)))
+        const taker = yield* Effect.forkChild(Effect.map(retrying(queue.take), (item) => void received.push(item)))
         yield* waitIterations(random.below(60))
         yield* Fiber.interrupt(taker)
       }
@@ -223,7 +223,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         items,
         `replay: WEFT_SEED=${seed}`
       )
-      assert.strictEqual(yield* sturdy(queue.size), 0)
+      assert.strictEqual(yield* retrying(queue.size), 0)
       assert.isAbove(faults.counts.dropReply ?? 0, 2)
     }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()))), Effect.runPromise)
   })
@@ -233,7 +233,7 @@ describe("`eventually`, after CommitUnknown,", () => {
   const count = DCounter.make("count")
 
   /** Runs a transaction whose first run fails with `CommitUnknown`, whether or not it has taken effect. */
-  const doubtful = (takesEffect: boolean) =>
+  const runAfterCommitUnknown = (takesEffect: boolean) =>
     Effect.gen(function* () {
       const { engine } = yield* Store
       const runs = { count: 0 }
@@ -253,10 +253,10 @@ describe("`eventually`, after CommitUnknown,", () => {
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
 
   it("does not run again if the store says that it took effect", async () => {
-    assert.deepStrictEqual(await doubtful(true), [1, 1])
+    assert.deepStrictEqual(await runAfterCommitUnknown(true), [1, 1])
   })
 
   it("runs again if the store says that it did not take effect", async () => {
-    assert.deepStrictEqual(await doubtful(false), [1, 2])
+    assert.deepStrictEqual(await runAfterCommitUnknown(false), [1, 2])
   })
 })

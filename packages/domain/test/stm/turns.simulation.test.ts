@@ -25,7 +25,7 @@ const add = (map: typeof numbers, key: number) =>
     map.modify(key, (n) => n + 1),
     Option.getOrThrow
   )
-const oneKey = () => add(numbers, 0)
+const incrementHotKey = () => add(numbers, 0)
 const sum = (all: ReadonlyArray<number>) => all.reduce((a, b) => a + b, 0)
 
 type Work = Effect.Effect<unknown, unknown, Store>
@@ -91,9 +91,9 @@ const millisOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
 describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   const [ref, counter] = [DRef.make("ref", { value: Schema.Int, initial: 0 }), DCounter.make("counter")]
   const hotKeys: Record<string, () => Work> = {
-    "one entry": oneKey,
+    "one entry": incrementHotKey,
     "two entries in concurrent fibers": () =>
-      Tx.transactWith(Effect.all([oneKey(), add(stock, 0)], { concurrency: 2 }), { label: "both" }),
+      Tx.transactWith(Effect.all([incrementHotKey(), add(stock, 0)], { concurrency: 2 }), { label: "both" }),
     "a ref": () => ref.update((n) => n + 1),
     "a counter that they read": () => Tx.transactWith(Effect.andThen(counter.get, counter.add(1)), { label: "count" })
   }
@@ -111,7 +111,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   test("the members of a turn share its two store calls, and read other processes' changes from the cache", function* () {
     const order = (random: Prng) => {
       const items = Array.makeBy(5, () => add(stock, random.below(100)))
-      return Tx.transactWith(Effect.all([oneKey(), ...items]), { label: "order" })
+      return Tx.transactWith(Effect.all([incrementHotKey(), ...items]), { label: "order" })
     }
     const { measure } = yield* start(4, order, 4)
     const { attempts, calls } = yield* measure(300)
@@ -126,7 +126,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     const edit = (random: Prng) => {
       const keys = Array.makeBy(6, () => random.below(60))
       const writes = keys.map((key) => files.set(key, large))
-      return Tx.transact(Effect.all([oneKey(), files.getMany(keys.map((key) => (key + 1) % 60)), ...writes]))
+      return Tx.transact(Effect.all([incrementHotKey(), files.getMany(keys.map((key) => (key + 1) % 60)), ...writes]))
     }
     const { measure } = yield* start(8, edit)
     // A turn takes one round trip. With a fetch in each turn, there would be half as many commits.
@@ -136,7 +136,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   test("members that wait in their bodies run one after the other, all in one turn", function* () {
     const { measure } = yield* start(
       2,
-      () => Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(2)), { label: "a" }),
+      () => Tx.transactWith(Effect.andThen(incrementHotKey(), Effect.sleep(2)), { label: "a" }),
       24
     )
     const { conflicts, turns } = yield* measure(500)
@@ -161,7 +161,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   const unsuited: Record<string, (random: Prng, process: number) => Work> = {
     "seldom conflict": (random) => add(numbers, random.below(100)),
     "mostly only read a key that a few of them change": (random, process) =>
-      Tx.transact(Effect.all([random.chance(0.1) ? oneKey() : numbers.get(0), add(stock, process)]))
+      Tx.transact(Effect.all([random.chance(0.1) ? incrementHotKey() : numbers.get(0), add(stock, process)]))
   }
   for (const [name, work] of Object.entries(unsuited))
     test(`writers that ${name} hardly take turns`, function* () {
@@ -170,14 +170,14 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     })
 
   test("a process stops taking turns when the others have left", function* () {
-    const { measure, processes } = yield* start(3, oneKey)
+    const { measure, processes } = yield* start(3, incrementHotKey)
     yield* Fiber.interruptAll(processes.slice(1).flatMap(({ loops }) => loops))
     yield* Effect.sleep(50)
     expect((yield* measure(100)).turns).toBe(0)
   })
 
   test("neither a reader of the hot key nor a writer of another key waits for a turn", function* () {
-    const { processes } = yield* start(16, oneKey)
+    const { processes } = yield* start(16, incrementHotKey)
     const { run } = processes[0]!
     const read = Tx.transactWith(numbers.get(0), { label: "read" })
     yield* run(add(stock, 0))
@@ -187,21 +187,21 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a wait for a turn consults no Schedule, and Tx.explain names its key", function* () {
-    const { processes } = yield* start(4, oneKey)
+    const { processes } = yield* start(4, incrementHotKey)
     const { loops, run, stats } = processes[0]!
     const before = stats.turns
     yield* Fiber.interruptAll(loops)
-    yield* run(Effect.replicateEffect(Tx.transactWith(oneKey(), { retry: RetryPolicy.times(0) }), 30))
+    yield* run(Effect.replicateEffect(Tx.transactWith(incrementHotKey(), { retry: RetryPolicy.times(0) }), 30))
     expect(stats.turns - before).toBeGreaterThanOrEqual(30)
-    const explanation = yield* run(Tx.explain(Effect.all([oneKey(), add(stock, 0)])))
+    const explanation = yield* run(Tx.explain(Effect.all([incrementHotKey(), add(stock, 0)])))
     expect(explanation.turns).toEqual(["numbers: 0"])
     expect(`${explanation}`).toContain("waits for its turn on numbers: 0")
   })
 
   test("the turn queue is served oldest first, and a time limit ends a wait in it", function* () {
-    const { processes } = yield* start(2, oneKey)
+    const { processes } = yield* start(2, incrementHotKey)
     const sell = (timeout: number) =>
-      processes[0]!.run(Tx.transactWith(Effect.tap(oneKey(), Effect.sleep(30)), { timeout }))
+      processes[0]!.run(Tx.transactWith(Effect.tap(incrementHotKey(), Effect.sleep(30)), { timeout }))
     const timeouts = Array.makeBy(12, (i) => (i === 8 ? 100 : 60_000))
     const exits = yield* Effect.forEach(timeouts, (each) => Effect.exit(sell(each)), { concurrency: "unbounded" })
     const counts = exits.filter(Exit.isSuccess).map(({ value }) => value)
@@ -211,33 +211,33 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a writer gets priority if it conflicts in each turn on a key that the turn does not cover", function* () {
-    const { run } = (yield* start(3, oneKey)).processes[0]!
+    const { run } = (yield* start(3, incrementHotKey)).processes[0]!
     yield* Effect.forkScoped(run(Effect.forever(Effect.delay(stock.set(0, 0), 5))))
-    const body = Effect.all([oneKey(), stock.get(0), Effect.sleep(40)])
+    const body = Effect.all([incrementHotKey(), stock.get(0), Effect.sleep(40)])
     yield* run(Tx.transactWith(body, { timeout: 2 * turnLeaseMillis }))
   })
 
   test("a writer gets priority if a blind write invalidates each of its turns", function* () {
-    const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : oneKey(), 5))
+    const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : incrementHotKey(), 5))
     const { run } = processes[0]!
-    const slow = Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
+    const slow = Tx.transactWith(Effect.andThen(incrementHotKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
     for (let i = 0; i < 3; i++) yield* run(slow)
   })
 
   test("a turn whose last commit is refused ends without waiting for its lease to expire", function* () {
-    const { measure, open } = yield* start(3, oneKey)
+    const { measure, open } = yield* start(3, incrementHotKey)
     const refusal = Effect.fail(invalidInput("A test has refused the batch"))
     const { run } = yield* open({
       wrap: (store) => ({ ...store, commit: (all) => (all.at(-1)!.turn === "ends" ? refusal : store.commit(all)) })
     })
-    yield* Effect.flip(run(Effect.forever(oneKey())))
+    yield* Effect.flip(run(Effect.forever(incrementHotKey())))
     expect((yield* measure(100)).commits).toBeGreaterThan(30)
   })
 
   test("a writer sleeps for its Schedule's whole delay, and holds no turn meanwhile", function* () {
-    const { measure, open } = yield* start(4, oneKey)
+    const { measure, open } = yield* start(4, incrementHotKey)
     const { run, stats } = yield* open()
-    const body = Effect.andThen(oneKey(), Effect.sleep(8))
+    const body = Effect.andThen(incrementHotKey(), Effect.sleep(8))
     const fiber = yield* Effect.forkChild(millisOf(run(Tx.transactWith(body, { retry: Schedule.spaced(200) }))))
     expect((yield* measure(400)).commits).toBeGreaterThan(150)
     expect(yield* Fiber.join(fiber)).toBeGreaterThan(200 * stats.foreignConflicts)
@@ -249,18 +249,18 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     [700, 8]
   ] as const)
     test(`a body of ${millis} ms commits while other processes take turns`, function* () {
-      const { open } = yield* start(4, oneKey)
+      const { open } = yield* start(4, incrementHotKey)
       const { run, stats } = yield* open()
       yield* run(numbers.get(1))
       const before = stats.attempts
-      yield* run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(millis))))
+      yield* run(Tx.transact(Effect.andThen(incrementHotKey(), Effect.sleep(millis))))
       expect(stats.attempts - before).toBeLessThanOrEqual(maxAttempts)
     })
 
   test("writers that a priority holds back take turns again afterwards, and have no conflict", function* () {
-    const { open, processes } = yield* start(3, oneKey, 4)
+    const { open, processes } = yield* start(3, incrementHotKey, 4)
     const { engine, run } = yield* open()
-    const slow = yield* Effect.forkChild(run(Store.runLocked(Effect.delay(oneKey(), 400))))
+    const slow = yield* Effect.forkChild(run(Store.runLocked(Effect.delay(incrementHotKey(), 400))))
     const conflicts = () => sum(processes.map(({ stats }) => stats.foreignConflicts + stats.localConflicts))
     while (!engine.localPriority.isInUse) yield* Effect.sleep(1)
     const before = conflicts()
@@ -270,7 +270,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("the request for a turn also reads the priorities that have begun during its wait", function* () {
-    const { open } = yield* start(1, oneKey)
+    const { open } = yield* start(1, incrementHotKey)
     const grants: Array<ReadRequest> = []
     const { run } = yield* open({
       wrap: (store) => ({
@@ -281,7 +281,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
         }
       })
     })
-    yield* Effect.timeoutOption(run(Effect.forever(oneKey())), 500)
+    yield* Effect.timeoutOption(run(Effect.forever(incrementHotKey())), 500)
     expect(new Set(grants.map(({ ranges }) => ranges[0]?.start))).toEqual(new Set([priorityPrefix]))
   })
 
@@ -299,8 +299,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a member whose body writes a hot key in Tx.outside does not deadlock on its own turn", function* () {
-    const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(oneKey())), { label: "outer" })
-    const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(oneKey(), 3) : withOutside), 2)
+    const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(incrementHotKey())), { label: "outer" })
+    const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(incrementHotKey(), 3) : withOutside), 2)
     expect(sum(processes.slice(2).map(({ results }) => results.length))).toBeGreaterThan(60)
   })
 
@@ -309,7 +309,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     ["dies", Effect.die("a defect")]
   ] as const)
     test(`a read that ${name} after its turn was granted blocks no writer`, function* () {
-      const { processes, readFaults } = yield* start(4, oneKey)
+      const { processes, readFaults } = yield* start(4, incrementHotKey)
       readFaults.push(fault)
       yield* Effect.sleep(100)
       const before = processes.map(({ results }) => results.length)
@@ -319,13 +319,13 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     })
 
   test("a process that gets no turns from the store still commits while others take turns", function* () {
-    const { open } = yield* start(4, oneKey)
+    const { open } = yield* start(4, incrementHotKey)
     const { run } = yield* open({ hasCache: false })
-    for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)
+    for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(incrementHotKey()), 50))).toBeLessThan(1_000)
   })
 
   test("a process that hangs in its turn delays others by one lease, and no write is lost or duplicated", function* () {
-    const { measure, processes } = yield* start(4, oneKey)
+    const { measure, processes } = yield* start(4, incrementHotKey)
     const { link, results } = processes[0]!
     const before = results.length
     while (results.length === before) yield* Effect.sleep(1)
@@ -343,7 +343,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a process that closes its store, or whose writers are interrupted, delays nobody", function* () {
-    const { measure, processes } = yield* start(6, oneKey)
+    const { measure, processes } = yield* start(6, incrementHotKey)
     for (const { scope } of processes.slice(0, 2)) yield* Effect.delay(Scope.close(scope, Exit.void), 3)
     for (const { loops } of processes.slice(2, 4)) yield* Effect.delay(Fiber.interruptAll(loops), 3)
     expect((yield* measure(200)).commits).toBeGreaterThan(80)

@@ -21,7 +21,7 @@ const test = (name: string, body: Body, lease: Duration.Input = "6 hours") =>
 /** A job's value is how many seconds it takes. */
 const jobs = DJobs.make("jobs", { value: Schema.Number })
 const other = DJobs.make("other", { value: Schema.Number, keepCompleted: "1 day" })
-const times = (...all: Array<number>) => all.map((value) => ({ value }))
+const jobsLasting = (...all: Array<number>) => all.map((value) => ({ value }))
 
 const running = (worker: Effect.Effect<unknown, unknown, Store>) => Layer.effectDiscard(Effect.forkScoped(worker))
 const atClose = (last: Effect.Effect<unknown, unknown, Store>) =>
@@ -51,13 +51,13 @@ const start = Effect.fnUntraced(function* (fleet: Fleet, application: Applicatio
   return { ...(yield* fleet.start({ ...options, layer })), begun, done, web }
 })
 
-const begin = (time: number) => Effect.andThen(jobs.add(time), Effect.sleep(100))
+const addJobAndWait = (time: number) => Effect.andThen(jobs.add(time), Effect.sleep(100))
 
 describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => {
   for (const options of [{}, { idleTimeToLive: 120_000 }, { maxWoken: 0 }])
     test(`keeps its tenant open, and delays no request: ${JSON.stringify(options)}`, function* (fleet) {
       const [{ begun, done, run, seen, Orgs, use }, from] = [yield* start(fleet, application, options), yield* seconds]
-      yield* Effect.andThen(use("a", begin(240)), use("a", jobs.counts))
+      yield* Effect.andThen(use("a", addJobAndWait(240)), use("a", jobs.counts))
       expect(Option.isSome(yield* run(Effect.scoped(Orgs.contextEffectOption("a"))))).toBe(true)
       expect((yield* seconds) - from).toBeLessThan(1)
       yield* Effect.sleep("245 seconds")
@@ -76,7 +76,7 @@ describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => 
     "runs once if its store is briefly down when the job ends",
     function* (fleet) {
       const { begun, seen, use } = yield* start(fleet, application)
-      yield* use("a", begin(1))
+      yield* use("a", addJobAndWait(1))
       fleet.down.add("a")
       yield* Effect.sleep("20 seconds")
       fleet.down.clear()
@@ -97,7 +97,7 @@ describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => 
   test("finishes before the oldest tenant closes for a tenant that waits at maxBusy", function* (fleet) {
     const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
     yield* web.create("b", "c")
-    for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(times(40, 40))), Effect.sleep(10_000))
+    for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(jobsLasting(40, 40))), Effect.sleep(10_000))
     yield* Effect.sleep("3 minutes")
     expect([begun.slice(0, 3), begun.length, seen.mostOpen]).toEqual([[..."abc"], 6, 2])
   })
@@ -105,8 +105,8 @@ describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => 
   test("starts in a draining tenant again once no other tenant waits", function* (fleet) {
     const { begun, web } = yield* start(fleet, (it) => Layer.merge(application(it), application(it)), { maxBusy: 2 })
     yield* web.create("b", "c")
-    yield* web.use("a", jobs.addMany(times(100, 10, 0)))
-    yield* Effect.all([web.use("b", begin(20)), web.use("c", begin(0)), Effect.sleep("15 seconds")])
+    yield* web.use("a", jobs.addMany(jobsLasting(100, 10, 0)))
+    yield* Effect.all([web.use("b", addJobAndWait(20)), web.use("c", addJobAndWait(0)), Effect.sleep("15 seconds")])
     expect(begun).toHaveLength(3)
     yield* Effect.sleep("10 seconds")
     expect(begun).toHaveLength(5)
@@ -130,7 +130,7 @@ describe("a running job", () => {
   for (const how of ["remove", "invalidate", "stop"] as const)
     test(`is stopped by ${how}`, function* (fleet) {
       const { done, run, seen, stop, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
-      yield* use("a", begin(20))
+      yield* use("a", addJobAndWait(20))
       yield* how === "stop" ? stop : run<void, unknown>(Orgs[how]("a"))
       yield* Effect.sleep("30 seconds")
       expect([done, seen.open.size]).toEqual([[], 0])
@@ -138,7 +138,7 @@ describe("a running job", () => {
 
   test("is stopped when the last caller leaves after `invalidate`", function* (fleet) {
     const { seen, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
-    yield* use("a", Effect.andThen(begin(20), Orgs.invalidate("a")))
+    yield* use("a", Effect.andThen(addJobAndWait(20), Orgs.invalidate("a")))
     yield* Effect.sleep("11 seconds")
     expect(seen.open.size).toBe(0)
   })
@@ -154,7 +154,7 @@ describe("a running job", () => {
 
   test("is stopped by an `invalidate` that came while the Layer was built", function* (fleet) {
     const { begun, done, run, Orgs, use } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
-    yield* Effect.forkScoped(use("a", begin(20)))
+    yield* Effect.forkScoped(use("a", addJobAndWait(20)))
     yield* Effect.all([Effect.sleep(1_000), run(Orgs.invalidate("a")), Effect.sleep("25 seconds")])
     expect([begun, done]).toEqual([["a"], []])
   })
@@ -162,14 +162,14 @@ describe("a running job", () => {
   test("finishes, and closes its tenant, if it is the last user after `invalidate`", function* (fleet) {
     const underGet: Application = (it) => workers.worker((time) => Effect.orDie(process.use("a", it(time))))
     const process = yield* start(fleet, underGet)
-    yield* process.use("a", Effect.andThen(begin(5), process.Orgs.invalidate("a")))
+    yield* process.use("a", Effect.andThen(addJobAndWait(5), process.Orgs.invalidate("a")))
     yield* Effect.sleep("6 seconds")
     expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
   test("has stopped when `invalidate` returns", function* (fleet) {
     const { run, seen, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0, idleTimeToLive: 60_000 })
-    yield* Effect.andThen(use("a", begin(20)), run(Orgs.invalidate("a")))
+    yield* Effect.andThen(use("a", addJobAndWait(20)), run(Orgs.invalidate("a")))
     expect(seen.open.size).toBe(0)
   })
 
@@ -177,7 +177,7 @@ describe("a running job", () => {
     const invalidating: Application = (it) =>
       workers.worker((time) => Effect.andThen(it(time), process.run(process.Orgs.invalidate("a"))))
     const process = yield* start(fleet, invalidating)
-    yield* Effect.andThen(process.use("a", begin(1)), Effect.sleep("2 seconds"))
+    yield* Effect.andThen(process.use("a", addJobAndWait(1)), Effect.sleep("2 seconds"))
     expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
@@ -186,7 +186,7 @@ describe("a running job", () => {
       backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
       layer: workers.worker((time) => Effect.sleep(time * 1000))
     }) {}
-    yield* Effect.provide(Effect.andThen(Effect.provide(begin(30), Plain.get("a")), Effect.sleep(40_000)), Plain.layer)
+    yield* Effect.provide(Effect.andThen(Effect.provide(addJobAndWait(30), Plain.get("a")), Effect.sleep(40_000)), Plain.layer)
     expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
   })
 
@@ -209,7 +209,7 @@ describe("at maxBusy", () => {
 
   test("a process warns of its oldest busy tenants after a minute, even if no other waits", function* (fleet) {
     const { create, use } = yield* start(fleet, workers.worker, { maxBusy: 2 })
-    yield* Effect.all([create("b"), use("b", begin(200)), Effect.sleep("70 seconds"), use("a", begin(200))])
+    yield* Effect.all([create("b"), use("b", addJobAndWait(200)), Effect.sleep("70 seconds"), use("a", addJobAndWait(200))])
     yield* Effect.sleep("58 seconds")
     expect(warnings(fleet)).toEqual([])
     yield* Effect.sleep("4 minutes")
@@ -227,7 +227,7 @@ describe("at maxBusy", () => {
     const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 3 })
     yield* web.create("b", "c", "d")
     for (const [name, time] of Object.entries({ a: 900, b: 40, c: 40, d: 0 }))
-      yield* Effect.andThen(web.use(name, jobs.addMany(times(time, time, time))), Effect.sleep(2_000))
+      yield* Effect.andThen(web.use(name, jobs.addMany(jobsLasting(time, time, time))), Effect.sleep(2_000))
     yield* Effect.sleep("90 seconds")
     expect(begun.join("")).toMatch(/^abcbcc?d/)
   })
@@ -236,14 +236,14 @@ describe("at maxBusy", () => {
     const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 2 })
     yield* web.create("b", "c", "d")
     for (const [name, time] of Object.entries({ a: 900, b: 10, c: 0, d: 0 }))
-      yield* Effect.andThen(web.use(name, jobs.addMany(times(time, time))), Effect.sleep(1_500))
+      yield* Effect.andThen(web.use(name, jobs.addMany(jobsLasting(time, time))), Effect.sleep(1_500))
     yield* Effect.sleep("10 seconds")
     expect(begun).toEqual([..."abb"])
   })
 
   test("a full process leaves a tenant with due jobs to a process that has capacity", function* (fleet) {
     const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
-    yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0))])
+    yield* Effect.all([web.create("b"), web.use("a", addJobAndWait(100)), web.use("b", addJobAndWait(0))])
     const { done } = yield* start(fleet, workers.worker)
     yield* Effect.sleep("15 seconds")
     expect(done).toEqual(["b"])
@@ -253,8 +253,8 @@ describe("at maxBusy", () => {
     const both = yield* Effect.replicateEffect(start(fleet, workers.worker, { maxBusy: 1 }), 2)
     const { web } = both[0]!
     yield* web.create("0", "1")
-    for (const [i, { use }] of both.entries()) yield* use(`${i}`, Effect.andThen(begin(40), jobs.add(40)))
-    yield* Effect.andThen(web.use("a", begin(0)), Effect.sleep("20 seconds"))
+    for (const [i, { use }] of both.entries()) yield* use(`${i}`, Effect.andThen(addJobAndWait(40), jobs.add(40)))
+    yield* Effect.andThen(web.use("a", addJobAndWait(0)), Effect.sleep("20 seconds"))
     const wakeUp = Effect.delay(web.run(wakeUps.jobs.counts), "2 seconds")
     for (let i = 0; i < 5; i++) expect(yield* wakeUp).toMatchObject({ waiting: 1, active: 0 })
     yield* Effect.sleep("15 seconds")
@@ -264,7 +264,7 @@ describe("at maxBusy", () => {
   test("a draining tenant still takes jobs while a request uses it", function* (fleet) {
     const both: Application = (handler) => running(jobs.worker(handler, { concurrency: 2 }))
     const { done, use, web } = yield* start(fleet, both, { maxBusy: 1 })
-    yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0)), Effect.sleep(10_000)])
+    yield* Effect.all([web.create("b"), web.use("a", addJobAndWait(100)), web.use("b", addJobAndWait(0)), Effect.sleep(10_000)])
     yield* use("a", Effect.andThen(jobs.add(0), Effect.sleep(3_000)))
     expect(done.toSorted()).toEqual(["a", "b"])
   })
@@ -282,7 +282,7 @@ describe("at maxBusy", () => {
           Layer.provide(Layer.provideMerge(children, WeftWorkflow.layer()))
         )
       const { done, web } = yield* start(fleet, application, { maxBusy: 1 })
-      yield* Effect.all([web.create("b"), web.use("a", begin(10)), web.use("b", begin(0)), Effect.sleep(20_000)])
+      yield* Effect.all([web.create("b"), web.use("a", addJobAndWait(10)), web.use("b", addJobAndWait(0)), Effect.sleep(20_000)])
       expect(done).toEqual(["a", "b"])
     })
 
@@ -310,14 +310,14 @@ describe("at maxBusy", () => {
     test(`a tenant does not count as busy while its workflow sleeps ${where}`, function* (fleet) {
       const { done, seen, use, web } = yield* start(fleet, tracking(body), { maxWoken: 1, maxBusy: 1 })
       yield* Effect.all([web.create("b"), use("a", Track.execute({}, { discard: true })), Effect.sleep(10_000)])
-      yield* web.use("b", begin(0))
+      yield* web.use("b", addJobAndWait(0))
       expect([done, seen.open.has("a")]).toEqual([["b"], true])
     })
 
   test("a sleeping workflow does not keep a draining tenant open", function* (fleet) {
     const { done, seen, use, web } = yield* start(fleet, tracking(polling), { maxBusy: 1 })
-    yield* use("a", Effect.andThen(Track.execute({}, { discard: true }), begin(10)))
-    yield* Effect.all([web.create("b"), web.use("b", begin(0)), Effect.sleep("15 seconds")])
+    yield* use("a", Effect.andThen(Track.execute({}, { discard: true }), addJobAndWait(10)))
+    yield* Effect.all([web.create("b"), web.use("b", addJobAndWait(0)), Effect.sleep("15 seconds")])
     expect([done, seen.open.size]).toEqual([["a", "b"], 0])
   })
 })
@@ -378,7 +378,7 @@ const withLimit: Application = (handler) => running(limited.worker(handler))
 describe("a closed tenant", () => {
   test("wakes when its rate limit lets a job start, and not when a job is added", function* (fleet) {
     const { done, seen, web } = yield* start(fleet, withLimit)
-    yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
+    yield* Effect.all([web.use("a", limited.addMany(jobsLasting(0, 0))), Effect.sleep("10 seconds")])
     seen.openings.length = 0
     yield* Effect.all([web.use("a", limited.add(0)), Effect.sleep("115 seconds")])
     expect([done.length, seen.openings.length, seen.open.size, fleet.logs]).toEqual([3, 2, 0, []])
@@ -387,7 +387,7 @@ describe("a closed tenant", () => {
   for (const rateLimit of [null, { max: 2, per: 60_000 }, { max: 1, per: 19_000 }])
     test(`wakes when its rate limit changes to ${JSON.stringify(rateLimit)}`, function* (fleet) {
       const { done, web } = yield* start(fleet, withLimit)
-      yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
+      yield* Effect.all([web.use("a", limited.addMany(jobsLasting(0, 0))), Effect.sleep("10 seconds")])
       yield* Effect.all([web.use("a", limited.setLimits({ rateLimit })), Effect.sleep("10 seconds")])
       expect(done).toHaveLength(2)
     })
@@ -415,7 +415,7 @@ describe("a closed tenant", () => {
 })
 
 describe("after a clock was a year ahead", () => {
-  const ahead = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>) =>
     Clock.clockWith((clock) => {
       const currentTimeMillisUnsafe = () => clock.currentTimeMillisUnsafe() + 365 * 86_400_000
       const wrong = { ...clock, currentTimeMillisUnsafe, currentTimeMillis: Effect.sync(currentTimeMillisUnsafe) }
@@ -426,14 +426,14 @@ describe("after a clock was a year ahead", () => {
     "a delay": limited.add(0, { delay: "1 minute" }),
     "a schedule": limited.repeat("tick", "1 minute", 0),
     "a hold": Effect.andThen(limited.hold("1 minute"), limited.add(0)),
-    "a rate limit": limited.addMany(times(0, 0))
+    "a rate limit": limited.addMany(jobsLasting(0, 0))
   }
   for (const [what, add] of Object.entries<Effect.Effect<unknown, unknown, Store>>(work))
     test(`a closed tenant wakes to correct the time of ${what}`, function* (fleet) {
       const before = Effect.flatMap(start(fleet, withLimit), ({ use }) =>
         use("a", Effect.andThen(add, Effect.sleep(2_000)))
       )
-      yield* ahead(Effect.scoped(before))
+      yield* withClockAhead(Effect.scoped(before))
       const { done } = yield* start(fleet, withLimit)
       yield* Effect.sleep("130 seconds")
       expect(done).toContain("a")
@@ -441,7 +441,7 @@ describe("after a clock was a year ahead", () => {
 
   test("a process without workers wakes the tenant to correct a delay", function* (fleet) {
     const { done, web } = yield* start(fleet, withLimit)
-    yield* Effect.all([ahead(fleet.directly("a")(work["a delay"])), web.use("a", Effect.void), Effect.sleep(65_000)])
+    yield* Effect.all([withClockAhead(fleet.directly("a")(work["a delay"])), web.use("a", Effect.void), Effect.sleep(65_000)])
     expect(done).toEqual(["a"])
   })
 })

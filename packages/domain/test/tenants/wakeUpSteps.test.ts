@@ -140,7 +140,7 @@ describe("the list of open tenants", () => {
 
 describe("`nextWork`", () => {
   const next = Effect.map(Tx.transact(nextWork), (all) => all.map((it) => [it.queue, Math.round(it.inMillis / 1000)]))
-  const putOffFirst = Effect.flatMap(Tx.transact(nextWork), ([first]) => markStuck(first!))
+  const markFirstStuck = Effect.flatMap(Tx.transact(nextWork), ([first]) => markStuck(first!))
 
   test("lists the queues by the time of their earliest job", function* (fleet) {
     yield* fleet.directly("a")(Effect.all([jobs.add(0, { delay: 20_000 }), other.add(0, { delay: 10_000 })]))
@@ -154,10 +154,10 @@ describe("`nextWork`", () => {
   test("postpones only the jobs that `markStuck` has marked", function* (fleet) {
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       Effect.map(fleet.directly("a")(Effect.andThen(change, next) as typeof next), ([first]) => first![1])
-    expect(yield* after(Effect.all([jobs.add(0, { id: "stuck" }), putOffFirst]))).toBe(60)
+    expect(yield* after(Effect.all([jobs.add(0, { id: "stuck" }), markFirstStuck]))).toBe(60)
     expect(yield* after(jobs.add(0, { delay: "10 seconds" }))).toBe(10)
     expect(yield* after(jobs.setLimits({ maxActive: 2 }))).toBe(0)
-    expect(yield* after(putOffFirst)).toBe(10)
+    expect(yield* after(markFirstStuck)).toBe(10)
     expect(yield* after(Effect.all([jobs.remove("stuck"), jobs.add(0)]))).toBe(0)
   })
 
@@ -168,7 +168,7 @@ describe("`nextWork`", () => {
       "200 millis"
     )
     expect(yield* fleet.directly("a")(Effect.andThen(Effect.all([jobs.add(-1), work]), next))).toEqual([["jobs", 0]])
-    yield* fleet.directly("a")(putOffFirst)
+    yield* fleet.directly("a")(markFirstStuck)
     expect(yield* fleet.directly("a")(next)).toEqual([["jobs", 60]])
   })
 })

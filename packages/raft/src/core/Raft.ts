@@ -73,7 +73,7 @@ export class Raft {
         return countOwnLog(s)
       case "Clock":
         setClock(s, input.now)
-        return input.suspended === undefined ? undefined : prolongPromise(s, input.suspended)
+        return input.suspended === undefined ? undefined : extendVoteRefusal(s, input.suspended)
       case "Tick":
         setClock(s, input.now)
         return s.failed ? undefined : tick(s)
@@ -307,7 +307,7 @@ const setClock = (s: State, now: number): void => {
  * has that time passed for the leader, too. This node has promised the leader to vote for nobody for a while, and the
  * leader's lease depends on that. So the jump does not count, and the promise lasts that much longer.
  */
-const prolongPromise = (s: State, suspended: number): void => {
+const extendVoteRefusal = (s: State, suspended: number): void => {
   const ticks = suspended - s.suspended
   if (ticks <= 0) return
   s.suspended = suspended

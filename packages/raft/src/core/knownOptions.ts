@@ -13,7 +13,7 @@ type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
 }
 
 /** The options that must be booleans. A string from the environment, such as "false", would otherwise count as true. */
-const switches = [
+const booleanOptions = [
   "acceptRecomputedState",
   "allowIncomplete",
   "announceCommits",
@@ -30,7 +30,7 @@ const check = (subject: string, options: object | undefined, names: object, path
       const valid = Object.keys(names).toSorted().join(", ")
       throw new RangeError(`${subject} has no option \`${path}${name}\`. Valid options: ${valid}`)
     }
-    if (value !== undefined && switches.includes(name) && typeof value !== "boolean")
+    if (value !== undefined && booleanOptions.includes(name) && typeof value !== "boolean")
       throw new RangeError(`${subject} expects \`${path}${name}\` to be true or false`)
     const inner: unknown = Reflect.get(names, name)
     if (typeof inner === "object" && typeof value === "object") check(subject, value, inner!, `${path}${name}.`)

@@ -25,13 +25,13 @@ interface Pending {
 /** The longest delay of `setTimeout`. With a longer one, Node fires the timer after 1 ms. */
 export const maxTimerMillis = 2 ** 31 - 1
 
-type Name = string | Socket
+type ConnectionKey = string | Socket
 
 /**
  * Returns a name that identifies a connection among those from one remote address. A socket and the TLS socket on top
  * of it get the same name. A Unix domain socket has no addresses, so it is its own name.
  */
-const nameOf = (socket: Socket): Name =>
+const nameOf = (socket: Socket): ConnectionKey =>
   socket.remotePort === undefined ? socket : `${socket.localAddress} ${socket.remotePort}`
 
 export class Unauthenticated {
@@ -40,7 +40,7 @@ export class Unauthenticated {
    * For each remote address, its connections by their names, the oldest first. An address without connections is
    * removed.
    */
-  private readonly byAddress = new Map<string, Map<Name, Pending>>()
+  private readonly byAddress = new Map<string, Map<ConnectionKey, Pending>>()
   private readonly closed = new WeakSet<Socket>()
   private size = 0
 
@@ -56,11 +56,11 @@ export class Unauthenticated {
     if (address === undefined || socket.destroyed) return void socket.destroy()
     if (this.size >= maxConnections) this.closeOne()
     const name = nameOf(socket)
-    const late = () =>
+    const closeOnTimeout = () =>
       this.close(address, name, "handshakeTimeout", `it did not authenticate within ${handshakeMillis} ms`)
     this.remove(address, name)?.destroy()
-    const pending = { socket, timer: setTimeout(late, Math.min(handshakeMillis, maxTimerMillis)).unref() }
-    this.byAddress.set(address, (this.byAddress.get(address) ?? new Map<Name, Pending>()).set(name, pending))
+    const pending = { socket, timer: setTimeout(closeOnTimeout, Math.min(handshakeMillis, maxTimerMillis)).unref() }
+    this.byAddress.set(address, (this.byAddress.get(address) ?? new Map<ConnectionKey, Pending>()).set(name, pending))
     this.size++
     socket.once("close", () => {
       if (this.byAddress.get(address)?.get(name) === pending) this.remove(address, name)
@@ -97,13 +97,13 @@ export class Unauthenticated {
     this.close(most.address, oldest!, "maxConnections", message)
   }
 
-  private close(address: string, name: Name, limit: "maxConnections" | "handshakeTimeout", message: string): void {
+  private close(address: string, name: ConnectionKey, limit: "maxConnections" | "handshakeTimeout", message: string): void {
     const socket = this.remove(address, name)
     if (socket !== undefined) this.closed.add(socket.destroy())
     this.options.onClosed(limit, address, message)
   }
 
-  private remove(address: string, name: Name): Socket | undefined {
+  private remove(address: string, name: ConnectionKey): Socket | undefined {
     const ofAddress = this.byAddress.get(address)
     const pending = ofAddress?.get(name)
     if (ofAddress === undefined || pending === undefined) return undefined

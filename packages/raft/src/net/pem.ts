@@ -31,12 +31,12 @@ const parse = (pem: string): ReadonlyArray<X509Certificate> =>
  */
 export const expiryOf = (chain: string, authority: string): number => {
   const [own, ...intermediates] = parse(chain)
-  const through = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): number => {
+  const chainExpiry = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): number => {
     const issuers = others.filter((other) => certificate.checkIssued(other) && certificate.verify(other.publicKey))
     const above = others.filter((other) => !issuers.includes(other))
     // A CA that was renewed with the same key is listed twice, and the later expiry counts.
-    const ofIssuers = issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => through(issuer, above)))
-    return Math.min(Date.parse(certificate.validTo), ofIssuers)
+    const issuerExpiry = issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => chainExpiry(issuer, above)))
+    return Math.min(Date.parse(certificate.validTo), issuerExpiry)
   }
-  return own === undefined ? Infinity : through(own, [...intermediates, ...parse(authority)])
+  return own === undefined ? Infinity : chainExpiry(own, [...intermediates, ...parse(authority)])
 }

@@ -25,7 +25,7 @@ export class LeaderClock {
   /** The oldest request without a reply. Its `sentMillis` is also a lower bound for the reply to any later request. */
   private asked: { readonly batch: number; readonly runId: number; readonly sentMillis: number } | undefined
   private lastLeader: NodeId | undefined
-  private askedMillis = -Infinity
+  private lastRequestMillis = -Infinity
 
   constructor(observer: ClockObserver | undefined) {
     this.observer = observer
@@ -48,7 +48,7 @@ export class LeaderClock {
     if (to !== this.lastLeader) this.asked = undefined
     this.asked ??= { batch, runId, sentMillis: this.observer.monotonicMillis() }
     this.lastLeader = to
-    this.askedMillis = performance.now()
+    this.lastRequestMillis = performance.now()
   }
 
   receive(message: Message): void {
@@ -65,9 +65,9 @@ export class LeaderClock {
     if (role === "leader") {
       const sentMillis = observer.monotonicMillis()
       observer.observe(Date.now(), sentMillis)
-    } else if (leader !== this.lastLeader || performance.now() - this.askedMillis >= intervalMillis) {
+    } else if (leader !== this.lastLeader || performance.now() - this.lastRequestMillis >= intervalMillis) {
       this.asked = undefined
-      this.askedMillis = performance.now()
+      this.lastRequestMillis = performance.now()
       driver.read("readIndex", () => {})
     }
     this.lastLeader = leader

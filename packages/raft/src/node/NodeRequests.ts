@@ -91,8 +91,8 @@ export class NodeRequests {
     // Only such integers can be encoded. For any other number the data stays empty, and the core refuses the request as
     // `Malformed`.
     const data = Number.isSafeInteger(version) && version >= 0 ? encodeNumber(version) : new Uint8Array(0)
-    return Effect.flatMap(this.propose({ kind: "version", ...withoutSession, data }), (inForce) => {
-      if (decodeNumber(inForce) <= version) return Effect.void
+    return Effect.flatMap(this.propose({ kind: "version", ...withoutSession, data }), (activeVersion) => {
+      if (decodeNumber(activeVersion) <= version) return Effect.void
       const reason = new Refused({ because: "VersionUnsupported" })
       return Effect.fail(new RaftError({ node: this.driver.raft.id, operation: "propose", reason }))
     })
@@ -109,11 +109,11 @@ export class NodeRequests {
   /** Waits until every voter has applied what was committed before. */
   awaitAll(): Effect.Effect<void, RaftError> {
     const { leaderWaitMillis: waitMillis, tickMillis: intervalMillis } = this.options
-    const others = awaitOthers(this.driver, this.connections, { intervalMillis, waitMillis }).pipe(
+    const otherVoters = awaitOthers(this.driver, this.connections, { intervalMillis, waitMillis }).pipe(
       Effect.mapError((reason) => new RaftError({ node: this.driver.raft.id, operation: "awaitAll", reason })),
       inRealTime
     )
-    return Effect.all([this.read("readIndex"), others], { concurrency: "unbounded", discard: true })
+    return Effect.all([this.read("readIndex"), otherVoters], { concurrency: "unbounded", discard: true })
   }
 
   read(mode: "readIndex" | "lease"): Effect.Effect<void, RaftError> {
@@ -127,14 +127,14 @@ export class NodeRequests {
 
   transfer(to: NodeId | undefined): Effect.Effect<NodeId | undefined, RaftError> {
     const request = { _tag: "Transfer", ...(to !== undefined && { to }) } as const
-    return Effect.map(this.administer("transfer", request), ({ leader }) => leader)
+    return Effect.map(this.adminRequest("transfer", request), ({ leader }) => leader)
   }
 
   remove(id: NodeId): Effect.Effect<void, RaftError> {
-    return Effect.asVoid(this.administer("remove", { _tag: "Remove", id }))
+    return Effect.asVoid(this.adminRequest("remove", { _tag: "Remove", id }))
   }
 
-  private administer(operation: RaftError["operation"], request: Parameters<typeof requestFromLeader>[2]) {
+  private adminRequest(operation: RaftError["operation"], request: Parameters<typeof requestFromLeader>[2]) {
     return this.retryUntilLeader(operation, requestFromLeader(this.driver, this.connections, request))
   }
 
@@ -190,8 +190,8 @@ export class NodeRequests {
    * Waits until this node is removed from the cluster. From then on, requests that wait for a leader fail with
    * `Removed`.
    */
-  awaitRemoval(given: Configuration["addresses"] = {}): Effect.Effect<void> {
-    return Effect.map(inRealTime(awaitRemoval(this.driver, this.connections, given)), () => {
+  awaitRemoval(addresses: Configuration["addresses"] = {}): Effect.Effect<void> {
+    return Effect.map(inRealTime(awaitRemoval(this.driver, this.connections, addresses)), () => {
       this.isRemoved = true
       this.endBackoffs()
     })
@@ -209,7 +209,7 @@ export class NodeRequests {
       case "Applied":
         return resultOf(outcome.applied)
       case "Refused":
-        return refused(outcome.reason === "Busy" && this.isPartitioned(outcome.leader) ? "NotLeader" : outcome.reason)
+        return refused(outcome.reason === "Busy" && this.isLeaderUnreachable(outcome.leader) ? "NotLeader" : outcome.reason)
       case "Appended":
         return Effect.succeed(new Uint8Array(0))
       case "Superseded":
@@ -221,7 +221,7 @@ export class NodeRequests {
   }
 
   /** Returns whether there is no connection to the leader. The transport then refuses requests as if it were busy. */
-  private isPartitioned(leader: NodeId | undefined): boolean {
+  private isLeaderUnreachable(leader: NodeId | undefined): boolean {
     return leader !== undefined && leader !== this.driver.raft.id && !this.connections.isConnected(leader)
   }
 }

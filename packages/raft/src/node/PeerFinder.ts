@@ -43,7 +43,7 @@ const problemMillis = 60_000
  * The nodes of a new cluster never start at the same moment. So a node warns of missing founders (initial members) only
  * after this many rounds.
  */
-const quietRounds = 3
+const roundsBeforeWarning = 3
 
 const addressIn = (book: AddressBook, id: NodeId): string | undefined =>
   Object.hasOwn(book, id) ? book[id] : undefined
@@ -69,12 +69,12 @@ export class PeerFinder {
    * because its part of the log may have older ones.
    */
   private reportedAddresses: AddressBook = {}
-  private readonly asking = new Set<string>()
+  private readonly pendingAddresses = new Set<string>()
   /** Whether this node has decided to cast no vote. The core learns that only in its next cycle. */
   private hasAbstained = false
   private rounds = 0
   /** The last warning about why the cluster can't be bootstrapped. */
-  private reported: string | undefined
+  private lastFoundingWarning: string | undefined
 
   constructor(driver: Driver, connections: Connections, options: FinderOptions) {
     this.driver = driver
@@ -86,7 +86,7 @@ export class PeerFinder {
   get address(): string {
     const { connections, options } = this
     // The address in the log may be newer than the one in `members`. It is right if this node listens on it.
-    if (options.seeds !== undefined || addressIn(this.stored, this.driver.raft.id) === connections.address)
+    if (options.seeds !== undefined || addressIn(this.storedAddresses, this.driver.raft.id) === connections.address)
       return connections.address
     return addressIn(options.members, this.driver.raft.id) ?? connections.address
   }
@@ -98,7 +98,7 @@ export class PeerFinder {
       address: this.address,
       ...(lineage !== undefined && { lineage }),
       voters: configuration.configuration.voters,
-      addresses: { ...this.stored, ...Object.fromEntries(this.moved) },
+      addresses: { ...this.storedAddresses, ...Object.fromEntries(this.moved) },
       hasLeader: leader !== undefined,
       abstains: recoverTo > 0 || (this.hasAbstained && lineage === undefined),
       joins: this.options.seeds !== undefined
@@ -107,8 +107,8 @@ export class PeerFinder {
 
   /** Messages that say what is wrong with other nodes. */
   get problems(): ReadonlyArray<string> {
-    const ofOthers = this.seenWithin(problemMillis).map(({ problem }) => problem)
-    return [...ofOthers, this.foundingProblem].filter((problem) => problem !== undefined)
+    const peerProblems = this.seenWithin(problemMillis).map(({ problem }) => problem)
+    return [...peerProblems, this.foundingProblem].filter((problem) => problem !== undefined)
   }
 
   private get foundingProblem(): string | undefined {
@@ -116,10 +116,10 @@ export class PeerFinder {
   }
 
   private reportFounding(): void {
-    if (++this.rounds < quietRounds) return
+    if (++this.rounds < roundsBeforeWarning) return
     const problem = this.foundingProblem
-    if (problem !== undefined && problem !== this.reported) this.options.warn(problem)
-    this.reported = problem
+    if (problem !== undefined && problem !== this.lastFoundingWarning) this.options.warn(problem)
+    this.lastFoundingWarning = problem
   }
 
   /** The addresses at which a joining node asks for the leader. */
@@ -172,9 +172,9 @@ export class PeerFinder {
   /** Gives the transport all addresses at which each member may be. Call it after each change of the members. */
   connect(reportedAddresses = this.reportedAddresses): void {
     this.reportedAddresses = reportedAddresses
-    const book = this.profile.abstains ? { ...this.stored, ...reportedAddresses } : this.stored
+    const book = this.profile.abstains ? { ...this.storedAddresses, ...reportedAddresses } : this.storedAddresses
     const entries = Object.entries(book).map(([id, address]) => {
-      if (this.moved.get(id) === addressIn(this.stored, id)) this.moved.delete(id)
+      if (this.moved.get(id) === addressIn(this.storedAddresses, id)) this.moved.delete(id)
       const all = [this.moved.get(id), address, addressIn(this.options.members, id)]
       return [id, [...new Set(all.filter((one) => one !== undefined))]] as const
     })
@@ -200,7 +200,7 @@ export class PeerFinder {
   }
 
   private noteAddress({ address, id }: Profile): void {
-    const known = this.moved.get(id) ?? addressIn(this.stored, id)
+    const known = this.moved.get(id) ?? addressIn(this.storedAddresses, id)
     // A second process with the name of a member must not take its place.
     if (known === address || this.connections.isConnected(id)) return
     this.moved.set(id, address)
@@ -227,7 +227,7 @@ export class PeerFinder {
     Deferred.doneUnsafe(this.expected, Effect.void)
   }
 
-  private get stored(): AddressBook {
+  private get storedAddresses(): AddressBook {
     return this.driver.raft.configuration.configuration.addresses
   }
 
@@ -238,7 +238,7 @@ export class PeerFinder {
    */
   private get hasNothingToAsk(): boolean {
     const { id, leader, lineage } = this.driver.raft
-    const others = Object.keys(this.stored).filter((one) => one !== id)
+    const others = Object.keys(this.storedAddresses).filter((one) => one !== id)
     if (leader === undefined || lineage?.absent?.length !== 0 || this.problems.length > 0) return false
     return others.length === 0
       ? this.options.seeds === undefined
@@ -262,8 +262,8 @@ export class PeerFinder {
     const known = [self.addresses, options.members, ...ownCluster.map(({ addresses }) => addresses)]
       .flatMap((book) => Object.entries(book))
       .flatMap(([id, address]) => (id === self.id ? [] : [address]))
-    const working = Object.keys(this.stored).filter((id) => self.hasLeader && connections.isConnected(id))
-    const skipped = [connections.address, ...(this.problems.length > 0 ? [] : working.map((id) => this.stored[id]))]
+    const working = Object.keys(this.storedAddresses).filter((id) => self.hasLeader && connections.isConnected(id))
+    const skipped = [connections.address, ...(this.problems.length > 0 ? [] : working.map((id) => this.storedAddresses[id]))]
     const seeds = options.seeds ?? []
     const round = Effect.flatMap(connections.discover?.(seeds) ?? Effect.succeed(seeds), (found) => {
       const addresses = new Set([...known, ...found].filter((address) => !skipped.includes(address)))
@@ -276,8 +276,8 @@ export class PeerFinder {
   }
 
   private ask(address: string, isSeed: boolean): Effect.Effect<void> {
-    if (this.asking.has(address)) return Effect.void
-    this.asking.add(address)
+    if (this.pendingAddresses.has(address)) return Effect.void
+    this.pendingAddresses.add(address)
     return this.connections.ask(address, { _tag: "Identify", profile: this.profile }).pipe(
       Effect.map((reply) => {
         const profile = reply._tag === "Done" ? reply.profile : undefined
@@ -286,7 +286,7 @@ export class PeerFinder {
         this.note({ ...profile, via: isMember ? "members" : isSeed ? "join" : undefined })
       }),
       Effect.ignore,
-      Effect.ensuring(Effect.sync(() => this.asking.delete(address)))
+      Effect.ensuring(Effect.sync(() => this.pendingAddresses.delete(address)))
     )
   }
 }

@@ -1,7 +1,7 @@
 /** Tells the operator why a Raft node has not founded its cluster yet, and what to do. `Founding.ts` has the rule. Pure. */
 import type { Profile } from "./AdminRequest.ts"
 
-const startAnew = "move away the logs of the nodes that report this, because a log keeps its first list"
+const moveLogsAdvice = "move away the logs of the nodes that report this, because a log keeps its first list"
 
 /**
  * Returns the message, or `undefined` if nothing is wrong. `others`: the nodes that have responded recently.
@@ -19,7 +19,7 @@ export const foundingProblem = (
   if (differing !== undefined) {
     return (
       `it cannot bootstrap a cluster, because its initial members are ${self.voters.join(", ")}, but those of node ` +
-      `"${differing.id}" are ${differing.voters.join(", ")}. Give all nodes the same \`members\`, and ${startAnew}`
+      `"${differing.id}" are ${differing.voters.join(", ")}. Give all nodes the same \`members\`, and ${moveLogsAdvice}`
     )
   }
   const awaited = self.voters.flatMap((id) => {

@@ -30,12 +30,12 @@ const nearLimit = Metric.gauge("weft_raft_near_limit", { description: "1 if a no
 
 const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 ** 2)} MB`
 
-const ofMemory = ({ maxBytes, usedBytes }: Usage, say: (used: string, max: string) => string): NearLimit | undefined =>
+const memoryWarning = ({ maxBytes, usedBytes }: Usage, describe: (used: string, max: string) => string): NearLimit | undefined =>
   usedBytes < maxBytes * maxUsedShare
     ? undefined
-    : { level: "error", message: say(megabytes(usedBytes), megabytes(maxBytes)) }
+    : { level: "error", message: describe(megabytes(usedBytes), megabytes(maxBytes)) }
 
-const ofCertificate = (id: NodeId, expiresMillis: number, nowMillis: number): NearLimit | undefined => {
+const certificateWarning = (id: NodeId, expiresMillis: number, nowMillis: number): NearLimit | undefined => {
   if (expiresMillis - nowMillis > noticeMillis) return undefined
   const hasExpired = expiresMillis < nowMillis
   return {
@@ -46,17 +46,17 @@ const ofCertificate = (id: NodeId, expiresMillis: number, nowMillis: number): Ne
 
 /** Returns the warning for each limit that is near. `expiresMillis` is `Infinity` without a certificate. */
 export const nearLimitsOf = (id: NodeId, memory: ProcessMemory, expiresMillis: number, nowMillis: number) => ({
-  heap: ofMemory(
+  heap: memoryWarning(
     memory.heap,
     (used, max) =>
       `Raft node "${id}" has ${used} of live data on a heap of ${max}. When the heap is full, the process aborts. Delete data, or restart each node with a higher --max-old-space-size`
   ),
-  container: ofMemory(
+  container: memoryWarning(
     memory.resident,
     (used, max) =>
       `Raft node "${id}" uses ${used} of its container's ${max} of memory. At that limit, the process is killed. Delete data, or give each node more memory`
   ),
-  certificate: ofCertificate(id, expiresMillis, nowMillis)
+  certificate: certificateWarning(id, expiresMillis, nowMillis)
 })
 
 export interface LimitWatch {

@@ -11,7 +11,7 @@ import { inRealTime } from "./NodeRequests.ts"
 const MAX_CATCH_UP_TICKS = 10
 
 /** Waits for a callback. Returns `None` after `millis`, even in a finalizer. */
-const within = <A>(millis: number, start: (done: (result?: A) => void) => Cancel) =>
+const awaitCallback = <A>(millis: number, start: (done: (result?: A) => void) => Cancel) =>
   Effect.callback<A | undefined>((resume) => Effect.sync(start((result) => resume(Effect.succeed(result))))).pipe(
     Effect.timeoutOption(millis),
     inRealTime
@@ -28,7 +28,7 @@ const catchUp = (driver: Driver, connections: Connections, tickMillis: number): 
   const isReached = (node: NodeId) => node === id || connections.isConnected(node)
   if (leader === undefined || !isReached(leader) || voters.filter(isReached).length < majority(voters.length))
     return Effect.void
-  return Effect.asVoid(within(MAX_CATCH_UP_TICKS * tickMillis, (done) => driver.read("readIndex", done)))
+  return Effect.asVoid(awaitCallback(MAX_CATCH_UP_TICKS * tickMillis, (done) => driver.read("readIndex", done)))
 }
 
 /** The most up-to-date voter among those that can be reached. Leader only. */
@@ -58,7 +58,7 @@ const stopDriver = (driver: Driver, connections: Connections, tickMillis: number
 /** Saves the state of a driver that has ended. A failure loses nothing, so it only warns. */
 const saveSnapshot = (driver: Driver, maxMillis: number, warn: (text: string) => void): Effect.Effect<void> =>
   Effect.map(
-    within(maxMillis, (done) => driver.saveAfterEnd(done)),
+    awaitCallback(maxMillis, (done) => driver.saveAfterEnd(done)),
     (result) => {
       const failure =
         result._tag === "Some" ? result.value : `it took longer than stopSnapshotTimeout (${maxMillis} ms)`

@@ -32,7 +32,7 @@ export interface Saved {
 }
 
 /** Returns a declaration without the unused objects that a member lacks. */
-const neededOf = (declaration: Declaration, member: Declaration, used: ReadonlySet<string>): Declaration => ({
+const withoutUnneeded = (declaration: Declaration, member: Declaration, used: ReadonlySet<string>): Declaration => ({
   ...declaration,
   objects: Record.filter(declaration.objects, (_, object) => used.has(object) || Object.hasOwn(member.objects, object))
 })
@@ -81,7 +81,7 @@ export class Agreement {
   apply(notice: Extract<Notice, { readonly _tag: "Announce" | "Adopt" }>): void {
     if (notice._tag === "Announce") {
       this.announced.set(notice.node, notice.declaration)
-      this.adopt(this.agreed && neededOf(this.agreed, notice.declaration, this.used))
+      this.adopt(this.agreed && withoutUnneeded(this.agreed, notice.declaration, this.used))
     } else if (notice.revision !== this.revision) return
     else {
       this.check(notice.declaration)
@@ -93,7 +93,7 @@ export class Agreement {
 
   /** Throws if this process can't apply the commands of a declaration as the other nodes do. */
   check(declaration: Declaration | undefined, used: ReadonlySet<string> = this.used): void {
-    const found = declaration === undefined ? [] : conflicts(neededOf(declaration, this.own, used), this.own)
+    const found = declaration === undefined ? [] : conflicts(withoutUnneeded(declaration, this.own, used), this.own)
     if (found.length === 0) return
     const named = found.slice(0, MAX_NAMED_CONFLICTS)
     throw new ProgramTooOld(

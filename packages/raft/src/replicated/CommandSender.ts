@@ -180,10 +180,10 @@ export class CommandSender {
     })
     const fiber = Effect.runForkWith(this.context)(responses)
     let callers = calls.length
-    const leave = () => {
+    const onCallerInterrupted = () => {
       if (--callers === 0) fiber.interruptUnsafe()
     }
-    for (const call of calls) this.sent.set(call, leave)
+    for (const call of calls) this.sent.set(call, onCallerInterrupted)
     fiber.addObserver((exit) => {
       for (const call of calls) this.sent.delete(call)
       let at = 0
@@ -215,14 +215,14 @@ export class CommandSender {
     session.openSequences.add(sequence)
     // Once a response was lost, the entry may have taken effect. A later refusal applies only to its own attempt, so
     // from then on each error becomes `OutcomeUnknown`.
-    let isLost = false
+    let wasResponseLost = false
     const attempt = Effect.suspend(() => {
       const [resolved = sequence] = session.openSequences
       return this.options.propose(bytes, { session: session.id, sequence, resolved })
-    }).pipe(Effect.tapError((error) => Effect.sync(() => (isLost ||= isUnknown(error)))))
+    }).pipe(Effect.tapError((error) => Effect.sync(() => (wasResponseLost ||= isUnknown(error)))))
     return retryUntilKnown(this.retryWhileBusy(attempt)).pipe(
       Effect.mapError((error) =>
-        isLost ? new RaftError({ node: error.node, operation: error.operation, reason: new OutcomeUnknown({}) }) : error
+        wasResponseLost ? new RaftError({ node: error.node, operation: error.operation, reason: new OutcomeUnknown({}) }) : error
       ),
       Effect.ensuring(Effect.sync(() => session.openSequences.delete(sequence))),
       Effect.catchIf(isRefused("SessionUnknown"), () => {

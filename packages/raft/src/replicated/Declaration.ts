@@ -62,7 +62,7 @@ const advices = {
   field: "A new field must be optional, and have no default"
 }
 
-const advised = (what: string | undefined, advice: string): ReadonlyArray<Conflict> =>
+const withAdvice = (what: string | undefined, advice: string): ReadonlyArray<Conflict> =>
   what === undefined ? [] : [{ what, advice: what.endsWith(REQUIRED_FIELD) ? advices.field : advice }]
 
 const settingConflicts = (old: Settings, next: Settings, owner: string, advice: string): ReadonlyArray<Conflict> =>
@@ -74,21 +74,21 @@ const settingConflicts = (old: Settings, next: Settings, owner: string, advice: 
     }))
 
 const objectConflicts = (name: string, old: ObjectDeclaration, next: ObjectDeclaration | undefined) => {
-  if (next === undefined) return advised(`the object ${name} is missing`, advices.object)
+  if (next === undefined) return withAdvice(`the object ${name} is missing`, advices.object)
   const inCommands = Object.entries(old.commands).flatMap(([command, schemas]) => {
     const own = entryOf(next.commands, command)
-    if (own === undefined) return advised(`the command ${name}.${command} is missing`, advices.command)
+    if (own === undefined) return withAdvice(`the command ${name}.${command} is missing`, advices.command)
     const parts = ["payload", "success", "error"] as const
     return parts.flatMap((part) =>
-      advised(conflict(schemas[part], own[part], `${name}.${command}: ${part}`), advices.schema)
+      withAdvice(conflict(schemas[part], own[part], `${name}.${command}: ${part}`), advices.schema)
     )
   })
-  const inState = advised(conflict(old.state, next.state, `${name}: state`), advices.state)
+  const inState = withAdvice(conflict(old.state, next.state, `${name}: state`), advices.state)
   // If the state has another type, the object needs a new name. No advice for its commands or `initial` would help.
   if (inState[0]?.advice === advices.state) return inState
   return [
     ...inState,
-    ...advised(old.initial === next.initial ? undefined : `${name} has a different initial state`, advices.initial),
+    ...withAdvice(old.initial === next.initial ? undefined : `${name} has a different initial state`, advices.initial),
     ...settingConflicts(old.settings, next.settings, name, advices.state),
     ...inCommands
   ]
@@ -100,7 +100,7 @@ export const conflicts = (old: Declaration, next: Declaration): ReadonlyArray<Co
   ...Object.entries(old.objects).flatMap(([name, object]) => objectConflicts(name, object, entryOf(next.objects, name)))
 ]
 
-const covers = (next: Declaration | undefined, old: Declaration): boolean =>
+const isCompatible = (next: Declaration | undefined, old: Declaration): boolean =>
   next !== undefined && conflicts(old, next).length === 0
 
 /**
@@ -113,7 +113,7 @@ export const successor = (
   members: ReadonlyArray<Declaration | undefined>
 ): Declaration | undefined => {
   const candidates = members.filter(Predicate.isNotUndefined)
-  const suited = (candidate: Declaration) => members.filter((member) => covers(member, candidate)).length
-  if (agreed === undefined) return candidates.toSorted((a, b) => suited(b) - suited(a))[0]
-  return candidates.find((next) => !isSame(next, agreed) && covers(next, agreed) && suited(next) === members.length)
+  const compatibleCount = (candidate: Declaration) => members.filter((member) => isCompatible(member, candidate)).length
+  if (agreed === undefined) return candidates.toSorted((a, b) => compatibleCount(b) - compatibleCount(a))[0]
+  return candidates.find((next) => !isSame(next, agreed) && isCompatible(next, agreed) && compatibleCount(next) === members.length)
 }

@@ -59,7 +59,7 @@ const computeDigests = Effect.fnUntraced(function* ({ states }: Check) {
 })
 
 /** Returns the digests that a majority of the voters has reported. */
-const winnerOf = (reports: ReadonlyMap<NodeId, Digests>, voters: Check["voters"]): Digests | undefined =>
+const majorityDigests = (reports: ReadonlyMap<NodeId, Digests>, voters: Check["voters"]): Digests | undefined =>
   [...reports.values()].find(
     (digests) => voters.filter((voter) => isSame(reports.get(voter), digests)).length >= majority(voters.length)
   )
@@ -82,7 +82,7 @@ export class DigestChecks {
    * The checks that `verify` needs: the last check in the log, and the last earlier check for which this node has
    * reported. Empty afterwards.
    */
-  private past: ReadonlyArray<Check> = []
+  private checksBeforeRestart: ReadonlyArray<Check> = []
   private readonly hasBegun = Latch.makeUnsafe()
   private pauseMillis = 0
   private onReport = (): void => {}
@@ -104,18 +104,18 @@ export class DigestChecks {
   begin(index: Index, voters: Check["voters"], states: Check["states"]): void {
     const check: Check = { index, voters, states, reports: new Map() }
     this.isDue = false
-    if (!this.isVerified) this.past = [check, ...this.pastWithOwnReport().slice(0, 1)]
+    if (!this.isVerified) this.checksBeforeRestart = [check, ...this.pastWithOwnReport().slice(0, 1)]
     if (!this.isAnnounced) return
     this.check = check
     this.hasBegun.openUnsafe()
   }
 
   private pastWithOwnReport(): ReadonlyArray<Check> {
-    return this.past.filter(({ reports }) => reports.has(this.id))
+    return this.checksBeforeRestart.filter(({ reports }) => reports.has(this.id))
   }
 
   add({ digests, index, node }: Report): void {
-    this.past.find((check) => check.index === index)?.reports.set(node, digests)
+    this.checksBeforeRestart.find((check) => check.index === index)?.reports.set(node, digests)
     if (index !== this.check?.index) return
     this.check.reports.set(node, digests)
     this.onReport()
@@ -133,7 +133,7 @@ export class DigestChecks {
       for (const notice of unapplied) if (notice._tag === "Report") this.add(notice)
       const [check] = this.pastWithOwnReport()
       const objects = check === undefined ? [] : yield* this.recomputedObjects(check)
-      this.past = []
+      this.checksBeforeRestart = []
       this.isVerified = objects.length === 0 || acceptsOtherState
       if (objects.length === 0) return
       const found = `its log now produces a different state of ${objects.join(", ")} than before the restart, at entry ${check!.index}`
@@ -155,7 +155,7 @@ export class DigestChecks {
   private recomputedObjects(check: Check): Effect.Effect<ReadonlyArray<string>> {
     const before = check.reports.get(this.id)!
     const changed = (now: Digests) =>
-      isSame(now, winnerOf(check.reports, check.voters))
+      isSame(now, majorityDigests(check.reports, check.voters))
         ? []
         : Object.keys(now).filter((name) => now[name] !== before[name])
     // The earlier process could compute all digests. If that throws now, the state must have changed.
@@ -169,7 +169,7 @@ export class DigestChecks {
       const warn = (text: string) =>
         void Effect.runForkWith(context)(Effect.logError(`raft node "${node.id}": ${text}`))
       this.onReport = () => this.compare(node, warn, false)
-      const lead = Effect.suspend(() => {
+      const proposeCheck = Effect.suspend(() => {
         // A node that is down sends no report. So the last check is now decided by the reports that have come.
         this.compare(node, warn, true)
         const { configuration, role } = node.driver.raft
@@ -177,7 +177,7 @@ export class DigestChecks {
         return Effect.ignore(node.propose(encodeNotice({ _tag: "Check", voters: configuration.configuration.voters })))
       })
       const pause = Effect.suspend(() => Effect.sleep(Math.max(digestMillis, this.pauseMillis)))
-      yield* whileRunning(node, Effect.forever(Effect.andThen(pause, lead)))
+      yield* whileRunning(node, Effect.forever(Effect.andThen(pause, proposeCheck)))
       const report = Effect.catchDefect(this.report(node), (defect) =>
         Effect.sync(() => warn(`it can't compare its state, which may not match its Schema: ${errorText(defect)}`))
       )
@@ -213,7 +213,7 @@ export class DigestChecks {
       .map(([node]) => node)
       .toSorted()
       .join(", ")}`
-    const winner = winnerOf(new Map(reports), voters)
+    const winner = majorityDigests(new Map(reports), voters)
     if (winner !== undefined && !isSame(winner, own)) {
       this.isWrong = true
       return driver.fail(

@@ -90,7 +90,7 @@ export class ObjectsMachine implements StateMachine {
   /** Number of commands applied so far. */
   private commandCount = 0
   /** All commands of this process. */
-  private readonly programCommands = new Map<string, KnownCommand>()
+  private readonly ownCommands = new Map<string, KnownCommand>()
 
   constructor(
     definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>,
@@ -102,13 +102,13 @@ export class ObjectsMachine implements StateMachine {
       instances.set(object, instance)
       for (const [command, schemas] of Object.entries(definition.commands)) {
         const name = nameOf(object, command)
-        if (this.programCommands.has(name))
+        if (this.ownCommands.has(name))
           throw new Error(`two commands are called ${name}. Rename an object or a command`)
-        this.programCommands.set(name, { object, command, since: Definition.sinceOf(definition, schemas), instance })
+        this.ownCommands.set(name, { object, command, since: Definition.sinceOf(definition, schemas), instance })
       }
     }
     this.instances = instances
-    this.supports = Math.max(0, ...[...this.programCommands.values()].map(({ since }) => since))
+    this.supports = Math.max(0, ...[...this.ownCommands.values()].map(({ since }) => since))
     const { maxSessionBytes, maxSessionResults, maxSessions } = withDefaults(defaultLimits, limits)
     this.agreement = new Agreement({
       limits: declaredSettings({ maxSessionBytes, maxSessionResults, maxSessions }),
@@ -134,7 +134,7 @@ export class ObjectsMachine implements StateMachine {
 
   private missingPart(declaration: Declaration | undefined, { name, payload }: EncodedCommand): string | undefined {
     const text = Buffer.from(name).toString()
-    const known = this.programCommands.get(text)!
+    const known = this.ownCommands.get(text)!
     const declared = commandIn(declaration, known)
     if (declared === undefined) return `the command ${text}`
     const path = known.instance.unknownPart(known.command, payload, declared.payload)
@@ -172,7 +172,7 @@ export class ObjectsMachine implements StateMachine {
   }
 
   private applyCommand(name: string, payload: Uint8Array, decided: Definition.CommandContext): Uint8Array {
-    const known = this.programCommands.get(name)
+    const known = this.ownCommands.get(name)
     const { agreed, isOwnAgreed } = this.agreement
     if (known === undefined) this.checkNotAgreed(name)
     if (known === undefined || !(isOwnAgreed || commandIn(agreed, known) !== undefined))

@@ -32,7 +32,7 @@ type Node =
 export type Outline = ReadonlyArray<Node>
 
 /** Marks a part that the decoded copy has unchanged. */
-const AS_READ = -1
+const UNCHANGED = -1
 
 type Fields = Record<string, unknown>
 
@@ -42,7 +42,7 @@ type Fields = Record<string, unknown>
  * changed. `hashed`: the value is somewhere inside a key of a map or an element of a set, so nothing in it may be
  * replaced.
  */
-type Position = "free" | "held" | "hashed"
+type Placement = "free" | "held" | "hashed"
 
 const hasFields = (value: unknown): value is Fields =>
   isPlain(value) || (Predicate.isObject(value) && Schema.isSchema(value.constructor))
@@ -81,34 +81,34 @@ export const outlineOf = (state: unknown, copy: unknown): string => {
         "Declare each field in the Schema of the state, and don't cut a string inside a character"
     )
   }
-  const lacking = (value: unknown, position: Position) =>
+  const storeValue = (value: unknown, position: Placement) =>
     position === "free" && (value === undefined || isJson(value)) ? add({ value }) : refuse()
-  const below = (key: string | undefined, part: () => number): number => {
+  const withPathKey = (key: string | undefined, part: () => number): number => {
     path.push(key)
     const position = part()
     path.pop()
     return position
   }
-  const visit = (written: unknown, read: unknown, position: Position): number => {
-    if (Object.is(written, read)) return AS_READ
-    if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return lacking(written, position)
+  const visit = (written: unknown, read: unknown, position: Placement): number => {
+    if (Object.is(written, read)) return UNCHANGED
+    if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return storeValue(written, position)
     const inner = position === "hashed" ? position : "free"
     if (hasFields(read)) {
       const keys = keysOf(written, read)
       const partAt = (key: string, value = (written as Fields)[key]) =>
-        Object.hasOwn(read, key) ? visit(value, read[key], inner) : lacking(value, inner)
-      const parts = keys.map((key) => below(key, () => partAt(key)))
+        Object.hasOwn(read, key) ? visit(value, read[key], inner) : storeValue(value, inner)
+      const parts = keys.map((key) => withPathKey(key, () => partAt(key)))
       return add(Object.getPrototypeOf(written) === null ? { keys, parts, isBare: true } : { keys, parts })
     }
     const [before, after] = [elementsOf(written), elementsOf(read)]
-    if (before === undefined || after === undefined) return AS_READ
+    if (before === undefined || after === undefined) return UNCHANGED
     if (before.length !== after.length) return refuse()
-    const positionAt = (at: number): Position => {
+    const positionAt = (at: number): Placement => {
       if (position === "hashed" || Array.isArray(read)) return inner
       return isSet(read) || (isMap(read) && at % 2 === 0) ? "hashed" : "held"
     }
-    const parts = after.map((part, at) => below(undefined, () => visit(before[at], part, positionAt(at))))
-    return parts.every((part) => part === AS_READ) ? AS_READ : add({ parts })
+    const parts = after.map((part, at) => withPathKey(undefined, () => visit(before[at], part, positionAt(at))))
+    return parts.every((part) => part === UNCHANGED) ? UNCHANGED : add({ parts })
   }
   visit(state, copy, "free")
   return `[${[...nodes.keys()].join(",")}]`
@@ -124,7 +124,7 @@ export const applyOutline = <A>(copy: A, outline: Outline): A => {
     if (keys === undefined) {
       const isArray = Array.isArray(read)
       for (const [at, element] of (elementsOf(read) ?? []).entries()) {
-        const part = visit(element, parts[at] ?? AS_READ, !isArray)
+        const part = visit(element, parts[at] ?? UNCHANGED, !isArray)
         if (isArray) Reflect.set(read, at, part)
       }
       return read
@@ -134,8 +134,8 @@ export const applyOutline = <A>(copy: A, outline: Outline): A => {
     const own = (key: string) => (Object.hasOwn(read, key) ? read[key] : undefined)
     const entries = keys.map((key, at) => [key, visit(own(key), parts[at]!, false)] as const)
     const present = Object.keys(read)
-    const isKept = entries.every(([key, value], at) => key === present[at] && Object.is(value, read[key]))
-    if (isKept && present.length === keys.length) return read
+    const isUnchanged = entries.every(([key, value], at) => key === present[at] && Object.is(value, read[key]))
+    if (isUnchanged && present.length === keys.length) return read
     // In V8, an object from which keys were deleted takes several times the memory. So build a new one where possible.
     if (!isHeld && !isBare && isPlain(read)) return Object.fromEntries(entries)
     // Reorder the keys in place, by deleting and defining them again. An instance of a class keeps its other fields,

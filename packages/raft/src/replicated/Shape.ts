@@ -80,11 +80,11 @@ const sortedBy = <A>(items: ReadonlyArray<A>, key: (item: A) => string): Readonl
   items.toSorted((a, b) => (key(a) < key(b) ? -1 : 1))
 
 /** Returns the shape of a Schema. The order of fields and members does not matter. */
-export const shapeOf = (ast: SchemaAST.AST, above: ReadonlyArray<SchemaAST.AST> = []): Shape => {
-  if (ast._tag === "Suspend" && ast.encoding === undefined) return shapeOf(ast.thunk(), above)
-  if (above.includes(ast)) return { t: "ref", depth: above.indexOf(ast) }
+export const shapeOf = (ast: SchemaAST.AST, ancestors: ReadonlyArray<SchemaAST.AST> = []): Shape => {
+  if (ast._tag === "Suspend" && ast.encoding === undefined) return shapeOf(ast.thunk(), ancestors)
+  if (ancestors.includes(ast)) return { t: "ref", depth: ancestors.indexOf(ast) }
   const checks = checksOf(ast.checks).filter(Boolean).toSorted().join(", ")
-  return { ...nodeOf(ast, (part) => shapeOf(part, [...above, ast])), ...(checks !== "" && { checks }) }
+  return { ...nodeOf(ast, (part) => shapeOf(part, [...ancestors, ast])), ...(checks !== "" && { checks }) }
 }
 
 const nodeOf = (ast: SchemaAST.AST, below: (ast: SchemaAST.AST) => Shape): Shape => {
@@ -156,14 +156,14 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   if (old.checks !== next.checks) return `${at} has different checks`
   if (!("of" in old && "of" in next) || old.of.length !== next.of.length) return otherType
   if (old.t === "declared" && !containers.test(old.name)) return otherType
-  const inFields = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
+  const fieldProblem = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
   const inner = old.t === "coded" ? at : `${at}[]`
   // In a struct, `of` has the key and the value of each index signature. The key must stay the same. With several
   // signatures, the values must stay the same, too, because `unknownPart` can't tell which signature a key belongs to.
   const isFixed = (i: number) => old.t === "struct" && (i === 0 || old.of.length > 2)
-  const inPart = (part: Shape, i: number) =>
+  const partConflict = (part: Shape, i: number) =>
     isFixed(i) && !isSame(part, next.of[i]) ? otherType : conflict(part, next.of[i]!, inner)
-  return inFields ?? old.of.map(inPart).find(Predicate.isString)
+  return fieldProblem ?? old.of.map(partConflict).find(Predicate.isString)
 }
 
 /** The end of the conflict message for a new field that old values lack. */
@@ -187,13 +187,13 @@ const fieldConflict = (old: Compound, next: Compound, at: string): string | unde
   return undefined
 }
 
-const stored = (shape: Shape): Shape => (shape.t === "coded" ? stored(shape.of[0]) : shape)
+const encodedShape = (shape: Shape): Shape => (shape.t === "coded" ? encodedShape(shape.of[0]) : shape)
 const members = (shape: Shape): ReadonlyArray<Shape> => (shape.t === "union" ? shape.of : [shape])
 
 /** The literal fields by which `SchemaBinary` tells a struct from the other members of its union. */
 const tagsOf = (member: Shape): ReadonlyArray<Field> => {
-  const shape = stored(member)
-  return "fields" in shape ? shape.fields.filter((field) => !field.optional && stored(field.shape).t === "literal") : []
+  const shape = encodedShape(member)
+  return "fields" in shape ? shape.fields.filter((field) => !field.optional && encodedShape(field.shape).t === "literal") : []
 }
 
 /**
@@ -202,7 +202,7 @@ const tagsOf = (member: Shape): ReadonlyArray<Field> => {
  * discriminator for the member.
  */
 const layoutOf = (shape: Shape): string => {
-  const all = members(shape).map(stored)
+  const all = members(shape).map(encodedShape)
   const types = new Set(all.map((member) => (member.t === "literal" ? member.name.split(" ")[0] : undefined)))
   const [type] = types
   if (types.size === 1 && type !== undefined) return type
@@ -210,7 +210,7 @@ const layoutOf = (shape: Shape): string => {
 }
 
 const nameOf = (member: Shape): string => {
-  const shape = stored(member)
+  const shape = encodedShape(member)
   const tags = tagsOf(member).map(({ name, shape }) => `whose ${name} is ${nameOf(shape)}`)
   if (tags.length > 0) return `the member ${tags.join(" and ")}`
   return `the ${("name" in shape && shape.name) || shape.t}`
@@ -230,7 +230,7 @@ const unionConflict = (old: Shape, next: Shape, at: string): string | undefined 
   }
   // A union that has a declared type may not get another one. `unknownPart` could not tell a value of the new type from
   // one of the old type.
-  const isOpaque = (member: Shape) => stored(member).t === "declared"
+  const isOpaque = (member: Shape) => encodedShape(member).t === "declared"
   return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has a different type` : undefined
 }
 
@@ -259,14 +259,14 @@ const hasTagsOf = (member: Shape, value: unknown): boolean =>
  * Returns the path to a part of a value that `shape` lacks, such as `.role = "admin"`, or `undefined` if it has all.
  * The value was encoded by a Schema that has no `conflict` with `shape`.
  */
-export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> = []): string | undefined => {
+export const unknownPart = (value: unknown, shape: Shape, ancestors: ReadonlyArray<Shape> = []): string | undefined => {
   const below = (part: unknown, inner: Shape | undefined, step = "") => {
-    const path = inner === undefined ? "" : unknownPart(part, inner, [...above, shape])
+    const path = inner === undefined ? "" : unknownPart(part, inner, [...ancestors, shape])
     return path === undefined ? undefined : step + path
   }
   switch (shape.t) {
     case "ref":
-      return unknownPart(value, above[shape.depth]!, above.slice(0, shape.depth))
+      return unknownPart(value, ancestors[shape.depth]!, ancestors.slice(0, shape.depth))
     case "leaf":
       return leafTests[shape.name]?.(value) === false ? "" : undefined
     case "literal":

@@ -76,14 +76,14 @@ export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: A
   const isUnchanged = agreement.isAnnounced(id) && !unappliedNotices(driver).some(isOwn)
   // No wait is needed if the release is unchanged. Nor does a new cluster wait, whose log has only the first
   // configuration, because its other members may not have started yet.
-  let isKnown = isUnchanged || driver.raft.lastIndex <= 1
-  const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (isKnown = true))
+  let needsNoWait = isUnchanged || driver.raft.lastIndex <= 1
+  const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (needsNoWait = true))
   // The announcement of an earlier process of this node may be committed late, and replace that of this process. So
   // this process keeps checking, and announces itself again if needed.
-  const again = Effect.suspend(() => (agreement.isAnnounced(id) ? Effect.sleep(RECHECK_MILLIS) : announce))
-  yield* whileRunning(node, Effect.andThen(announce, Effect.forever(again)))
-  const isDone = Effect.map(node.step, () => isKnown || driver.ended)
-  if (!isKnown) yield* pollUntil(isDone, Math.min(leaderWaitMillis, MAX_WAIT_MILLIS))
+  const reannounce = Effect.suspend(() => (agreement.isAnnounced(id) ? Effect.sleep(RECHECK_MILLIS) : announce))
+  yield* whileRunning(node, Effect.andThen(announce, Effect.forever(reannounce)))
+  const isDone = Effect.map(node.step, () => needsNoWait || driver.ended)
+  if (!needsNoWait) yield* pollUntil(isDone, Math.min(leaderWaitMillis, MAX_WAIT_MILLIS))
   if (driver.ended) yield* Effect.ensuring(node.stopped, node.stop)
 })
 

@@ -64,10 +64,10 @@ const bytesOf = memoize((ast: SchemaAST.AST) => uncheckedCodec(schemaOf(ast)).en
  * A quick test of whether a value may belong to a member of a union. It rules out most members without their full type
  * guard, which would visit all of a large value in one step, without a pause.
  */
-const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
+const mayMatch = (ast: SchemaAST.AST, value: unknown): boolean => {
   if (ast._tag === "Arrays") return Array.isArray(value)
-  if (ast._tag === "Suspend") return mayHave(ast.thunk(), value)
-  if (ast._tag === "Union") return ast.types.some((type) => mayHave(type, value))
+  if (ast._tag === "Suspend") return mayMatch(ast.thunk(), value)
+  if (ast._tag === "Union") return ast.types.some((type) => mayMatch(type, value))
   if (ast._tag === "Declaration") return Predicate.isObjectKeyword(value) || guardOf(ast)(value)
   if (ast._tag !== "Objects") return guardOf(ast)(value)
   return (
@@ -79,7 +79,7 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
 }
 
 /** The declared types that the digest can look into by itself. Other declared types must be encoded first. */
-const walked = /\/(Option|Redacted|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
+const walkableTypes = /\/(Option|Redacted|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
 
 /**
  * Whether a value must be encoded by its Schema before it can be walked, because it has a part of a declared type that
@@ -88,7 +88,7 @@ const walked = /\/(Option|Redacted|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$
 const needsEncoding = memoize((root: SchemaAST.AST): boolean => {
   const found = new Set([root])
   for (const ast of found) {
-    const isOpaque = ast._tag === "Declaration" && structOf(ast) === undefined && !walked.test(representationOf(ast))
+    const isOpaque = ast._tag === "Declaration" && structOf(ast) === undefined && !walkableTypes.test(representationOf(ast))
     // An inner part needs no encoding of the whole if it can be encoded by itself. That is so for Effect's own types,
     // and for a part with a transformation of its own.
     if (isOpaque && (ast === root || (ast.encoding === undefined && !representationOf(ast).startsWith("effect/"))))
@@ -118,10 +118,10 @@ const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
   if (guide._tag === "Suspend") return resolve(value, guide.thunk())
   if (guide._tag === "Void") return [undefined, undefined]
   if (guide._tag === "Union") {
-    const members = guide.types.filter((type) => mayHave(type, value))
+    const members = guide.types.filter((type) => mayMatch(type, value))
     return resolve(value, members.slice(0, -1).find((type) => guardOf(type)(value)) ?? members.at(-1))
   }
-  if (guide._tag !== "Declaration" || walked.test(representationOf(guide))) return [value, guide]
+  if (guide._tag !== "Declaration" || walkableTypes.test(representationOf(guide))) return [value, guide]
   return [bytesOf(guide)(value), undefined]
 }
 
@@ -139,7 +139,7 @@ class Digester {
    * The objects without a Schema that contain the present value. Undeclared fields may have cycles, too, and this
    * detects them.
    */
-  private readonly around = new Set<object>()
+  private readonly ancestors = new Set<object>()
 
   constructor(seen?: WeakSet<object>) {
     this.seen = seen
@@ -148,19 +148,19 @@ class Digester {
   /** Adds up the hashes of all parts, and yields after each step. Uses no recursion, because a state may be deep. */
   *sum(parts: Parts): Digesting {
     const open = [{ parts, sumBefore: 0 }]
-    let [sum, work, ofLastPart] = [0, 0, 0]
+    let [sum, work, lastPartDigest] = [0, 0, 0]
     while (open.length > 0) {
-      const next = open.at(-1)!.parts.next(ofLastPart)
+      const next = open.at(-1)!.parts.next(lastPartDigest)
       if (next.done === true) {
-        ofLastPart = (sum - open.pop()!.sumBefore) >>> 0
+        lastPartDigest = (sum - open.pop()!.sumBefore) >>> 0
         continue
       }
       const [value, guide] = resolve(next.value[0], next.value[1])
       const position = next.value[2]
       const content = contentOf(value)
       if (content === undefined) open.push({ parts: this.partsOf(value as object, guide, position), sumBefore: sum })
-      ofLastPart = mix(position, content === undefined ? 0 : crc32(content))
-      sum = (sum + ofLastPart) >>> 0
+      lastPartDigest = mix(position, content === undefined ? 0 : crc32(content))
+      sum = (sum + lastPartDigest) >>> 0
       work += 1 + (content?.length ?? 0) / BYTES_PER_VALUE
       if (work < STEP_VALUES) continue
       work = 0
@@ -170,9 +170,9 @@ class Digester {
   }
 
   private *partsOf(value: object, guide: Guide, position: number): Parts {
-    if (this.seen?.has(value) === true || this.around.has(value)) return
+    if (this.seen?.has(value) === true || this.ancestors.has(value)) return
     this.seen?.add(value)
-    if (guide === undefined) this.around.add(value)
+    if (guide === undefined) this.ancestors.add(value)
     const [first, second] = guide?._tag === "Declaration" ? guide.typeParameters : []
     // Of a class, only the declared fields count. The others may be caches, or be derived by a newer constructor.
     if (guide !== undefined && structOf(guide) !== undefined) yield* declaredFieldsOf(value as Fields, first, position)
@@ -187,7 +187,7 @@ class Digester {
       yield* ordered(value as Iterable<unknown>, () => first, position)
     else if (guide !== undefined || this.seen !== undefined || isPlain(value))
       yield* fieldsOf(value as Fields, guide, position)
-    if (guide === undefined) this.around.delete(value)
+    if (guide === undefined) this.ancestors.delete(value)
   }
 }
 

@@ -113,12 +113,12 @@ const refuse = (): never => {
   throw new TypeError("The state of a replicated object is immutable. Change a copy, and assign it to `state`")
 }
 
-const refusals = (names: ReadonlyArray<string>): PropertyDescriptorMap =>
+const throwingMethods = (names: ReadonlyArray<string>): PropertyDescriptorMap =>
   Object.fromEntries(names.map((name) => [name, { value: refuse }]))
 
-const mapRefusals = refusals(["set", "delete", "clear", "getOrInsert", "getOrInsertComputed"])
-const setRefusals = refusals(["add", "delete", "clear"])
-const dateRefusals = refusals(Object.getOwnPropertyNames(Date.prototype).filter((name) => name.startsWith("set")))
+const mapOverrides = throwingMethods(["set", "delete", "clear", "getOrInsert", "getOrInsertComputed"])
+const setOverrides = throwingMethods(["add", "delete", "clear"])
+const dateOverrides = throwingMethods(Object.getOwnPropertyNames(Date.prototype).filter((name) => name.startsWith("set")))
 
 /**
  * Freezes one object, and returns whether that has worked. `Object.freeze` does not stop the methods of a `Map`, `Set`
@@ -127,11 +127,11 @@ const dateRefusals = refusals(Object.getOwnPropertyNames(Date.prototype).filter(
 const freezeOne = (object: object): boolean => {
   const methods =
     object instanceof Map
-      ? mapRefusals
+      ? mapOverrides
       : object instanceof Set
-        ? setRefusals
+        ? setOverrides
         : object instanceof Date
-          ? dateRefusals
+          ? dateOverrides
           : undefined
   if (methods !== undefined) {
     // The application may have frozen the object itself. Then its methods can't be replaced any more.

@@ -73,13 +73,13 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
   const { limits = {}, maxOpenCommands = 100_000 } = options
   const { machine, supports } = machineOf(options)
   const { agreement, checks, instances } = machine
-  const bare = yield* RaftNode.make({ ...nodeOptionsOf(options), machine, supports })
+  const plainNode = yield* RaftNode.make({ ...nodeOptionsOf(options), machine, supports })
   // After a `drop`, the next release may lack the object, and could not apply its old commands. So compact the log.
-  machine.onDrop = () => bare.driver.hint({ _tag: "Compact" })
-  const status = Effect.map(bare.status, (known) =>
+  machine.onDrop = () => plainNode.driver.hint({ _tag: "Compact" })
+  const status = Effect.map(plainNode.status, (known) =>
     checks.problem === undefined ? known : { ...known, problems: [...known.problems, checks.problem] }
   )
-  const node: RaftNode.RaftNode = { ...bare, status }
+  const node: RaftNode.RaftNode = { ...plainNode, status }
   yield* checks.verify(node, yield* replay(node), options.acceptRecomputedState ?? false)
   yield* declare(node, agreement, leaderWaitMillis)
   yield* checks.run(node, digestMillis)

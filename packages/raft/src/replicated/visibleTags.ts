@@ -14,19 +14,19 @@ export const withVisibleTags = <A>(codec: Schema.ConstraintCodec<A, Uint8Array>)
   Schema.make<Schema.Codec<A, Uint8Array>>(rewrite(codec.ast))
 
 /** Whether this is the link to `Unknown` that `SchemaBinary` adds to each member of a union. */
-const isNote = ({ to, transformation }: SchemaAST.Link): boolean =>
+const isUnknownLink = ({ to, transformation }: SchemaAST.Link): boolean =>
   to === Schema.Unknown.ast && Reflect.get(transformation.decode, "transform") === identity
 
-const withoutNote = (member: AST): AST => {
+const withoutUnknownLink = (member: AST): AST => {
   const links = member.encoding ?? []
-  if (links.length === 0 || !isNote(links.at(-1)!)) return member
+  if (links.length === 0 || !isUnknownLink(links.at(-1)!)) return member
   return copy(member, { encoding: links.length > 1 ? links.slice(0, -1) : undefined })
 }
 
 const copy = <A extends object>(node: A, changes: object | undefined): A =>
   Object.assign(Object.create(Object.getPrototypeOf(node)), node, changes)
 
-const partsOf = (ast: AST): object | undefined => {
+const rewriteChildren = (ast: AST): object | undefined => {
   switch (ast._tag) {
     case "Arrays":
       return { elements: ast.elements.map(rewrite), rest: ast.rest.map(rewrite) }
@@ -36,7 +36,7 @@ const partsOf = (ast: AST): object | undefined => {
         indexSignatures: ast.indexSignatures.map((record) => copy(record, { type: rewrite(record.type) }))
       }
     case "Union":
-      return { types: ast.types.map((member) => rewrite(withoutNote(member))) }
+      return { types: ast.types.map((member) => rewrite(withoutUnknownLink(member))) }
     case "Declaration":
       return { typeParameters: ast.typeParameters.map(rewrite) }
     case "Suspend":
@@ -47,7 +47,7 @@ const partsOf = (ast: AST): object | undefined => {
 }
 
 const rewrite: (ast: AST) => AST = memoize((ast: AST): AST => {
-  const parts = partsOf(ast)
+  const parts = rewriteChildren(ast)
   if (parts === undefined && ast.encoding === undefined) return ast
   const encoding = ast.encoding?.map(({ to, transformation }) => new SchemaAST.Link(rewrite(to), transformation))
   return copy(ast, { ...parts, encoding })

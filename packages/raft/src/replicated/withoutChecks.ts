@@ -83,21 +83,21 @@ const needsChecks = (union: SchemaAST.Union, at: number): boolean =>
       // An earlier member of the union is tried first, so this member can't take its values. There is one exception. If
       // both members share an AST node, `SchemaBinary` must still see one node there. Removing the checks would make a
       // copy, so this member is left as it is.
-      const isAhead = other < at && union.options?.mode !== "oneOf"
-      const meets = (b: AST) => own.some((a) => (isAhead ? a === b : !areDisjoint(a, b, side)))
-      return other !== at && alternativesOf(type, side).some(meets)
+      const isTriedEarlier = other < at && union.options?.mode !== "oneOf"
+      const overlaps = (b: AST) => own.some((a) => (isTriedEarlier ? a === b : !areDisjoint(a, b, side)))
+      return other !== at && alternativesOf(type, side).some(overlaps)
     })
   })
 
-const checksOfLayout = (checks: ReadonlyArray<SchemaAST.Check<never>>): ReadonlyArray<SchemaAST.Check<never>> =>
+const wireFormatChecks = (checks: ReadonlyArray<SchemaAST.Check<never>>): ReadonlyArray<SchemaAST.Check<never>> =>
   checks.flatMap((check) => {
     if (check.annotations?.[FIXED_WIDTH] !== undefined || representationOf(check) === "effect/schema/isInt")
       return [check]
-    return check._tag === "FilterGroup" ? checksOfLayout(check.checks) : []
+    return check._tag === "FilterGroup" ? wireFormatChecks(check.checks) : []
   })
 
 /** Returns the properties that hold a node's children, with the children's checks removed. */
-const partsOf = (ast: AST): object | undefined => {
+const stripChildren = (ast: AST): object | undefined => {
   switch (ast._tag) {
     case "Arrays":
       return { elements: ast.elements.map(strip), rest: ast.rest.map(strip) }
@@ -121,9 +121,9 @@ const partsOf = (ast: AST): object | undefined => {
 }
 
 const strip: (ast: AST) => AST = memoize((ast: AST): AST => {
-  const parts = partsOf(ast)
+  const parts = stripChildren(ast)
   if (parts === undefined && ast.checks === undefined && ast.encoding === undefined) return ast
-  const checks = checksOfLayout(ast.checks ?? [])
+  const checks = wireFormatChecks(ast.checks ?? [])
   return Object.assign(Object.create(Object.getPrototypeOf(ast)), ast, parts, {
     checks: checks.length > 0 ? checks : undefined,
     encodingChecks: undefined,

@@ -127,10 +127,10 @@ const readNextBatches = (
     if (rows === undefined) continue
     const batches = batchesOf(rows)
     // Corrupted pages can form a loop. Stop at the first row that is out of order.
-    const wrong = batches.findIndex(({ first }, at) => (first - (batches[at - 1]?.first ?? from)) * direction <= 0)
-    if (wrong === -1) return { batches, ended: rows.length < limit ? "end" : "more" }
+    const firstOutOfOrder = batches.findIndex(({ first }, at) => (first - (batches[at - 1]?.first ?? from)) * direction <= 0)
+    if (firstOutOfOrder === -1) return { batches, ended: rows.length < limit ? "end" : "more" }
     reader.isStructureCorrupted = true
-    return { batches: batches.slice(0, wrong), ended: "corruption" }
+    return { batches: batches.slice(0, firstOutOfOrder), ended: "corruption" }
   }
   return { batches: [], ended: "corruption" }
 }

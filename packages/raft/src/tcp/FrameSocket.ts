@@ -11,7 +11,7 @@ import { describeSocketError } from "./security.ts"
 const keepAliveMillis = 1000
 
 /** A connection counts as dead if nothing has arrived for more than this many intervals of `keepAliveMillis`. */
-const maxSilence = 3
+const maxSilentIntervals = 3
 
 /** Up to this many bytes, the queued frames are copied into one buffer, which is cheaper than writing many. */
 const maxJoinedBytes = 64 * 1024
@@ -30,9 +30,9 @@ export class FrameSocket {
   private queue: Array<Uint8Array> = []
   private queuedBytes = 0
   /** How many intervals of `keepAliveMillis` have passed since something has arrived. */
-  private silence = 0
+  private silentIntervals = 0
   /** The handshake is complete. */
-  private isTrusted = false
+  private isHandshakeDone = false
   private isClosing = false
   /** The other end has broken the protocol. This flag and `why` are passed to `listener.closed`. */
   private wasWrong = false
@@ -44,11 +44,11 @@ export class FrameSocket {
       if (!this.isClosing) listener.frame(payload)
     })
     this.keepAliveTimer = setInterval(() => {
-      if (++this.silence > maxSilence) this.close(`no response for ${maxSilence * keepAliveMillis} ms`)
-      else if (this.isTrusted && !this.isClosing) socket.write(keepAliveFrame)
+      if (++this.silentIntervals > maxSilentIntervals) this.close(`no response for ${maxSilentIntervals * keepAliveMillis} ms`)
+      else if (this.isHandshakeDone && !this.isClosing) socket.write(keepAliveFrame)
     }, keepAliveMillis)
     socket.setNoDelay(true)
-    socket.setKeepAlive(true, maxSilence * keepAliveMillis)
+    socket.setKeepAlive(true, maxSilentIntervals * keepAliveMillis)
     socket.on("data", (chunk: Buffer) => this.read(chunk))
     socket.on("error", (error) => (this.why = describeSocketError(error)))
     socket.on("close", () => {
@@ -60,7 +60,7 @@ export class FrameSocket {
   private read(chunk: Buffer): void {
     // Before the handshake is complete, arriving bytes don't reset the timer. Otherwise an unauthenticated client could
     // keep a connection open by sending one byte at a time.
-    if (this.isTrusted) this.silence = 0
+    if (this.isHandshakeDone) this.silentIntervals = 0
     try {
       this.reader.push(chunk)
     } catch (error) {
@@ -71,14 +71,14 @@ export class FrameSocket {
 
   /** Whether the connection was open, and then nothing has arrived for too long. */
   get isSilent(): boolean {
-    return this.isTrusted && this.silence > maxSilence
+    return this.isHandshakeDone && this.silentIntervals > maxSilentIntervals
   }
 
   /** The handshake is complete. Larger frames are allowed now. */
   acceptHandshake(maxFrameBytes: number): void {
-    this.isTrusted = true
+    this.isHandshakeDone = true
     this.reader.maxBytes = maxFrameBytes
-    this.silence = 0
+    this.silentIntervals = 0
   }
 
   /**

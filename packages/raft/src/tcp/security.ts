@@ -62,14 +62,14 @@ export interface Security {
   readonly certificateExpiry?: () => number
 }
 
-const otherKind = Effect.fail("a node can switch between a password, certificates and neither only at startup")
+const cannotSwitchKind = Effect.fail("a node can switch between a password, certificates and neither only at startup")
 
 const unprotected: Security = {
   authenticates: false,
   listen: (onSocket) => Net.createServer(onSocket),
   connect: (to) => Net.connect(to),
   connected: "connect",
-  use: ({ certificates, password }) => ((password ?? certificates) === undefined ? Effect.void : otherKind),
+  use: ({ certificates, password }) => ((password ?? certificates) === undefined ? Effect.void : cannotSwitchKind),
   keys: () => []
 }
 
@@ -135,7 +135,7 @@ const sharedPassword = (): Security => {
       if (isTlsError(error) && keys.size > 1) failures.set(address, failed + 1)
     })
   }
-  const take = (derived: ReadonlyArray<Buffer>): void => {
+  const applySecrets = (derived: ReadonlyArray<Buffer>): void => {
     keys = new Map(derived.toReversed().map((key) => [identityOf(key), key]))
     failures.clear()
     for (const [socket, identity] of sockets) if (!keys.has(identity)) socket.destroy()
@@ -152,16 +152,16 @@ const sharedPassword = (): Security => {
     connected: "secureConnect",
     use: ({ password }, cluster) =>
       password === undefined
-        ? otherKind
+        ? cannotSwitchKind
         : Effect.map(
             Effect.forEach([password].flat(), (each) => deriveKey(each, cluster)),
-            take
+            applySecrets
           ),
     keys: () => [...keys.values()]
   }
 }
 
-const certified = (first: Certificates): Security => {
+const withCertificates = (first: Certificates): Security => {
   const { mutual = true, serverName } = first
   const optionsOf = ({ authority, certificate, key }: Certificates) =>
     ({ cert: certificate, key: Redacted.value(key), ca: authority, minVersion: "TLSv1.3" }) as const
@@ -173,7 +173,7 @@ const certified = (first: Certificates): Security => {
     sockets.add(socket)
     return socket.once("close", () => sockets.delete(socket))
   }
-  const take = (certificates: Certificates): void => {
+  const applySecrets = (certificates: Certificates): void => {
     server?.setSecureContext(optionsOf(certificates))
     // If an authority is no longer trusted, close all connections. The nodes then connect again, and their certificates
     // are checked anew.
@@ -192,12 +192,12 @@ const certified = (first: Certificates): Security => {
     connected: "secureConnect",
     use: ({ certificates }) =>
       certificates === undefined
-        ? otherKind
+        ? cannotSwitchKind
         : Effect.try({
             try: () => {
               if (certificates.certificate === "" || Redacted.value(certificates.key) === "")
                 throw new Error("the certificate or its key is empty")
-              take(certificates)
+              applySecrets(certificates)
             },
             catch: (error) => `the certificates are invalid: ${String(error)}`
           }),
@@ -219,7 +219,7 @@ export const describeSocketError = (error: NodeJS.ErrnoException): string =>
 
 export const securityOf = ({ certificates, password }: Secrets): Security => {
   if (password !== undefined) return sharedPassword()
-  return certificates === undefined ? unprotected : certified(certificates)
+  return certificates === undefined ? unprotected : withCertificates(certificates)
 }
 
 /** Applies each update of the secrets until the scope ends, and logs the outcome. */
@@ -228,12 +228,12 @@ export const followSecrets = (
   updates: Stream.Stream<Secrets>,
   { cluster, id }: { readonly cluster: string; readonly id: string }
 ): Effect.Effect<void, never, Scope.Scope> => {
-  const take = (secrets: Secrets) => {
+  const applySecrets = (secrets: Secrets) => {
     const problem = secretsProblem(secrets)
     return Effect.matchEffect(problem === undefined ? security.use(secrets, cluster) : Effect.fail(problem), {
       onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node continues with its previous secrets`),
       onSuccess: () => Effect.logInfo(`raft node "${id}": loaded new secrets`)
     })
   }
-  return Effect.asVoid(Effect.forkScoped(Stream.runForEach(updates, take)))
+  return Effect.asVoid(Effect.forkScoped(Stream.runForEach(updates, applySecrets)))
 }

@@ -379,7 +379,7 @@ describe("members", () => {
 })
 
 describe("failing disks", () => {
-  for (const [kind, harm] of [
+  for (const [kind, breakDisk] of [
     ["full", ({ disk }: TestNode) => disk.setMaxBytes(0)],
     ["broken", ({ disk }: TestNode) => disk.failNext("sync")],
     ["hanging", ({ disk }: TestNode) => disk.setManual(true)]
@@ -389,7 +389,7 @@ describe("failing disks", () => {
         const nodes = yield* startThree(new LocalNetwork())
         const leader = yield* awaitLeader(nodes)
         yield* leader.add(1)
-        harm(leader)
+        breakDisk(leader)
         yield* Effect.forkChild(Effect.exit(leader.add(0)))
         const rest = others(nodes, leader)
         const next = yield* awaitLeader(rest)

@@ -23,7 +23,7 @@ import { finish } from "../../src/replicated/digest.ts"
 import { COLLIDING, ids, startNode } from "../support/objects.ts"
 
 let nonce = 0
-const Sealed = Schema.String.pipe(
+const Encrypted = Schema.String.pipe(
   Schema.decode({
     decode: SchemaGetter.transform((text) => text.split(":")[1]!),
     encode: SchemaGetter.transform((text) => `${nonce++}:${text}`)
@@ -101,7 +101,7 @@ describe("a digest", () => {
     ["a hash map", Entries, ...maps],
     [
       "a secret with a random IV",
-      Schema.RedactedFromValue(Sealed),
+      Schema.RedactedFromValue(Encrypted),
       Redacted.make("a"),
       Redacted.make("a"),
       Redacted.make("b")

@@ -44,7 +44,7 @@ const restore = (node: Instance, from: Instance): Instance => {
 }
 
 /** An object whose command `make` puts a new value in its state, and whose other commands modify that value. */
-const kind = <A>(schema: Replicated.Codec<A>, make: () => NoInfer<A>, modify: (value: NoInfer<A>) => unknown) =>
+const objectWith = <A>(schema: Replicated.Codec<A>, make: () => NoInfer<A>, modify: (value: NoInfer<A>) => unknown) =>
   Replicated.define({
     state: Schema.Array(schema),
     initial: [make()],
@@ -67,77 +67,77 @@ const Counts = Schema.ReadonlyMap(Schema.String, Schema.Int)
 const asMap = (map: ReadonlyMap<string, number>) => map as Map<string, number>
 
 const kinds = {
-  "a struct": kind(
+  "a struct": objectWith(
     Schema.Struct({ items: Names }),
     () => ({ items: [] }),
     ({ items }) => items.push("a")
   ),
-  "a struct frozen by its owner": kind(
+  "a struct frozen by its owner": objectWith(
     Schema.Struct({ items: Names }),
     () => Object.freeze({ items: [] }),
     ({ items }) => items.push("a")
   ),
-  "a class": kind(
+  "a class": objectWith(
     Cart,
     () => new Cart({ items: [] }),
     ({ items }) => items.push("a")
   ),
-  "a field of a class": kind(
+  "a field of a class": objectWith(
     Cart,
     () => new Cart({ items: [] }),
     (cart) => Object.assign(cart, { items: ["a"] })
   ),
-  "a private field": kind(
+  "a private field": objectWith(
     TallySchema,
     () => new Tally(0),
     (tally) => tally.add()
   ),
-  "a Map": kind(
+  "a Map": objectWith(
     Counts,
     () => new Map(),
     (map) => asMap(map).set("a", 1)
   ),
-  "a Map frozen by its owner": kind(
+  "a Map frozen by its owner": objectWith(
     Counts,
     () => Object.freeze(new Map()),
     (map) => asMap(map).set("a", 1)
   ),
-  "an Option": kind(
+  "an Option": objectWith(
     Schema.Option(Schema.Int),
     () => Option.some(1),
     (option) => Object.assign(option, { value: 2 })
   ),
-  "a Redacted": kind(
+  "a Redacted": objectWith(
     Schema.Redacted(Names),
     () => Redacted.make([]),
     (secret) => Redacted.value(secret).push("a")
   ),
-  "a Set": kind(
+  "a Set": objectWith(
     Schema.ReadonlySet(Schema.Int),
     () => new Set([1]),
     (set) => (set as Set<number>).clear()
   ),
-  "a Date": kind(
+  "a Date": objectWith(
     Schema.Date,
     () => new Date(0),
     (date) => date.setUTCFullYear(2000)
   ),
-  "a URL": kind(
+  "a URL": objectWith(
     Schema.URL,
     () => new URL("https://example.com"),
     (url) => (url.hash = "a")
   ),
-  bytes: kind(
+  bytes: objectWith(
     Schema.Uint8Array,
     () => Uint8Array.of(1),
     (bytes) => bytes[0]!++
   ),
-  "bytes in a Map": kind(
+  "bytes in a Map": objectWith(
     Schema.ReadonlyMap(Schema.String, Schema.Uint8Array),
     () => new Map([["a", Uint8Array.of(1)]]),
     (map) => map.get("a")!.fill(7)
   ),
-  "a class in an Option in a HashMap": kind(
+  "a class in an Option in a HashMap": objectWith(
     Schema.HashMap(Schema.String, Schema.Option(Cart)),
     () => HashMap.make(["a", Option.some(new Cart({ items: [] }))]),
     (map) => Option.getOrThrow(HashMap.getUnsafe(map, "a")).items.push("a")
@@ -166,7 +166,7 @@ describe("a command that modifies the state", () => {
         return super.set("a", 1)
       }
     }
-    const node = kind(
+    const node = objectWith(
       Counts,
       () => new Counter(),
       (map) => (map as Counter).count()

@@ -10,7 +10,7 @@ import type { Unconfirmed } from "../../src/Replicated.ts"
 import { startThree } from "../support/objects.ts"
 
 /** Three nodes that have a leader, the leader first. */
-const startLed = (transport: LocalNetwork, leaderWaitTimeout = 60_000) =>
+const startWithLeader = (transport: LocalNetwork, leaderWaitTimeout = 60_000) =>
   Effect.gen(function* () {
     const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitTimeout })
     // The first election may take longer than `leaderWaitTimeout`.
@@ -24,7 +24,7 @@ const startLed = (transport: LocalNetwork, leaderWaitTimeout = 60_000) =>
 describe("commands that wait for all voters", () => {
   it.live("are in the local state of each voter when they return", () =>
     Effect.gen(function* () {
-      const nodes = yield* startLed(new LocalNetwork())
+      const nodes = yield* startWithLeader(new LocalNetwork())
       for (let i = 1; i <= 60; i++) {
         assert.strictEqual(yield* nodes[i % 3]!.all.counter.inc(), i)
         const local = yield* Effect.forEach(nodes, ({ objects }) => objects.counter.read("local"))
@@ -36,7 +36,7 @@ describe("commands that wait for all voters", () => {
   it.live("take effect, but fail while a voter is partitioned", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const [leader, , follower] = yield* startLed(transport, 500)
+      const [leader, , follower] = yield* startWithLeader(transport, 500)
       const { id } = follower!.node
       transport.isolated.add(id)
       // On a busy machine, a voter that runs may be late, too. The command takes effect even then, so it is idempotent.
@@ -56,7 +56,7 @@ describe("commands with best effort", () => {
   it.live("return once the leader has appended them, and are lost if that leader is partitioned", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const [leader, follower] = yield* startLed(transport)
+      const [leader, follower] = yield* startWithLeader(transport)
       const result: Unconfirmed = yield* follower!.bestEffort.counter.add(10)
       assert.strictEqual(result._tag, "Unconfirmed")
       assert.strictEqual(yield* leader!.objects.counter.read(), 10)

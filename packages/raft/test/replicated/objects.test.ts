@@ -8,7 +8,7 @@ import { startNode } from "../support/objects.ts"
 const Item = Schema.Struct({ name: Schema.String, size: Schema.Number })
 const bySize = Order.mapInput(Order.Number, ({ size }: typeof Item.Type) => size)
 
-const one = Effect.suspend(() =>
+const startObjects = Effect.suspend(() =>
   startNode(
     "a",
     {
@@ -30,7 +30,7 @@ const isNotFound = (effect: Effect.Effect<unknown, unknown>) =>
 describe("ready-made objects", () => {
   it.live("counter: set, add, sub, inc", () =>
     Effect.gen(function* () {
-      const { counter } = yield* one
+      const { counter } = yield* startObjects
       const results = [yield* counter.set(42), yield* counter.add(10), yield* counter.sub(2), yield* counter.inc()]
       assert.deepStrictEqual(results, [42, 52, 50, 51])
       assert.strictEqual(yield* counter.read(), 51)
@@ -39,7 +39,7 @@ describe("ready-made objects", () => {
 
   it.live("list: reset, set, append, extend, insert, remove, pop, sort", () =>
     Effect.gen(function* () {
-      const { list } = yield* one
+      const { list } = yield* startObjects
       yield* list.reset(["d", "b"])
       yield* list.append("a")
       yield* list.extend(["c", "b"])
@@ -62,7 +62,7 @@ describe("ready-made objects", () => {
 
   it.live("dict: reset, set, setdefault, update, pop, clear", () =>
     Effect.gen(function* () {
-      const { dict } = yield* one
+      const { dict } = yield* startObjects
       yield* dict.reset([["z", 0]])
       yield* dict.set({ key: "a", value: 1 })
       assert.strictEqual(yield* dict.setdefault({ key: "a", value: 7 }), 1)
@@ -90,7 +90,7 @@ describe("ready-made objects", () => {
 
   it.live("set: reset, add, remove, discard, pop, update, clear", () =>
     Effect.gen(function* () {
-      const { set } = yield* one
+      const { set } = yield* startObjects
       const [a, b, c] = ["a", "b", "c"].map((name) => ({ name, size: 1 }))
       yield* set.reset([a!])
       yield* set.add({ ...a! })
@@ -109,7 +109,7 @@ describe("ready-made objects", () => {
 
   it.live("queue: put, get, and maxSize", () =>
     Effect.gen(function* () {
-      const { queue } = yield* one
+      const { queue } = yield* startObjects
       assert.deepStrictEqual([yield* queue.put(3), yield* queue.put(1), yield* queue.put(2)], [true, true, false])
       assert.strictEqual((yield* queue.read()).size, 2)
       const taken = [yield* queue.get(), yield* queue.get(), yield* queue.get()]
@@ -119,7 +119,7 @@ describe("ready-made objects", () => {
 
   it.live("priority queue: returns the smallest item first, and equal items in FIFO order", () =>
     Effect.gen(function* () {
-      const { smallest, words } = yield* one
+      const { smallest, words } = yield* startObjects
       const puts = yield* Effect.forEach([2, 1, 2, 0], (size, at) => smallest.put({ name: `${at}`, size }))
       assert.deepStrictEqual(puts, [true, true, true, false])
       const taken = yield* Effect.forEach([1, 2, 3, 4], () => smallest.get())

@@ -34,7 +34,7 @@ beforeEach(() => {
 })
 afterEach(() => removeDirectory(directory))
 
-const many = (log: LogStorage, from: number, count: number): Promise<ReadonlyArray<unknown>> =>
+const persistMany = (log: LogStorage, from: number, count: number): Promise<ReadonlyArray<unknown>> =>
   Promise.allSettled(Array.from({ length: count }, (_, at) => persist(log, { entries: [entry(from + at)] })))
 
 it("of many writes in flight, only the invalid ones are refused", async () => {
@@ -56,7 +56,7 @@ it("of many writes in flight, only the invalid ones are refused", async () => {
 
 it("writes in flight together share a transaction", async () => {
   const log = await openWorker({ path: file })
-  await many(log, 1, 500)
+  await persistMany(log, 1, 500)
   await close(log)
   const again = openInline({ path: file })
   expect(again.restored.entries.length).toBe(500)

@@ -226,20 +226,20 @@ it(`every stale read and every lost write that a client could notice is found ($
 
 it(`on concurrent faulty histories, the checker agrees with Gibbons and Korach's test (${replay})`, () => {
   const random = new SeededRandom(seed, "concurrent liars")
-  let lied = 0
+  let faulty = 0
   let caught = 0
   for (let times = 0; times < (isFullScale ? 3000 : 150); times++) {
     const lies: Lies = random.below(2) === 0 ? { staleReads: 150 } : { lostWrites: 150 }
     const { history, told } = runMap(random, lies, 2)
     const verdict = check(map(), history)
     expect(verdict._tag).not.toBe("Undecided")
-    if (told.stale + told.lost > 0) lied++
+    if (told.stale + told.lost > 0) faulty++
     if (verdict._tag === "NotLinearizable") caught++
     // With unique values, the zone conditions of Gibbons and Korach (1997) decide a read-write register exactly.
     expect(verdict._tag === "Linearizable", `history ${times}`).toBe(zonesAllow(history))
   }
-  console.log(`concurrent liars: ${lied} histories with lies, ${caught} not linearizable`)
-  expect(caught).toBeGreaterThan(lied * 0.8)
+  console.log(`concurrent liars: ${faulty} histories with lies, ${caught} not linearizable`)
+  expect(caught).toBeGreaterThan(faulty * 0.8)
 })
 
 /**

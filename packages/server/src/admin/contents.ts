@@ -41,7 +41,7 @@ const pageOf = (rows: ReadonlyArray<Row>): Rows => ({
 })
 
 /** Like `pageOf`, for a list that can't be read from a cursor. It warns if rows are left out. */
-const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
+const firstPageOnly = (rows: ReadonlyArray<Row>): Rows => ({
   rows: rows.slice(0, limit),
   warning: rows.length > limit ? `These are the first ${limit}.` : undefined
 })
@@ -50,7 +50,7 @@ const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
 // never have been stored.
 const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<Part, unknown>, id)
 
-const isAny = (count: number) => count > 0
+const isPositive = (count: number) => count > 0
 
 /**
  * Returns the sections of a collection, the most important one first. `jobs.ts` shows job queues. `holders` names the
@@ -58,7 +58,7 @@ const isAny = (count: number) => count > 0
  */
 export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyArray<Section> => {
   const fields = (value: unknown) => fieldsBy(entry)(Result.succeed(value))
-  const single = (value: Read<Row["fields"]>): ReadonlyArray<Section> => [
+  const singleValueSection = (value: Read<Row["fields"]>): ReadonlyArray<Section> => [
     { name: "value", rows: () => Effect.map(value, (fields) => ({ rows: [{ id: "", cells: {}, fields }] })) }
   ]
   switch (entry.kind) {
@@ -66,7 +66,7 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
       const { handle } = entry
       const remove = (id: string) => Effect.flatMap(keyOf(entry, id), (key) => handle.removeMany([key]))
       const rows = (query: Query) => listEntries(entry, query)
-      return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isAny) }]
+      return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isPositive) }]
     }
     case "DSet":
       return [setSection(entry)]
@@ -86,14 +86,14 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
     case "DTopic":
       return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
-      return single(Effect.map(wholeValue(entry), fields)).map((section) => ({ ...section, count: entry.handle.get }))
+      return singleValueSection(Effect.map(wholeValue(entry), fields)).map((section) => ({ ...section, count: entry.handle.get }))
     case "DCounterByKey":
       return [countersSection(entry)]
     case "DDoc":
     case "DRef":
-      return single(Effect.map(wholeValue(entry), fields))
+      return singleValueSection(Effect.map(wholeValue(entry), fields))
     case "DBytes":
-      return single(Effect.map(entry.handle.size, (bytes) => ({ bytes })))
+      return singleValueSection(Effect.map(entry.handle.size, (bytes) => ({ bytes })))
   }
 }
 
@@ -165,13 +165,13 @@ const rowBy =
 const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => {
   const { handle } = work
   return [
-    { name: "delayed", rows: () => Effect.map(work.delayed(limit + 1), (found) => firstOf(found.map(rowBy(fields)))) },
+    { name: "delayed", rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields)))) },
     {
       name: "leased",
       rows: () =>
         work.inFlight(limit + 1).pipe(
           Effect.flatMap((found) => withHolders(found, holders)),
-          Effect.map((found) => firstOf(found.map(rowBy(fields))))
+          Effect.map((found) => firstPageOnly(found.map(rowBy(fields))))
         )
     },
     {
@@ -180,8 +180,8 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
         const after = cursor === undefined ? {} : { after: yield* stampOf(cursor) }
         return pageOf((yield* handle.deadLetters({ limit: limit + 1, ...after })).map(rowBy(fields)))
       }),
-      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.retryDeadLetters([stamp]), isAny)),
-      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.removeDeadLetters([stamp]), isAny))
+      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.retryDeadLetters([stamp]), isPositive)),
+      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.removeDeadLetters([stamp]), isPositive))
     }
   ]
 }
@@ -196,7 +196,7 @@ const queueSections = (
 ): ReadonlyArray<Section> => {
   const queue = entry.handle
   const waiting = Effect.map(queue.values({ limit: limit + 1 }), (found) =>
-    firstOf(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
+    firstPageOnly(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
   )
   return [
     { name: "waiting", count: queue.size, rows: () => waiting },

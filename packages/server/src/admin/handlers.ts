@@ -64,13 +64,13 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared
   const problems = yield* storeProblems
   const names = (yield* asServer(Catalog.names)).filter((name) => mayRead(viewer, name))
-  const ofWorkflows = Workflows.mapsOf(Workflows.among(names))
+  const workflowMaps = Workflows.mapsOf(Workflows.among(names))
   // The messages of store problems name nodes and files. So only administrators see them, and other users get one
   // general message.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
   const collections = names.map((name) => ({ name }))
   const found = yield* statusOf(viewer, collections, shown, lostWorkers, shared)
-  return { ...found, collections: found.collections.filter(({ name }) => !ofWorkflows.has(name)), store: storeName }
+  return { ...found, collections: found.collections.filter(({ name }) => !workflowMaps.has(name)), store: storeName }
 })
 
 const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: ReadonlyArray<string>) {
@@ -168,10 +168,10 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
           user: { name: identity, permissions: Option.getOrElse(found, () => noPermissions) },
           isReadOnly
         }))
-  const any = (name: string, access: "read" | "write" = "read") => Effect.flatMap(viewer, (v) => open(v, name, access))
-  const jobs = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DJobs"))
-  const map = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DMap"))
-  const named = (name: string) => Effect.all([jobs(name), asServer(processNames)])
+  const openAny = (name: string, access: "read" | "write" = "read") => Effect.flatMap(viewer, (v) => open(v, name, access))
+  const jobs = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DJobs"))
+  const map = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DMap"))
+  const jobsAndProcessNames = (name: string) => Effect.all([jobs(name), asServer(processNames)])
   const workflow = (name: string, access?: "write") =>
     Effect.flatMap(jobs(name, access), (it) => workflowOf(shared, it))
   const onlyAdministrators =
@@ -181,9 +181,9 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
       Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
     ...reportHandlers(shared, viewer, onlyAdministrators),
     "Admin.jobs": ({ queue, reveal, ...page }) =>
-      Effect.flatMap(named(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
+      Effect.flatMap(jobsAndProcessNames(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
     "Admin.job": ({ id, queue, reveal }) =>
-      Effect.flatMap(named(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
+      Effect.flatMap(jobsAndProcessNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
     "Admin.schedules": ({ cursor, queue, reveal }) =>
       Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)).pipe(revealIf(reveal)),
     "Admin.changeJob": ({ action, id, queue }) =>
@@ -219,7 +219,7 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     "Admin.edit": ({ collection, id, value, version }) =>
       Effect.flatMap(map(collection, "write"), (found) => editEntry(found, id, version, value)),
     "Admin.subscriptions": ({ collection }) =>
-      Effect.flatMap(Effect.flatMap(any(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
+      Effect.flatMap(Effect.flatMap(openAny(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
     "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
     "Admin.endSession": ({ session, stamp }) => Effect.flatMap(viewer, (v) => endSession(v, session, stamp)),

@@ -19,7 +19,7 @@ import { OfferedNames } from "../auth/rawStore.ts"
 const timeoutMillis = 4_000
 
 /** How long a measurement is cached, in milliseconds. The port needs no token, so anybody may ask at any rate. */
-const reuseMillis = 1_000
+const cacheMillis = 1_000
 
 /** Makes an effect that returns a recent measurement, or `undefined` if the store has failed or is too slow. */
 export const cachedMeasurement = <A, E>(read: Effect.Effect<A, E>): Effect.Effect<Effect.Effect<A | undefined>> =>
@@ -28,7 +28,7 @@ export const cachedMeasurement = <A, E>(read: Effect.Effect<A, E>): Effect.Effec
       Effect.sandbox,
       Effect.orElseSucceed(() => undefined)
     ),
-    reuseMillis
+    cacheMillis
   )
 
 const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all job queues could be read, else 0" })
@@ -39,13 +39,13 @@ const executions = Metric.gauge("weft_workflows", { description: "Executions of 
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
   const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportInterval: 0 })
   const offered = yield* OfferedNames
-  const ofQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
+  const measureQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
     Effect.map(Effect.all([counts, oldestAgeMillis], { concurrency: 2 }), ([known, age]) =>
       Effect.ignore(
         DJobs.reportMetrics<never>({ name, counts: Effect.succeed(known), oldestAgeMillis: Effect.succeed(age) })
       )
     )
-  const ofWorkflow = (found: Workflows.Found) =>
+  const measureWorkflow = (found: Workflows.Found) =>
     Effect.map(Workflows.summaryOf(found), ({ counts }) =>
       Effect.forEach(
         Object.entries(counts),
@@ -58,8 +58,8 @@ export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Eff
   const read = Effect.flatMap(Effect.all([Catalog.jobQueues, Catalog.names]), ([queues, names]) =>
     Effect.forEach(
       [
-        ...queues.filter(({ name }) => isOffered(name)).map(ofQueue),
-        ...Workflows.among(names.filter(isOffered)).map(ofWorkflow)
+        ...queues.filter(({ name }) => isOffered(name)).map(measureQueue),
+        ...Workflows.among(names.filter(isOffered)).map(measureWorkflow)
       ],
       (measure: Effect.Effect<Effect.Effect<void>, StoreError, Store>) => Effect.option(measure),
       manyConcurrently

@@ -9,23 +9,23 @@ import type { JobList, JobSearch } from "../protocol/operators/AdminResponses.ts
 import { valueTest } from "./valueTest.ts"
 import type { EntryOf } from "./Viewer.ts"
 
-export interface SomeJobs {
+export interface JobSelection {
   readonly list: JobList
   readonly search?: JobSearch | undefined
 }
 
-export const isSearch = ({ search = {} }: SomeJobs): boolean => Object.keys(search).length > 0
+export const hasSearch = ({ search = {} }: JobSelection): boolean => Object.keys(search).length > 0
 
-export const filterOf = ({ toJson }: EntryOf<"DJobs">, { list, search = {} }: SomeJobs) => {
+export const filterOf = ({ toJson }: EntryOf<"DJobs">, { list, search = {} }: JobSelection) => {
   const { error, group, name, value } = search
-  const given = {
+  const criteria = {
     ...(name !== undefined && { name }),
     ...(group !== undefined && { group }),
     ...(error !== undefined && { error }),
     ...(value !== undefined && { where: valueTest(toJson, value) })
   }
-  if (list === "failing") return { state: "delayed", error: true, ...given } as const
-  if (list !== "planned") return { state: list, ...given }
+  if (list === "failing") return { state: "delayed", error: true, ...criteria } as const
+  if (list !== "planned") return { state: list, ...criteria }
   // No planned job has an error.
-  return { state: "delayed", ...given, error: false, ...(error !== undefined && { where: () => false }) } as const
+  return { state: "delayed", ...criteria, error: false, ...(error !== undefined && { where: () => false }) } as const
 }

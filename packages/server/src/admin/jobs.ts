@@ -16,7 +16,7 @@ import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
 import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
 import { truncateJson, fromId } from "./columns.ts"
-import { filterOf, isSearch, type SomeJobs } from "./jobSearch.ts"
+import { filterOf, hasSearch, type JobSelection } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
 import { showStored } from "./secrets.ts"
 import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
@@ -76,7 +76,7 @@ const maxCounted = 1_000
  * Returns the first jobs that match, and whether more follow. `list` returns fewer jobs than the limit if they are
  * large, so a short page does not mean the end. A second read finds that out.
  */
-const firstOf = Effect.fnUntraced(function* (
+const listWithHasMore = Effect.fnUntraced(function* (
   { handle }: Queue,
   filter: DJobs.State | DJobs.Filter<unknown>,
   page: { readonly after: DJobs.Job<unknown> | undefined; readonly limit: number }
@@ -86,12 +86,12 @@ const firstOf = Effect.fnUntraced(function* (
   return { jobs, hasMore: after !== undefined && (yield* handle.list(filter, { after, limit: 1 })).length > 0 }
 })
 
-const matchingPage = Effect.fnUntraced(function* (queue: Queue, which: SomeJobs, cursor: string | undefined) {
-  const filter = filterOf(queue, which)
-  const isCounting = isSearch(which) && cursor === undefined
+const matchingPage = Effect.fnUntraced(function* (queue: Queue, selection: JobSelection, cursor: string | undefined) {
+  const filter = filterOf(queue, selection)
+  const isCounting = hasSearch(selection) && cursor === undefined
   const page = { after: yield* jobAt(cursor), limit: isCounting ? maxCounted : pageRows }
-  const isWholeState = !isSearch(which) && filter.state === which.list
-  const { hasMore, jobs: all } = yield* firstOf(queue, isWholeState ? filter.state : filter, page)
+  const isWholeState = !hasSearch(selection) && filter.state === selection.list
+  const { hasMore, jobs: all } = yield* listWithHasMore(queue, isWholeState ? filter.state : filter, page)
   const jobs = all.slice(0, pageRows)
   return {
     jobs,
@@ -116,12 +116,12 @@ const failingPage = Effect.fnUntraced(function* ({ handle, name }: Queue, cursor
 
 export const jobsIn = Effect.fnUntraced(function* (
   queue: Queue,
-  { cursor, ...which }: SomeJobs & { readonly cursor?: string | undefined },
+  { cursor, ...selection }: JobSelection & { readonly cursor?: string | undefined },
   nameOf: NameOf
 ) {
-  const { jobs, ...page } = yield* which.list === "failing" && !isSearch(which)
+  const { jobs, ...page } = yield* selection.list === "failing" && !hasSearch(selection)
     ? failingPage(queue, cursor)
-    : matchingPage(queue, which, cursor)
+    : matchingPage(queue, selection, cursor)
   const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: truncateJson(row.value) }))
   return { ...page, jobs: rows } satisfies Responses.Jobs
 })

@@ -20,7 +20,7 @@ import { isLoopback } from "@weft/raft/internal/net"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import { notOffered } from "../auth/rawStore.ts"
 import { type Refused, refusals } from "../auth/refusals.ts"
-import { hashOf, presented } from "../protocol/connection/tokenProof.ts"
+import { hashOf, checkOfPlainToken } from "../protocol/connection/tokenProof.ts"
 import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
@@ -102,7 +102,7 @@ const cookieOptions = ({ headers }: HttpServerRequest) =>
 
 const addressOf = ({ remoteAddress }: HttpServerRequest) => Option.getOrUndefined(remoteAddress)
 
-const toPage = HttpServerResponse.redirect("./", { status: 303 })
+const redirectToDashboard = HttpServerResponse.redirect("./", { status: 303 })
 
 /** How long a login lasts at most: a week. */
 const loginMillis = 7 * 24 * 3_600_000
@@ -120,7 +120,7 @@ const maxLogouts = 10_000
  * Makes and checks cookies. A cookie has the form `EXPIRY_ID.SIGNATURE`, with a random id. The signature covers the
  * expiry time, the id, and `hash`, which is the hash of the token that the person has logged in with.
  */
-const cookiesBy = (key: string | Buffer) => {
+const makeCookieSigner = (key: string | Buffer) => {
   const ended = new Set<string>()
   const signed = (hash: Buffer, login: string) =>
     `${login}.${createHmac("sha256", key).update(hash).update(login).digest("base64url")}`
@@ -143,7 +143,7 @@ const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieN
  * Returns the handler of the login form, which responds to a valid token with a cookie. The cookie is valid for a week,
  * unless that token is revoked or the secret changes before.
  */
-const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookiesBy>, refused: Refused) => {
+const makeLoginHandler = (authenticator: Authenticator, cookies: ReturnType<typeof makeCookieSigner>, refused: Refused) => {
   const limit = new LoginLimit()
   return Effect.fnUntraced(function* (request: HttpServerRequest) {
     const form = yield* request.urlParamsBody.pipe(
@@ -163,7 +163,7 @@ const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookie
     }
     const [given = ""] = UrlParams.getAll(form, "token")
     const token = Redacted.make(given)
-    if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
+    if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, checkOfPlainToken(token))))) {
       yield* refused({ what: "login", reason: "Denied", who, message: "a wrong token" })
       return loginPage(401, "Invalid token.")
     }
@@ -171,7 +171,7 @@ const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookie
     // back.
     counted.undo()
     const cookie = cookies.make(hashOf(token), yield* loginTime)
-    return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), cookie, cookieOptions(request))
+    return HttpServerResponse.setCookieUnsafe(redirectToDashboard, cookieName(request), cookie, cookieOptions(request))
   })
 }
 
@@ -200,7 +200,7 @@ export const makeLogin = (
   admits: (identity: Identity) => boolean = () => true
 ) => {
   const refused = refusals()
-  const cookies = cookiesBy((secret && Redacted.value(secret)) || randomBytes(32))
+  const cookies = makeCookieSigner((secret && Redacted.value(secret)) || randomBytes(32))
 
   const fromThisDashboard =
     <E, R>(respond: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
@@ -229,10 +229,10 @@ export const makeLogin = (
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
       // `identify` closes the socket that it gets when the token is revoked. Only a WebSocket needs that. Other
       // connections must stay open, because a proxy may use one of them for several people.
-      const lasting = request.headers["upgrade"] === undefined ? undefined : socket
+      const upgradedSocket = request.headers["upgrade"] === undefined ? undefined : socket
       return Effect.matchEffect(
         Effect.flatMap(loginTime, (now) =>
-          authenticator.identify(lasting, (hash) => cookies.isValid(cookieIn(request), hash, now))
+          authenticator.identify(upgradedSocket, (hash) => cookies.isValid(cookieIn(request), hash, now))
         ),
         {
           onFailure: () => Effect.succeed(loginPage(status)),
@@ -247,9 +247,9 @@ export const makeLogin = (
     Effect.sync(() => {
       if (authenticator.needsToken) cookies.end(cookieIn(request))
       const expired = { ...cookieOptions(request), maxAge: 0 }
-      return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), "", expired)
+      return HttpServerResponse.setCookieUnsafe(redirectToDashboard, cookieName(request), "", expired)
     })
   )
 
-  return { guard, login: fromThisDashboard(loginBy(authenticator, cookies, refused)), logout }
+  return { guard, login: fromThisDashboard(makeLoginHandler(authenticator, cookies, refused)), logout }
 }

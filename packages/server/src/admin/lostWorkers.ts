@@ -19,7 +19,7 @@ import type { Read } from "./Viewer.ts"
 const silentLeases = 2
 
 /** The lease that is assumed for a session whose cell does not have one. */
-const usualLeaseMillis = 10_000
+const defaultLeaseMillis = 10_000
 
 /**
  * The longest time for which a command watches heartbeats. That is too short to decide on a session with a long lease,
@@ -47,7 +47,7 @@ export const watchWorkers: Effect.Effect<Read<LostWorkers>> = Effect.sync(() => 
   return Effect.gen(function* () {
     const [sessions, heartbeats] = yield* Effect.all([InspectProcesses.sessions, InspectProcesses.heartbeats])
     const now = monotonicMillis(yield* Clock.Clock)
-    const seen = sessions.map(({ leaseMillis = usualLeaseMillis, session }) => {
+    const seen = sessions.map(({ leaseMillis = defaultLeaseMillis, session }) => {
       const [last, heartbeat] = [before.get(session), heartbeats.get(session)]
       const isSame = last !== undefined && last.heartbeat === heartbeat
       const sighting = isSame ? last : { heartbeat, sinceMillis: now, hasChanged: last !== undefined }

@@ -7,10 +7,10 @@ import { withoutPatterns } from "./Viewer.ts"
 /** How many collections are read concurrently. A remote store batches their reads, so 1,000 cost few round trips. */
 export const manyConcurrently = { concurrency: 128 }
 
-const workOfSpace = (name: string) => {
+const rangesOfTupleSpace = (name: string) => {
   const { dead, delayed, inFlight, tuples } = SpaceStatus.keysOf(name)
   return [tuples, delayed, inFlight, dead].map(keysWithin)
 }
 
 /** Reads these collections in shared batches, to find which are idle and which need a detailed check (`status.ts`). */
-export const survey = (names: ReadonlyArray<string>) => withoutPatterns(InspectSurvey.of(names, workOfSpace))
+export const survey = (names: ReadonlyArray<string>) => withoutPatterns(InspectSurvey.of(names, rangesOfTupleSpace))

@@ -42,17 +42,17 @@ const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Boun
   if (SchemaAST.isString(ast) && ast.encoding === undefined) return { prefix: text }
   const decode = (each: Schema.Constraint, json: unknown) =>
     Exit.getSuccess(runSchema(Schema.decodeUnknownEffect(JsonCodec.of(each))(json), context))
-  const typed = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
+  const decodeText = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
   if (SchemaAST.isArrays(ast)) {
     const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
     const given = parse(text)
     // An empty array is not used as the prefix, because it would match every key.
     const parts = Option.all(
-      Array.isArray(given) && given.length > 0 ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
+      Array.isArray(given) && given.length > 0 ? given.map((part, i) => decode(partAt(i), part)) : [decodeText(partAt(0))]
     )
     return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
   }
-  return Option.getOrUndefined(Option.map(typed(schema), (key) => ({ equals: key })))
+  return Option.getOrUndefined(Option.map(decodeText(schema), (key) => ({ equals: key })))
 }
 
 export interface Found {
@@ -100,14 +100,14 @@ const byKey = ({ handle, key }: StoredMap, context: SchemaContext): Order => ({
   // This uses `handle.results`, because `handle.page` fails as a whole if one value can't be read.
   read: Effect.fnUntraced(function* (bounds, { cursor, reverse, rows = pageRows }) {
     const last = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
-    const behind = reverse === true ? { until: last, reverse } : { after: last }
-    const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...behind, ...anyOrder, limit: rows + 1 })
+    const afterCursor = reverse === true ? { until: last, reverse } : { after: last }
+    const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...afterCursor, ...anyOrder, limit: rows + 1 })
     const found = entries.slice(0, rows).map(([key, value]) => ({ key, value }))
     return { found, next: entries.length > rows ? cursorAfter(key, found.at(-1)!, context) : undefined }
   })
 })
 
-const readOwnIndex =
+const readIndexByHandle =
   (index: DMap.MapIndex<unknown, Part, unknown>): Order["read"] =>
   (bounds, { cursor, reverse }) =>
     Effect.map(index.page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows }), ({ entries, next }) => ({
@@ -184,7 +184,7 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const declared =
     own === undefined
       ? (yield* InspectMaps.indexesOf(stored.handle)).map((each) => ({ ...each, read: readStoredIndex(stored, each) }))
-      : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readOwnIndex(own.by[name]!) }))
+      : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readIndexByHandle(own.by[name]!) }))
   // An index may be listed once for each of its generations, the newest first. Keep only the newest.
   const indexes = declared
     .filter(({ name }, i) => declared.findIndex((other) => other.name === name) === i)

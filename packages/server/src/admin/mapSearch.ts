@@ -41,7 +41,7 @@ const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
 const longPageRows = 320
 
 /** The maximum number of unreadable entries that the result of one step lists. */
-const maxNamed = 10
+const maxListedUnreadable = 10
 
 /**
  * Where the next step of a search begins. `at` is the order in which it looks the text up (the keys, or one index), or
@@ -72,21 +72,21 @@ const isInvalidKey = ({ reason }: StoreError) =>
   reason._tag === "InvalidInput" ||
   (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))
 
-const nothing: FoundPage = { found: [], next: undefined }
+const emptyPage: FoundPage = { found: [], next: undefined }
 
 const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {
   const order = yield* orderOf(map, by)
   const page: Read<FoundPage> = Effect.catchIf(
     pageIn(order, text, { cursor }),
     (error) => cursor === undefined && isInvalidKey(error),
-    () => Effect.succeed(nothing)
+    () => Effect.succeed(emptyPage)
   )
   const { found, next, warning } = yield* Effect.catchIf(
     page,
     (error) => by !== "key" && isIndexError(error),
     (): Effect.Effect<FoundPage> => {
       const warning = `The search skipped the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
-      return Effect.succeed({ ...nothing, warning })
+      return Effect.succeed({ ...emptyPage, warning })
     }
   )
   const following = map.orders[map.orders.indexOf(order) + 1]?.by ?? "values"
@@ -117,7 +117,7 @@ const charactersOf = (json: Schema.Json): number => {
   return sum
 }
 
-const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from: string | undefined) {
+const scanEntries = Effect.fnUntraced(function* (map: OrderedMap, text: string, from: string | undefined) {
   const { entry, orders } = map
   const warning = from === undefined ? yield* warningOfOlderSchemas(map) : undefined
   let [compared, characters, cursor] = [0, 0, from]
@@ -158,7 +158,7 @@ export const searchStep = (map: OrderedMap, text: string, cursor: string | undef
   Effect.gen(function* () {
     const position: Position = cursor === undefined ? { at: "key" } : yield* fromId(Position, cursor)
     return position.at === "values"
-      ? yield* compare(map, text, position.cursor)
+      ? yield* scanEntries(map, text, position.cursor)
       : yield* lookUp(map, text, position.at, position.cursor)
   })
 
@@ -170,7 +170,7 @@ export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: stri
     return {
       ...step,
       rows: rowsOf(map, found),
-      unreadable: { count: unreadable.length, rows: rowsOf(map, unreadable.slice(0, maxNamed)) },
+      unreadable: { count: unreadable.length, rows: rowsOf(map, unreadable.slice(0, maxListedUnreadable)) },
       indexes: map.indexes,
       skipsSecrets: map.hidesSecrets
     }

@@ -18,13 +18,13 @@ import { clusterOf } from "./overview.ts"
 /** Responds to administrators, if the store of the context is a Raft cluster. */
 export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof MemberRpcs>>> = MemberRpcs.toLayer(
   Effect.map(Effect.serviceOption(Replica), (replica) => {
-    const own = Effect.flatMap(currentCaller, (caller) => {
+    const replicaIfAdmin = Effect.flatMap(currentCaller, (caller) => {
       if (caller._tag !== "Administrator") return refuse(new StoreError.Denied({ message: onlyAdministrators }))
       return Option.isSome(replica)
         ? Effect.succeed(replica.value)
         : refuse(new StoreError.InvalidInput({ message: noCluster }))
     })
-    const node = Effect.map(own, ({ node }) => node)
+    const node = Effect.map(replicaIfAdmin, ({ node }) => node)
     const list = Effect.map(
       Effect.flatMap(node, ({ status }) => status),
       clusterOf

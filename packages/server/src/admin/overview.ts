@@ -20,14 +20,14 @@ import { problemsOf } from "../monitoring/problems.ts"
 import type { Cluster, Load, Member, Overview } from "../protocol/operators/AdminRpcs.ts"
 
 /** The number of samples (one per second) that a server keeps, for dashboards that are opened later. */
-const maxPast = 300
+const maxSamples = 300
 
 /** Reads the state each second, until the scope ends. */
 export const sampleEachSecond = Effect.fnUntraced(function* (overview: Effect.Effect<Overview, StoreError>) {
   const samples = yield* PubSub.sliding<Result.Result<Overview, StoreError>>(16)
   const past: Array<Overview> = []
   const sample = Effect.flatMap(Effect.result(overview), (result) => {
-    if (Result.isSuccess(result) && past.push(result.success) > maxPast) past.shift()
+    if (Result.isSuccess(result) && past.push(result.success) > maxSamples) past.shift()
     return PubSub.publish(samples, result)
   })
   yield* Effect.forkScoped(untraced(Effect.repeat(sample, Schedule.spaced("1 second"))))

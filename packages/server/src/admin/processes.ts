@@ -17,8 +17,8 @@ import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination primitive of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
-  const isTool = !isTree || tree === mutexTree || tree === electionTree
-  if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
+  const isPrimitive = !isTree || tree === mutexTree || tree === electionTree
+  if (isPrimitive && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
   return isTree && may(viewer, { kind: "lock", tree, path })
 }
 

@@ -26,7 +26,7 @@ type InStep = readonly [step: number, stats: Stats]
 const inSteps = ({ steps }: History, isWanted: (stats: Stats) => boolean): ReadonlyArray<InStep> =>
   steps.flatMap((all, step) => all.filter(isWanted).map((stats) => [step, stats] as const))
 
-const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (stats: Stats) => number) => {
+const sumByStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (stats: Stats) => number) => {
   const sums = steps.map(() => 0)
   for (const [step, stats] of found) sums[step]! += numberOf(stats)
   return sums
@@ -58,8 +58,8 @@ const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<n
 
 const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Responses.NameStats => {
   const all = found.map(([, stats]) => stats)
-  const callsByStep = byStep(history, found, ({ calls }) => calls)
-  const errorsByStep = byStep(history, found, failuresOf)
+  const callsByStep = sumByStep(history, found, ({ calls }) => calls)
+  const errorsByStep = sumByStep(history, found, failuresOf)
   const [calls, times] = [sum(all, (each) => each.calls), timesOf(all)]
   const since = firstOfLastErrors(callsByStep, errorsByStep)
   return {
@@ -88,9 +88,9 @@ export const statsOf = (
   return {
     startMillis: history.startMillis,
     stepMillis: history.stepMillis,
-    calls: byStep(history, found, ({ calls }) => calls),
-    errors: byStep(history, found, failuresOf),
-    conflicts: byStep(history, found, ({ conflicts }) => conflicts),
+    calls: sumByStep(history, found, ({ calls }) => calls),
+    errors: sumByStep(history, found, failuresOf),
+    conflicts: sumByStep(history, found, ({ conflicts }) => conflicts),
     p50: times.map((each) => Histogram.percentile(each, 0.5) ?? null),
     p99: times.map((each) => Histogram.percentile(each, 0.99) ?? null),
     rows: Array.from(
@@ -156,23 +156,23 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       })
     )
   )
-  const lostIn = (some: typeof keyConflicts) => sum(some, ({ lost }) => lost)
+  const conflictsIn = (some: typeof keyConflicts) => sum(some, ({ lost }) => lost)
   return [...Map.groupBy(keyConflicts, ({ key }) => key)]
-    .map(([key, same]) => ({ key, same, lost: lostIn(same) }))
+    .map(([key, same]) => ({ key, same, lost: conflictsIn(same) }))
     .sort((a, b) => b.lost - a.lost)
     .slice(0, maxHotKeys)
     .map(({ key, lost, same }) => {
       const steps = Map.groupBy(same, ({ step }) => step)
       const losers = Array.from(
         Map.groupBy(same, ({ name }) => name),
-        ([name, own]) => ({ name, lost: lostIn(own), share: shareOf(totals.get(name)![0]!, lostIn(own)) })
+        ([name, own]) => ({ name, lost: conflictsIn(own), share: shareOf(totals.get(name)![0]!, conflictsIn(own)) })
       )
       return {
         key,
         collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
         cures: remediesOf(format(same[0]!.stored), kinds),
         lost,
-        lostByStep: history.steps.map((_, step) => lostIn(steps.get(step) ?? [])),
+        lostByStep: history.steps.map((_, step) => conflictsIn(steps.get(step) ?? [])),
         losers: losers.sort((a, b) => b.lost - a.lost).slice(0, maxRows)
       }
     })

@@ -93,12 +93,12 @@ export const causeFirst = (failure: string | undefined) => {
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }
 
-const cutIfAny = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
+const truncateIfPresent = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
 /** Returns a page of executions for the dashboard, with long payloads truncated. */
 export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
-    rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload), failure: causeFirst(row.failure) })),
+    rows: rows.map((row) => ({ ...row, payload: truncateIfPresent(row.payload), failure: causeFirst(row.failure) })),
     next
   }))
 
@@ -107,5 +107,5 @@ export const shortened = (detail: Responses.ExecutionDetail | null): Responses.E
   detail && {
     ...detail,
     failure: causeFirst(detail.failure),
-    timeline: detail.timeline.slice(-maxRows).map((event) => ({ ...event, value: cutIfAny(event.value) }))
+    timeline: detail.timeline.slice(-maxRows).map((event) => ({ ...event, value: truncateIfPresent(event.value) }))
   }

@@ -12,7 +12,7 @@ export type WriteProblems = Effect.Effect<ReadonlyArray<string>>
 /**
  * How long a server caches the result of a probe (a trial write), in milliseconds. `taken`: the store has accepted it.
  */
-const reuseMillis = { taken: 30_000, refused: 5_000 }
+const cacheMillis = { taken: 30_000, refused: 5_000 }
 
 /** How long a request waits for a probe before it takes the last result, in milliseconds. */
 const waitMillis = 500
@@ -35,7 +35,7 @@ export const watchWrites: Effect.Effect<WriteProblems, never, Backend | Scope.Sc
   let probing: Fiber.Fiber<void>
   const renew = Effect.map(probe, (found) => {
     last = found
-    dueMillis = monotonicMillis(clock) + (found.length === 0 ? reuseMillis.taken : reuseMillis.refused)
+    dueMillis = monotonicMillis(clock) + (found.length === 0 ? cacheMillis.taken : cacheMillis.refused)
   })
   return Effect.suspend(() => {
     if (monotonicMillis(clock) >= dueMillis) {

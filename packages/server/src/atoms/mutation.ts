@@ -66,17 +66,17 @@ export const mutationAtom = <P, A, E>(
 ) => {
   checkOptions("A mutation", options, { optimistic: true, idempotencyKey: true })
   const { idempotencyKey: keyOf, optimistic } = options
-  const send = (called: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
+  const send = (callEffect: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
     const { context, counts, live, pending } = client
     // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.
     const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
-    const box = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
-    pending.add(box)
+    const pendingCall = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
+    pending.add(pendingCall)
     counts.open++
-    const fiber = Effect.runForkWith(context)(live.mutate(called, () => void pending.delete(box)))
+    const fiber = Effect.runForkWith(context)(live.mutate(callEffect, () => void pending.delete(pendingCall)))
     fiber.addObserver((exit) => {
-      box.hasFailed = Exit.isFailure(exit)
-      if (box.hasFailed) counts.failed++
+      pendingCall.hasFailed = Exit.isFailure(exit)
+      if (pendingCall.hasFailed) counts.failed++
       counts.open--
       client.show?.()
     })
@@ -105,9 +105,9 @@ export const mutationAtom = <P, A, E>(
       const sent = Effect.suspend(() => {
         // The key may come from the state of a form, which can change while the call waits for a client.
         const key = keyOf?.(payload)
-        const called = call(payload, { idempotencyKey: key })
+        const callEffect = call(payload, { idempotencyKey: key })
         return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
-          send(called, payload, key, client)
+          send(callEffect, payload, key, client)
         )
       })
       const fiber = Effect.runFork(sent)
@@ -122,10 +122,10 @@ export const mutationAtom = <P, A, E>(
   )
   const notCalled: Result<A> = AsyncResult.initial()
   const atom = Atom.withServerValue(status, () => notCalled)
-  const awaited = <B>(run: (call: Effect.Effect<A, unknown>) => Promise<B>) =>
+  const promiseAtom = <B>(run: (call: Effect.Effect<A, unknown>) => Promise<B>) =>
     Atom.readable(({ registry }) => (payload: P) => {
       registry.set(atom, payload)
       return run(Fiber.join(lastCall))
     })
-  return Object.assign(atom, { promise: awaited(Effect.runPromise), promiseExit: awaited(Effect.runPromiseExit) })
+  return Object.assign(atom, { promise: promiseAtom(Effect.runPromise), promiseExit: promiseAtom(Effect.runPromiseExit) })
 }

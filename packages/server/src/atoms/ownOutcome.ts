@@ -24,15 +24,15 @@ const newCallsIn = memoize((registry: AtomRegistry) => {
     let call = calls.get(atom)
     if (call === undefined || options?.immediate) return subscribe(atom, listener, options)
     calls.delete(atom)
-    const tellOutcome = () => {
+    const notifyOutcome = () => {
       const exit = call?.pollUnsafe()
       if (exit === undefined) return
       call = undefined
       listener(AsyncResult.fromExit(exit))
     }
     // The atom may not change any more: the call has ended already, or its runtime was refreshed.
-    call.addObserver(() => queueMicrotask(tellOutcome))
-    const stopOutcome = subscribe(atom, tellOutcome)
+    call.addObserver(() => queueMicrotask(notifyOutcome))
+    const stopOutcome = subscribe(atom, notifyOutcome)
     const stopValues = subscribe(atom, listener)
     return () => {
       call = undefined

@@ -80,8 +80,8 @@ class Pager<A> {
       const exit = snapshot.get(page.query)
       // During a long outage, a query that has no result yet fails until the server is back. That must not replace the
       // list on the screen by an error, so such a page is treated as still loading.
-      const isLate = exit && this.shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
-      if (exit === undefined || isLate) isBlocked ||= page.hasLoaded
+      const isInOutage = exit && this.shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
+      if (exit === undefined || isInOutage) isBlocked ||= page.hasLoaded
       else if (exit._tag === "Success") {
         results.set(span, exit.value)
         page.hasLoaded = true

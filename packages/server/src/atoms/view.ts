@@ -36,7 +36,7 @@ interface Call {
 }
 
 /** The server's result of a query, and the calls whose changes that result does not include yet. */
-type Lacking<A> = readonly [Result<A>, ReadonlyArray<Call>]
+type ResultWithCalls<A> = readonly [Result<A>, ReadonlyArray<Call>]
 
 /** The connection of one registry, until its runtime is refreshed. */
 export interface Client {
@@ -105,21 +105,21 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
   const withUpdates = <A>(name: PropertyKey, real: Atom.Atom<Result<A>>, apply: (value: A, update: Update) => A) => {
     const calls = Atom.readable((get) => get(state)?.pending.filter(({ updates }) => updates[name]) ?? [])
     const changedCalls = Atom.withEquality(calls, isSame)
-    const lacking = Atom.readable((get): Lacking<A> => {
+    const resultWithCalls = Atom.readable((get): ResultWithCalls<A> => {
       const [result, pending] = [get(real), get(changedCalls)]
-      const [before, earlier] = Option.getOrElse(get.self<Lacking<A>>(), (): Lacking<A> => [result, []])
+      const [before, earlier] = Option.getOrElse(get.self<ResultWithCalls<A>>(), (): ResultWithCalls<A> => [result, []])
       // A call leaves `pending` even if this query is slow or blocked, and so still has its old result. Keep the
       // updates of such calls until the result changes. Otherwise the UI would jump back to the state before the
       // call.
-      const ended = real.equals(AsyncResult.waiting(before), result)
+      const retainedCalls = real.equals(AsyncResult.waiting(before), result)
         ? earlier.filter(({ hasFailed }) => !hasFailed)
         : []
       // A call may leave `pending` before its failure is known. Reading `failures` makes this atom run again after each
       // failure, so that it drops the update of the failed call.
       if (result.waiting) get(failures)
-      return [result, [...new Set([...ended, ...pending])]]
+      return [result, [...new Set([...retainedCalls, ...pending])]]
     })
-    const changed = Atom.withEquality(lacking, (a, b) => a[0] === b[0] && isSame(a[1], b[1]))
+    const changed = Atom.withEquality(resultWithCalls, (a, b) => a[0] === b[0] && isSame(a[1], b[1]))
     return Atom.transform(real, (get): Result<A> => {
       const [result, all] = get(changed)
       if (all.length === 0) return result

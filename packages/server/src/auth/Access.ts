@@ -54,7 +54,7 @@ const partsOf = (key: Key): ReadonlyArray<Part> | undefined => {
 }
 
 /** Whether a key consists of the `null` that begins Weft's own keys, followed by exactly `count` strings. */
-const isNames = (key: Key, count: number): boolean => {
+const hasStringParts = (key: Key, count: number): boolean => {
   const parts = partsOf(key)?.slice(1)
   return parts?.length === count && parts.every((part) => typeof part === "string")
 }
@@ -151,8 +151,8 @@ export class Access {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
     if (unreadable !== undefined) return unreadable
     for (const write of writes) {
-      const beyond = rangesOfWrite(write).find((range) => !isCovered(this.writable, range))
-      if (beyond !== undefined && !this.mayWriteSystemCell(write)) return beyond.start
+      const outsideWritable = rangesOfWrite(write).find((range) => !isCovered(this.writable, range))
+      if (outsideWritable !== undefined && !this.mayWriteSystemCell(write)) return outsideWritable.start
     }
     return undefined
   }
@@ -174,7 +174,7 @@ export class Access {
       case "Add":
         // A larger step could make the counter overflow, and each drop would then be refused.
         if (write.key === SystemKeys.droppedNames) return this.mayDrop && write.delta === 1
-        return isCovered(this.latches, onlyKey(write.key)) && isNames(write.key, 2)
+        return isCovered(this.latches, onlyKey(write.key)) && hasStringParts(write.key, 2)
       case "Delete":
         // A backup pauses the arrival of jobs from other partitions. The process that relays such jobs deletes the
         // pause once it has expired. Deleting it earlier only makes the backup fail.
@@ -230,17 +230,17 @@ export class Access {
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
     const { action, prefixes } = checked
     const expected = lockActionAt(key)
-    const areIn = (ranges: ReadonlyArray<KeySpan>) => prefixes.every((each) => isCovered(ranges, keysWithin(each)))
-    if (expected === undefined) return action.kind !== "unlock" && areIn(this.writable)
+    const arePrefixesWithin = (ranges: ReadonlyArray<KeySpan>) => prefixes.every((each) => isCovered(ranges, keysWithin(each)))
+    if (expected === undefined) return action.kind !== "unlock" && arePrefixesWithin(this.writable)
     if (action.kind !== expected.kind || key.length !== expected.prefix.length + stampLength) return false
     if (action.kind === "ticket")
-      return action.prefix.startsWith(modeLocks) && isNames(action.prefix, 3) && areIn(this.tickets)
+      return action.prefix.startsWith(modeLocks) && hasStringParts(action.prefix, 3) && arePrefixesWithin(this.tickets)
     return (
       action.tree.startsWith(locks) &&
-      isNames(action.tree, 2) &&
+      hasStringParts(action.tree, 2) &&
       action.nodes.length > 0 &&
       action.nodes.every(({ node }) => partsOf(node) !== undefined) &&
-      areIn(this.tickets)
+      arePrefixesWithin(this.tickets)
     )
   }
 }

@@ -44,7 +44,7 @@ export class LoginQueue {
    * interrupted.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
-    const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.untilLate(), Effect.succeedNone))
+    const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.awaitTimeout(), Effect.succeedNone))
     return Effect.contextWith((context: Context.Context<never>) =>
       Effect.callback<Option.Option<A>, E>((resume) => {
         const start = () => {
@@ -81,7 +81,7 @@ export class LoginQueue {
     if (queue?.delete(start) === true && queue.size === 0) this.queues.delete(address)
   }
 
-  private untilLate(): Effect.Effect<void> {
+  private awaitTimeout(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       for (let periods = 0; periods < this.timeoutFactor; periods++) yield* Effect.sleep(this.timeoutMillis)
       this.timeoutFactor = Math.min(maxTimeoutFactor, 2 * this.timeoutFactor)

@@ -38,10 +38,10 @@ export const disconnect = (user: string): Effect.Effect<void, StoreError, Store>
     })
   )
 
-type IsEnded = (user: string) => boolean
+type IsDisconnected = (user: string) => boolean
 
 /** Waits until the last entry of the log differs from `seen`, and returns which users were disconnected since. */
-const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
+const awaitDisconnects = Effect.fnUntraced(function* (seen: Entry | undefined) {
   const [last] = yield* log.entries({ reverse: true, limit: 1 })
   yield* Tx.check(!Equal.equals(last, seen))
   const entries = yield* log.entries({ from: seen?.[0] ?? 0 })
@@ -49,7 +49,7 @@ const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
   // After a long outage or a restore, the server can't tell which disconnects it has missed. So all users must log in
   // again.
   const isComplete = seen === undefined ? entries[0]?.[0] === 1 : Equal.equals(entries[0], seen)
-  const isEnded: IsEnded = (user) => !isComplete || users.has(user)
+  const isEnded: IsDisconnected = (user) => !isComplete || users.has(user)
   return { last, isEnded }
 })
 
@@ -65,25 +65,25 @@ export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
  * before that read may have to log in again.
  */
 export const followDisconnects: Effect.Effect<WatchSocket, never, Store | Scope.Scope> = Effect.gen(function* () {
-  const listeners = new Map<Duplex, (isEnded: IsEnded) => void>()
+  const listeners = new Map<Duplex, (isEnded: IsDisconnected) => void>()
   let seen: Entry | undefined
-  const news = Tx.transactWith(
-    Effect.suspend(() => newsAfter(seen)),
+  const newDisconnects = Tx.transactWith(
+    Effect.suspend(() => awaitDisconnects(seen)),
     { label: log.name }
   )
-  const next = Effect.map(news, ({ isEnded, last }) => {
+  const next = Effect.map(newDisconnects, ({ isEnded, last }) => {
     seen = last
     for (const listener of listeners.values()) listener(isEnded)
   })
   yield* Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(next, Schedule.spaced(retryMillis))))))
   return (socket) => {
     if (socket.destroyed) return () => {}
-    const meanwhile: Array<IsEnded> = []
+    const meanwhile: Array<IsDisconnected> = []
     listeners.set(socket, (isEnded) => meanwhile.push(isEnded))
     socket.once("close", () => listeners.delete(socket))
     return (user) => {
       if (user === undefined || socket.destroyed) return void listeners.delete(socket)
-      const listener = (isEnded: IsEnded) => void (isEnded(user) && socket.destroy())
+      const listener = (isEnded: IsDisconnected) => void (isEnded(user) && socket.destroy())
       listeners.set(socket, listener)
       for (const isEnded of meanwhile.splice(0)) listener(isEnded)
     }

@@ -26,8 +26,8 @@ const needsOfCell = (prefix: string): ReadonlyArray<Need> => {
 
 const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
   const path = decode(node)
-  const isTool = tree === mutexTree || tree === electionTree
-  return [{ kind: "lock", tree, path }, ...(isTool ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
+  const isPrimitive = tree === mutexTree || tree === electionTree
+  return [{ kind: "lock", tree, path }, ...(isPrimitive ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
 }
 
 /** Whether the permissions cover what a cleanup action releases or requeues. A server must have written the action. */

@@ -40,9 +40,9 @@ const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 /** The keys that begin with `root` and `prefix`, without the reserved names. */
 const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {
   const { end, start } = keysWithin(root + prefix)
-  const own = keysWithin(root + encodeStringPrefix(reserved))
-  const before = { start, end: end < own.start ? end : own.start }
-  const after = { start: start > own.end ? start : own.end, end }
+  const reservedRange = keysWithin(root + encodeStringPrefix(reserved))
+  const before = { start, end: end < reservedRange.start ? end : reservedRange.start }
+  const after = { start: start > reservedRange.end ? start : reservedRange.end, end }
   return [before, after].filter((range) => range.start < range.end)
 }
 
@@ -59,7 +59,7 @@ export interface TicketRanges {
   readonly readable: ReadonlyArray<KeySpan>
 }
 
-const whole = (prefix: Key): TicketRanges => ({ writable: [keysWithin(prefix)], readable: [keysWithin(prefix)] })
+const fullAccess = (prefix: Key): TicketRanges => ({ writable: [keysWithin(prefix)], readable: [keysWithin(prefix)] })
 
 /**
  * Returns the tickets that a user needs in order to lock the nodes that begin with `node` in the tree `name`.
@@ -68,30 +68,30 @@ const whole = (prefix: Key): TicketRanges => ({ writable: [keysWithin(prefix)], 
  * write only intention locks (`IS`, `IX`), and read only the modes that can block these (`S` to `X`). So it learns
  * nothing about locks on paths next to its own.
  */
-const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyArray<TicketRanges> => {
+const subtreeTickets = (name: string, ancestors: ReadonlyArray<Key>, node: Key): ReadonlyArray<TicketRanges> => {
   const tree = LockCells.treePrefix(name)
   const inModes = (first: Mode, last: Mode) =>
-    above.map((each) => ({
+    ancestors.map((each) => ({
       start: LockCells.ticketPrefix(tree, each, first),
       end: prefixEnd(LockCells.ticketPrefix(tree, each, last))
     }))
-  return [whole(tree + encodeStringPrefix(node)), { writable: inModes(IS, IX), readable: inModes(S, X) }]
+  return [fullAccess(tree + encodeStringPrefix(node)), { writable: inModes(IS, IX), readable: inModes(S, X) }]
 }
 
 /** The tickets of locks on paths, mutexes, semaphores and locks with modes. */
 export const ticketRanges = ({ coordination = [], locks = [] }: Permissions): TicketRanges => {
-  const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
+  const pathTickets = locks.flatMap(({ path, tree = defaultTree }) => {
     const steps = stepsOf(path)
-    if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))
+    if (steps.length === 0) return prefixesOf([tree]).map((prefix) => fullAccess(LockCells.root + prefix))
     // A permission to one path in many trees (`tree*`) can't be expressed as a range of keys, so it gives no tickets.
     if (tree.endsWith("*") || !tree.isWellFormed() || !path.isWellFormed()) return []
-    const above = steps.map((_, depth) => encode(steps.slice(0, depth)))
-    return subtree(tree, above, encode(steps))
+    const ancestors = steps.map((_, depth) => encode(steps.slice(0, depth)))
+    return subtreeTickets(tree, ancestors, encode(steps))
   })
-  const ofNames = prefixesOf(coordination).flatMap((name) => [
-    ...subtree(mutexTree, [""], name),
-    ...modeKinds.map((kind) => whole(modesRoot + encodePart(kind) + name))
+  const primitiveTickets = prefixesOf(coordination).flatMap((name) => [
+    ...subtreeTickets(mutexTree, [""], name),
+    ...modeKinds.map((kind) => fullAccess(modesRoot + encodePart(kind) + name))
   ])
-  const all = [...ofPaths, ...ofNames]
+  const all = [...pathTickets, ...primitiveTickets]
   return { writable: all.flatMap(({ writable }) => writable), readable: all.flatMap(({ readable }) => readable) }
 }

@@ -42,12 +42,12 @@ const nameOf = (error: unknown): string => {
 const refusal = (why: string): Effect.Effect<never, Reason> =>
   Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in and reconnect` }))
 
-const isSame = ({ roles = [], user }: Identity, other: Identity | undefined): boolean =>
+const isSameUserAndRoles = ({ roles = [], user }: Identity, other: Identity | undefined): boolean =>
   user === other?.user && Equal.equals(new Set(roles), new Set(other.roles))
 
 /** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
 export const logInBy = (login: Implementation<any>, refused: Refused, queue: LoginQueue, watch: WatchSocket) => {
-  const invalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
+  const reportInvalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
 
   /**
    * Fails with `Unavailable` when `authenticate` itself has failed. The user is then not logged out, and its client
@@ -55,7 +55,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
    */
   const checkFailed = (why: unknown) =>
     Effect.andThen(
-      invalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
+      reportInvalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
       Effect.fail(
         new Unavailable({
           message: "The server could not check the login. Nothing was read or written. See the server log"
@@ -82,7 +82,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
           // This compares with the server's own clock, not the store's. The expiry time is not stored, and
           // `authenticate` has checked the token by the server's clock, too.
           if (expiresAtMillis > (yield* Clock.currentTimeMillis)) return identity
-          return yield* invalid("Expired", `it expired at ${expiresAtMillis} milliseconds since 1970`)
+          return yield* reportInvalid("Expired", `it expired at ${expiresAtMillis} milliseconds since 1970`)
         })
       )
     )
@@ -116,10 +116,10 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       )
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
     if (identity === undefined) return endUserOf(login, identity)
-    const again = Effect.suspend(() => queue.run(address, identityOf(requestOf(request, bearer))))
-    const isStillValid = Effect.match(again, {
+    const reauthenticate = Effect.suspend(() => queue.run(address, identityOf(requestOf(request, bearer))))
+    const isStillValid = Effect.match(reauthenticate, {
       onFailure: () => false,
-      onSuccess: (found) => isSame(identity, Option.getOrUndefined(found))
+      onSuccess: (found) => isSameUserAndRoles(identity, Option.getOrUndefined(found))
     })
     return endUserOf(login, identity, confirmation(isStillValid, yield* Effect.context()))
   })

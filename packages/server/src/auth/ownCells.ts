@@ -44,16 +44,16 @@ const { exists, heartbeat } = Cells.prefixes
 type Written = ReadonlyMap<Key, Value | undefined>
 
 /** Returns a placeholder for the stamp that an append will get. No stored key has these characters. */
-const newStamp = (index: number): Key => `\u0100${index}`.padEnd(stampLength, "\u0100")
+const placeholderStamp = (index: number): Key => `\u0100${index}`.padEnd(stampLength, "\u0100")
 const isAppended = (key: Key): boolean => key.endsWith("\u0100")
 
-const isOwned = (key: Key): boolean => key.startsWith(SystemKeys.shared.sessions) || isTicket(key)
+const isSessionOrTicket = (key: Key): boolean => key.startsWith(SystemKeys.shared.sessions) || isTicket(key)
 
 const writtenBy = (writes: ReadonlyArray<Write>): Written => {
   const written = new Map<Key, Value | undefined>()
   for (const write of writes) {
-    if (write._tag === "Append" && isOwned(write.prefix)) written.set(write.prefix + newStamp(write.index), write.value)
-    else if ((write._tag === "Set" || write._tag === "Delete") && isOwned(write.key))
+    if (write._tag === "Append" && isSessionOrTicket(write.prefix)) written.set(write.prefix + placeholderStamp(write.index), write.value)
+    else if ((write._tag === "Set" || write._tag === "Delete") && isSessionOrTicket(write.key))
       written.set(write.key, write._tag === "Set" ? write.value : undefined)
   }
   return written
@@ -94,8 +94,8 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
   const changed = [...written.keys()].filter((key) => !isAppended(key))
   // A commit that grants a lock changes a ticket, but only reads the ticket's cleanup action. So if a commit changes
   // tickets, the cleanup actions that it reads are needed for the check, too.
-  const named = changed.some(isTicket) ? [...changed, ...request.reads.map(({ key }) => key)] : changed
-  const actions = new Set(named.filter((key) => lockActionAt(key) !== undefined))
+  const candidateKeys = changed.some(isTicket) ? [...changed, ...request.reads.map(({ key }) => key)] : changed
+  const actions = new Set(candidateKeys.filter((key) => lockActionAt(key) !== undefined))
   const opened = changed.filter((key) => key.startsWith(exists) && written.get(key) !== undefined).length
   const verdict = (stored: Stored): Verdict => {
     if (opened > 0 && opened + stored.sessions > maxSessions) return { _tag: "TooManySessions" }
@@ -118,8 +118,8 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
     if (key !== undefined) return { _tag: "Forbidden", key: isAppended(key) ? key.slice(0, -stampLength) : key }
     // Add the server's own reads to the commit, so that it conflicts if any of them has changed since the check.
     const reads = [...request.reads, ...[...actions].map((each) => ({ key: each, version: versionOf(each) }))]
-    const counted = opened === 0 ? [] : [{ ...Cells.rangeOf(exists, user), version: stored.version }]
-    return { _tag: "Allowed", request: { ...request, reads, ranges: [...request.ranges, ...counted] } }
+    const sessionRanges = opened === 0 ? [] : [{ ...Cells.rangeOf(exists, user), version: stored.version }]
+    return { _tag: "Allowed", request: { ...request, reads, ranges: [...request.ranges, ...sessionRanges] } }
   }
   return { actions: [...actions], opensSessions: opened > 0, verdict }
 }

@@ -41,7 +41,7 @@ const setTokenOrigin = Effect.gen(function* () {
 /** Ends each session that has a cleanup action for which its user no longer has the permission. */
 const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permissions>) {
   const { cleanup } = Cells.prefixes
-  const known = new Map<string, Access>()
+  const accessByUser = new Map<string, Access>()
   const end = prefixEnd(cleanup)
   for (let start = cleanup; ;) {
     const page = yield* Operation.make(Store, "permissions.actions", (tx) => tx.peek({ start, end, limit: pageSize }))
@@ -51,9 +51,9 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       // Only the connection of an end user knows its roles. Each renewal of its session checks them.
       if (user === undefined || isEndUser(Cells.clientUserOf(sid))) continue
       const entry = all.get(user) ?? noPermissions
-      if (!known.has(user)) known.set(user, new Access(user, entry))
+      if (!accessByUser.has(user)) accessByUser.set(user, new Access(user, entry))
       // A user of the raw store writes its cleanup actions itself. For a typed client, the server has written them.
-      if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayStoreCleanup(key, value))
+      if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : accessByUser.get(user)!.mayStoreCleanup(key, value))
         continue
       // The user may have been granted the permission since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return

@@ -46,7 +46,7 @@ const recordOf = (
 ) => {
   const collections = namesOf(writes)
   if (collections.length === 0) return undefined
-  const cleanupOf = cleanedUp(writes).filter((owner) => owner !== user)
+  const cleanupOf = usersCleanedUpBy(writes).filter((owner) => owner !== user)
   const commit: typeof Commit.Type = {
     ...id,
     ...(user !== undefined && { user }),
@@ -72,7 +72,7 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
         recorded = attempt
         const { journal } = attempt
         const writes = journal.writes()
-        if (!names(context) && cleanedUp(writes).length === 0) return
+        if (!names(context) && usersCleanedUpBy(writes).length === 0) return
         const user = names(context) ? Context.getOrUndefined(context, Caller)?.user : undefined
         const atMillis = storeMillis(engine.backend.capabilities, attempt.transaction.clock())
         const value = recordOf(writes, { atMillis, user }, schemaNumber)
@@ -119,7 +119,7 @@ export const withAuditLog = (
 }
 
 /** Returns the users whose cleanup actions these writes delete. A process deletes such an action when it has run it. */
-const cleanedUp = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
+const usersCleanedUpBy = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
   const { cleanup } = Cells.prefixes
   const owners = writes.flatMap((write) => {
     const sid =
@@ -141,13 +141,13 @@ const namesOfWrite = (write: Write): ReadonlyArray<string | undefined> => {
   return [nameOf(write._tag === "Append" ? write.prefix : write.key)]
 }
 
-const firstName = String.fromCharCode(typeBytes.string)
+const stringTypeByte = String.fromCharCode(typeBytes.string)
 
 /** The ranges whose keys have the name of a collection. In each, the name begins after `at` bytes. */
-const named = ["", ...Object.values(perCollection)].map((root) => ({
+const collectionKeyRanges = ["", ...Object.values(perCollection)].map((root) => ({
   at: root.length,
-  start: root + firstName,
-  end: prefixEnd(root + firstName)
+  start: root + stringTypeByte,
+  end: prefixEnd(root + stringTypeByte)
 }))
 
 /**
@@ -155,7 +155,7 @@ const named = ["", ...Object.values(perCollection)].map((root) => ({
  * the range has keys of several collections. Only a client that is not Weft's own deletes such a range.
  */
 const nameOf = (start: Key, end: Key = successor(start)): string | undefined => {
-  const keys = named.find((each) => end > each.start && start < each.end)
+  const keys = collectionKeyRanges.find((each) => end > each.start && start < each.end)
   if (keys === undefined) return undefined
   if (start < keys.start) return "*"
   try {

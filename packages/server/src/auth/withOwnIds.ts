@@ -15,7 +15,7 @@ export const withOwnIds = (backend: Backend["Service"], user: string): ServedWra
   // All servers of a store must compute the same prefix, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
   const toStored = <Id extends Pick<CommitId, "client">>(id: Id): Id => ({ ...id, client: prefix + id.client })
-  const toGiven = (change: Change): Change =>
+  const stripPrefix = (change: Change): Change =>
     change._tag === "Commit" && change.id.client.startsWith(prefix)
       ? { ...change, id: { ...change.id, client: change.id.client.slice(prefix.length) } }
       : change
@@ -23,7 +23,7 @@ export const withOwnIds = (backend: Backend["Service"], user: string): ServedWra
     capabilities: backend.capabilities,
     read: (request) => backend.read(request.turn ? { ...request, turn: { ...toStored(request.turn), user } } : request),
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
-    changes: (request) => Stream.map(backend.changes(request), toGiven),
+    changes: (request) => Stream.map(backend.changes(request), stripPrefix),
     recentKeys: recentKeysOf(backend),
     // Only an administrator may begin an epoch.
     raiseEpoch: undefined,

@@ -61,7 +61,7 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
 
   // Reads the present permissions. The dashboard calls this store from within transactions, which this read must not
   // join.
-  const latest = Effect.map(permissions.getVersioned(user), (found) => {
+  const reloadPermissions = Effect.map(permissions.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
       known = {
@@ -77,17 +77,17 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
     Effect.gen(function* () {
       // Check before the read, too, so that the store does no work for a read that is denied anyway.
       const deniedKey =
-        known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
+        known.access.unreadableKey(request) === undefined ? undefined : (yield* reloadPermissions).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(storeError(denied(user, deniedKey)))
       // A turn makes other writers wait, so check it against the present permissions. A user without the permission
       // gets no turn, but still gets its read.
-      const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
+      const turn = request.turn && ((yield* reloadPermissions).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)
       // The read has also fetched the cell with the permissions. If that is unchanged, `known` is still right. A read
       // of an older version (`at`) proves nothing about the present permissions, so then they are always read again.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
-      const { access } = isSame ? known : yield* latest
+      const { access } = isSame ? known : yield* reloadPermissions
       if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
       const key = access.unreadableKey(request)
       if (key !== undefined) return yield* Effect.fail(storeError(denied(user, key)))
@@ -102,8 +102,8 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
     Effect.gen(function* () {
       const isAllowed =
         known.version >= 0 && requests.every((request) => known.access.forbiddenKey(request) === undefined)
-      const { access, version } = isAllowed ? known : yield* latest
-      const verdicts = yield* verdictsOn(backend, user, requests, isAllowed ? undefined : access)
+      const { access, version } = isAllowed ? known : yield* reloadPermissions
+      const verdicts = yield* checkCommits(backend, user, requests, isAllowed ? undefined : access)
       const checked = verdicts.map((verdict, i) => {
         if (verdict._tag !== "Allowed") return withoutEffect(requests[i]!)
         const { request } = verdict
@@ -122,7 +122,7 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
       // The store got a seal in place of this request (`withoutEffect`). If its reply is not a conflict, an earlier
       // copy of the commit may have taken effect while the user still had the permission. So the user gets that reply.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
-      if (verdict._tag === "TooManySessions") return beyondLimit(tooManySessions(user))
+      if (verdict._tag === "TooManySessions") return overloadedReply(tooManySessions(user))
       const { key } = verdict
       return { _tag: "Refused", reason: "Denied", key, message: deniedWrite(user, key, known.access.mayRead(key)) }
     }
@@ -136,7 +136,7 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
     capabilities: { ...backend.capabilities, user },
     read,
     commit,
-    changes: readableChanges(backend, user, permissionsKey, latest),
+    changes: readableChanges(backend, user, permissionsKey, reloadPermissions),
     recentKeys: (from, to, channels) => readableKeys(backend, permissionsKey, known, from, to, channels),
     // Only an administrator may begin an epoch.
     raiseEpoch: undefined,
@@ -148,7 +148,7 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
  * Decides for each commit of a batch whether the user may make it. `access` is `undefined` if the caller has checked
  * already that it allows all these commits. Costs at most one read.
  */
-const verdictsOn = (
+const checkCommits = (
   backend: Backend["Service"],
   user: string,
   requests: ReadonlyArray<CommitRequest>,
@@ -173,7 +173,7 @@ const verdictsOn = (
 
 const nothingStored: Stored = { actions: new Map(), sessions: 0, version: 0 }
 
-const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => ({
+const overloadedReply = ({ limit, max, message }: StoreError.Overloaded): Reply => ({
   _tag: "Refused",
   reason: "Overloaded",
   message,
@@ -211,7 +211,7 @@ const readableChanges = (
   backend: Backend["Service"],
   user: string,
   permissionsKey: Key,
-  latest: Effect.Effect<KnownPermissions, StoreError.StoreError>
+  reloadPermissions: Effect.Effect<KnownPermissions, StoreError.StoreError>
 ): Backend["Service"]["changes"] => {
   /**
    * `changedAt` is the version of the last change of the permissions that this stream has seen. It is needed if the
@@ -219,7 +219,7 @@ const readableChanges = (
    */
   const changes = (request: ChangesRequest, changedAt: Version = 0): Stream.Stream<Change, StoreError.StoreError> =>
     Stream.unwrap(
-      Effect.map(latest, ({ access, version: stored }) => {
+      Effect.map(reloadPermissions, ({ access, version: stored }) => {
         const version = Math.max(stored, changedAt)
         const asked = request.ranges ?? []
         const key = request.onlyReadable === true ? undefined : access.unreadableKey({ keys: [], ranges: asked })
@@ -324,10 +324,10 @@ const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
 ])
 
 const denied = (user: string, key: Key, permission = "permission"): StoreError.Denied => {
-  const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
+  const [, systemCellAdvice] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
   const [what, advice] = wholeRanges.get(key) ?? [
     formatEntry(key),
-    ofSystem ?? `Ask an administrator for ${permission}`
+    systemCellAdvice ?? `Ask an administrator for ${permission}`
   ]
   return new StoreError.Denied({
     message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,

@@ -61,14 +61,14 @@ export const connectionTo = (url: string, { tlsCa, tlsCert, tlsKey, token }: Cre
 })
 
 /** The URL of the server on this machine. */
-export const ownServer = `weft://127.0.0.1:${defaultPort}`
+export const localServerUrl = `weft://127.0.0.1:${defaultPort}`
 
 /**
  * Turns the value of `WEFT_STORE` into the address that a command uses. On the machine of a Raft server, that variable
  * has the `raft:` address of the node that the server runs. A command can't run the same node a second time. So it
  * connects to the servers on the hosts which that address names. Other addresses stay as they are.
  */
-export const inEnvironment = (store: string): string => {
+export const resolveStoreVariable = (store: string): string => {
   if (!store.startsWith("raft:")) return store
   const { location: nodes, query } = splitUrl(store)
   const settings = new URLSearchParams(query)
@@ -80,11 +80,11 @@ export const inEnvironment = (store: string): string => {
     ...(settings.has("join") ? ["127.0.0.1"] : [])
   ]
   const reachable = new Set(hosts.filter((host) => !["", "0.0.0.0", "[::]"].includes(host)))
-  return reachable.size === 0 ? ownServer : `weft://${[...reachable].join(",")}`
+  return reachable.size === 0 ? localServerUrl : `weft://${[...reachable].join(",")}`
 }
 
 /** The store of a command without `--store`. */
-export const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_STORE"), inEnvironment), ownServer)
+export const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_STORE"), resolveStoreVariable), localServerUrl)
 
 /** The options of every command that uses a store. */
 export const target = {
@@ -92,8 +92,8 @@ export const target = {
     Flag.withDescription(
       `A server (weft://HOST:PORT, or wefts:// for TLS), or a store as in \`weft serve\`, such as file:PATH. Default: WEFT_STORE, or the local server`
     ),
-    Flag.withFallbackConfig(Config.map(Config.String("WEFT_STORE"), inEnvironment)),
-    Flag.withDefault(ownServer)
+    Flag.withFallbackConfig(Config.map(Config.String("WEFT_STORE"), resolveStoreVariable)),
+    Flag.withDefault(localServerUrl)
   ),
   ...credentials,
   json
@@ -156,7 +156,7 @@ export const howToServe = "If the nodes run inside your application, add `StoreS
 /** Explains why a command has called a server that the user has not named, and that may not exist. */
 const withHowToServe = Effect.fnUntraced(function* (store: string, error: StoreError) {
   const given = yield* Effect.orDie(Config.withDefault(Config.String("WEFT_STORE"), store))
-  if (!error.isOutage || given === store || inEnvironment(given) !== store) return yield* error
+  if (!error.isOutage || given === store || resolveStoreVariable(given) !== store) return yield* error
   const message = `${error.reason.message}. WEFT_STORE names a Raft node, so the command called its server, ${store}. ${howToServe} For a single node that is stopped, pass its URL in --store.`
   return yield* unavailable(message, { cause: error })
 })

@@ -34,7 +34,7 @@ const load = (file: string) =>
     ({ cause }) => refuse(`The module ${file} can't be loaded: ${String(cause)}. Check it by running it with node.`)
   )
 
-const membersOf = <A>(exports: Exports, key: string): ReadonlyArray<A> => [
+const exportedValuesOf = <A>(exports: Exports, key: string): ReadonlyArray<A> => [
   ...new Set(Object.values(exports).flatMap((each) => (Predicate.hasProperty(each, key) ? [each[key] as A] : [])))
 ]
 
@@ -69,17 +69,17 @@ const withDirectoryOf =
 export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = never, R2 = never>(
   file: string,
   { create = false, store }: Target,
-  ofPartitions: (all: Partitions) => Effect.Effect<A, E, R>,
-  ofTenants?: (all: Tenants, withDirectory: WithDirectory) => Effect.Effect<A2, E2, R2>
+  onPartitions: (all: Partitions) => Effect.Effect<A, E, R>,
+  onTenants?: (all: Tenants, withDirectory: WithDirectory) => Effect.Effect<A2, E2, R2>
 ) {
   // Ignoring --store could send a restore to other stores than the user has in mind.
   if (store !== (yield* Effect.orDie(defaultStore)))
     return yield* refuse("--module names the stores, so it can't be combined with --store. Nothing was opened.")
   const exports = yield* load(file)
-  const partitions = membersOf<Partitions>(exports, "~wholeSet")
-  const tenants = ofTenants === undefined ? [] : membersOf<Tenants>(exports, "~tenantStores")
+  const partitions = exportedValuesOf<Partitions>(exports, "~wholeSet")
+  const tenants = onTenants === undefined ? [] : exportedValuesOf<Tenants>(exports, "~tenantStores")
   const count = partitions.length + tenants.length
-  const kinds = `Partitions.Service${ofTenants === undefined ? "" : ", or of Tenants.Service with a directory"}`
+  const kinds = `Partitions.Service${onTenants === undefined ? "" : ", or of Tenants.Service with a directory"}`
   if (count !== 1)
     return yield* refuse(
       `The module ${file} exports ${count === 0 ? "no class" : "several classes"} of ${kinds}. Nothing was opened. Give a module that exports exactly one.`
@@ -87,8 +87,8 @@ export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = n
   const use = Effect.gen(function* () {
     const [all] = tenants
     return all === undefined
-      ? yield* ofPartitions(partitions[0]!)
-      : yield* ofTenants!(all, withDirectoryOf(file, exports, all))
+      ? yield* onPartitions(partitions[0]!)
+      : yield* onTenants!(all, withDirectoryOf(file, exports, all))
   })
   return yield* use.pipe(Effect.provideService(MayCreate, create), Effect.provideService(LogsSettings, false))
 })

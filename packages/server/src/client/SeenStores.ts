@@ -27,7 +27,7 @@ export class SeenStores {
   private readonly identified = new Set<string>()
   private readonly asked = new Set<string>()
   /** The last version notice from the present server: a message with the current version of its default store. */
-  private noticed: Notice | undefined
+  private lastNotice: Notice | undefined
 
   constructor(options: Options) {
     this.options = options
@@ -58,30 +58,30 @@ export class SeenStores {
 
   readonly forgetServer = (): void => {
     this.identified.clear()
-    this.noticed = undefined
+    this.lastNotice = undefined
   }
 
   private notice(notice: Notice): void {
-    this.noticed = notice
+    this.lastNotice = notice
     if (!this.identified.has(defaultStoreKey)) return
-    const own = this.stores.get(defaultStoreKey)!
-    if (own.isOutdatedBy(notice[0])) this.ask(defaultStoreKey)
-    else own.note(...notice)
+    const seenStore = this.stores.get(defaultStoreKey)!
+    if (seenStore.isOutdatedBy(notice[0])) this.ask(defaultStoreKey)
+    else seenStore.note(...notice)
   }
 
   private ask(store: string): void {
     if (this.asked.has(store)) return
-    const own = this.stores.get(store) ?? new SeenStore()
-    this.stores.set(store, own)
+    const seenStore = this.stores.get(store) ?? new SeenStore()
+    this.stores.set(store, seenStore)
     this.asked.add(store)
-    const headers = own.header === undefined ? undefined : { [identityHeader]: own.header }
+    const headers = seenStore.header === undefined ? undefined : { [identityHeader]: seenStore.header }
     const learned = Effect.flatMap(Effect.exit(this.options.send(store, { headers })), (exit) => {
       this.asked.delete(store)
       // A server without that call responds with a defect.
       if (exit._tag === "Success" || defectOf(exit.cause) !== undefined) this.identified.add(store)
       if (exit._tag === "Failure") return Effect.void
-      const logged = own.accept(exit.value)
-      if (store === defaultStoreKey && this.noticed !== undefined) own.note(...this.noticed)
+      const logged = seenStore.accept(exit.value)
+      if (store === defaultStoreKey && this.lastNotice !== undefined) seenStore.note(...this.lastNotice)
       return logged
     })
     this.options.fork(learned)

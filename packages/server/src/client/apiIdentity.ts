@@ -23,15 +23,15 @@ export interface Origin {
 
 export const keyPrefix = `@weft/${weftVersion}/remote/`
 
-const made = sharedByCopies("apis", () => ({ count: 0, implemented: new WeakMap<object, ReadonlyArray<object>>() }))
+const registry = sharedByCopies("apis", () => ({ count: 0, implemented: new WeakMap<object, ReadonlyArray<object>>() }))
 
 export const identityOf = (handles: ApiIdentity["handles"]): ApiIdentity => ({
-  key: keyPrefix + made.count++,
+  key: keyPrefix + registry.count++,
   handles
 })
 
 /** For each real handle, the declarations that `Api.implement` has paired it with. */
-export const { implemented } = made
+export const { implemented } = registry
 
 const isSame = (a: object, b: object): boolean =>
   a === b || implemented.get(a)?.includes(b) === true || implemented.get(b)?.includes(a) === true

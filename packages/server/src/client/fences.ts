@@ -78,14 +78,14 @@ const fenced = <A>(
 ): Effect.Effect<A, StoreError> => {
   if (fences.length === 0) return send(headers)
   const gone = fences.find((fence) => !fence.isHeld())
-  if (gone !== undefined) return lose(gone)
+  if (gone !== undefined) return handleLostLock(gone)
   const names = JSON.stringify(fences.map(({ name }) => name))
   return Effect.catch(send({ ...headers, [fencesHeader]: names }), (error: StoreError | FenceLost) =>
-    isFenceLost(error) ? lose(fences[error.index]!) : Effect.fail(error)
+    isFenceLost(error) ? handleLostLock(fences[error.index]!) : Effect.fail(error)
   )
 }
 
-const lose = (fence: RemoteFence): Effect.Effect<never> => {
+const handleLostLock = (fence: RemoteFence): Effect.Effect<never> => {
   if (fence.isReleased()) {
     return Effect.die(
       new Error(

@@ -19,7 +19,7 @@ const Pinned = Context.Reference<RemoteShape | undefined>("@weft/server/PinnedCo
 })
 
 /** Sends the later calls of a lease or a lock over the connection that holds it. `calls` must run no code of the user. */
-export const over = <A, E>(remote: RemoteShape, calls: Effect.Effect<A, E, Remote>): Effect.Effect<A, E> =>
+export const pinnedTo = <A, E>(remote: RemoteShape, calls: Effect.Effect<A, E, Remote>): Effect.Effect<A, E> =>
   Effect.provideContext(calls, Context.add(Context.make(Remote, remote), Pinned, remote))
 
 /** Returns what the Layer of a client provides. */

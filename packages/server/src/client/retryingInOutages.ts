@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import { withOutageRetries } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "./ownConnection.ts"
-import { type Remote, unlessTooMany } from "./Remote.ts"
+import { type Remote, shouldRetryWait } from "./Remote.ts"
 
 /**
  * Makes the first call of a wait. Retries it after each transient error, unless `maxCalls` refuses its first attempt.
@@ -16,7 +16,7 @@ export const beginWait = <A, E, R>(
   connection: OwnConnection,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R | Remote> =>
-  Effect.flatMap(connection, ({ outages }) => outages.retry(withOutageRetries(call), unlessTooMany))
+  Effect.flatMap(connection, ({ outages }) => outages.retry(withOutageRetries(call), shouldRetryWait))
 
 /** Makes a later call of a wait or of a handler. Retries it after each transient error. */
 export const retryingInOutages = <A, E, R>(

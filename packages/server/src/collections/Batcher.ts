@@ -49,13 +49,13 @@ const minInFlight = 4
  * For how many calls batching pauses: `afterOne` if a batch had to be sent with only one call, `afterRefusal` if a
  * batch was refused. Each further refusal doubles the pause, because a refusal delays the later writes.
  */
-const pauses = { afterOne: 64, afterRefusal: 256, max: 16_384 }
+const pauseLengths = { afterOne: 64, afterRefusal: 256, max: 16_384 }
 
 /** The maximum size of a request without the payloads of its calls, in bytes. */
 const overheadBytes = 2048
 
 /** The batching state of one operation. */
-class Batched {
+class BatchedOperation {
   readonly tag: string
   readonly operation: Call<any, any, any>
   /**
@@ -66,7 +66,7 @@ class Batched {
   inFlight = 0
   /** How many more calls are sent alone before batching resumes. */
   paused = 0
-  nextPause = pauses.afterRefusal
+  nextPause = pauseLengths.afterRefusal
   /** How many of its batches were refused. */
   refusals = 0
   private codecs: ReturnType<typeof codecsOf> | undefined
@@ -87,7 +87,7 @@ class Batched {
 
   noteOutcome(wasWorthIt: boolean): void {
     if (!wasWorthIt) this.paused = this.nextPause
-    this.nextPause = Math.max(pauses.afterRefusal, Math.min(pauses.max, this.nextPause * (wasWorthIt ? 0.5 : 2)))
+    this.nextPause = Math.max(pauseLengths.afterRefusal, Math.min(pauseLengths.max, this.nextPause * (wasWorthIt ? 0.5 : 2)))
   }
 }
 
@@ -102,7 +102,7 @@ const codecsOf = ({ payload, success }: Call<any, any, any>) => {
 
 interface Batch {
   /** The operation that all calls of the batch belong to. */
-  readonly of: Batched
+  readonly of: BatchedOperation
   /**
    * The context in which the batch's first call began. That call's fiber may have been interrupted since, and have
    * another context.
@@ -124,7 +124,7 @@ interface Batch {
 /**
  * Whether a call may join a batch: its fiber has no span, session, lock or header, and is not in a mutation or step.
  */
-const mayShare = (fiber: AnyFiber): boolean =>
+const mayJoinBatch = (fiber: AnyFiber): boolean =>
   !isTraced(fiber) &&
   tracedSpanOf(fiber) === undefined &&
   !isInMutation(fiber) &&
@@ -139,9 +139,9 @@ const isBoundedQueue = (handle: any): boolean =>
 
 class Batcher {
   private readonly sender: Sender
-  private readonly operations = new Map<string, Batched>()
+  private readonly operations = new Map<string, BatchedOperation>()
   private readonly open = new Map<string, Batch>()
-  private isDue = false
+  private isFlushScheduled = false
 
   constructor({ members }: Plan, handles: Readonly<Record<string, unknown>>, sender: Sender) {
     this.sender = sender
@@ -150,32 +150,32 @@ class Batcher {
         if (operation.mode === "feed" || operation.batchBy === undefined) continue
         if (operation.mode === "write" && isBoundedQueue(handles[member])) continue
         const tag = `${member}.${name}`
-        this.operations.set(tag, new Batched(tag, operation, sender.routes.get(tag)!.member))
+        this.operations.set(tag, new BatchedOperation(tag, operation, sender.routes.get(tag)!.member))
       }
   }
 
   readonly send: Send = (tag, payload, fiber) => {
     const of = this.operations.get(tag)
-    const joined = of !== undefined && this.isBusy(of) && mayShare(fiber) ? this.join(of, payload, fiber) : undefined
+    const joined = of !== undefined && this.isBusy(of) && mayJoinBatch(fiber) ? this.join(of, payload, fiber) : undefined
     if (joined !== undefined) return joined
     const route = this.open.size === 0 ? undefined : this.sender.routes.get(tag)
     if (route !== undefined && writes(route.mode)) this.flushEarly(route.member)
-    return of === undefined ? this.sender.send(tag, payload, fiber) : this.alone(of, payload)
+    return of === undefined ? this.sender.send(tag, payload, fiber) : this.sendAlone(of, payload)
   }
 
-  private isBusy(of: Batched): boolean {
+  private isBusy(of: BatchedOperation): boolean {
     if (of.paused > 0) return of.paused-- < 0
     return of.inFlight >= minInFlight || this.open.get(of.lane)?.of === of
   }
 
   /** Whether the current server accepts a batch whose payloads have this many characters. Each takes up to 3 bytes. */
-  private fits({ isRead }: Batched, length: number): boolean {
+  private serverAccepts({ isRead }: BatchedOperation, length: number): boolean {
     const { batches, login } = this.sender.servers.state?.() ?? {}
     const maxLength = Math.min(maxBatchLength, ((login?.maxRequestBytes ?? Infinity) - overheadBytes) / 3)
     return (batches === "all" || (batches === "reads" && isRead)) && length <= maxLength
   }
 
-  private alone(of: Batched, payload: unknown, position?: BatchPosition): Reply {
+  private sendAlone(of: BatchedOperation, payload: unknown, position?: BatchPosition): Reply {
     let isCounted = false
     const sent = Effect.withFiber((fiber) => {
       isCounted = true
@@ -186,22 +186,22 @@ class Batcher {
   }
 
   /** Adds a call to the open batch of its operation. Returns `undefined` if the call must go alone. */
-  private join(of: Batched, payload: unknown, fiber: AnyFiber): Reply | undefined {
-    const json = this.fits(of, 0) ? Option.getOrUndefined(of.codec.encode(payload)) : undefined
+  private join(of: BatchedOperation, payload: unknown, fiber: AnyFiber): Reply | undefined {
+    const json = this.serverAccepts(of, 0) ? Option.getOrUndefined(of.codec.encode(payload)) : undefined
     const text = json && JSON.stringify(json)
     // A batch of two long calls would save little.
-    if (text === undefined || !this.fits(of, 4 * text.length)) return undefined
+    if (text === undefined || !this.serverAccepts(of, 4 * text.length)) return undefined
     const { batchBy } = of.operation
     // The id of a job that has none is `null`.
     const key = typeof batchBy === "string" ? JSON.stringify(json[batchBy] ?? undefined) : undefined
     return Effect.callback((resume) => {
       const last = this.open.get(of.lane)
-      const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
+      const hasRoom = last?.of === of && !last.keys.has(key) && this.serverAccepts(of, last.length + text.length)
       if (!hasRoom) this.flushEarly(of.lane)
       // If the flushed batch has failed immediately, its callers have continued, and may have opened a new batch. This
       // call must precede the new batch, so it is sent alone.
-      if (!hasRoom && this.open.has(of.lane)) return resume(this.again(of, text))
-      const batch = hasRoom ? last : this.begin(of, fiber)
+      if (!hasRoom && this.open.has(of.lane)) return resume(this.resendAlone(of, text))
+      const batch = hasRoom ? last : this.openBatch(of, fiber)
       const index = batch.calls.push(text) - 1
       batch.callers.push(resume)
       batch.length += text.length
@@ -211,7 +211,7 @@ class Batcher {
     })
   }
 
-  private begin(of: Batched, starter: AnyFiber): Batch {
+  private openBatch(of: BatchedOperation, starter: AnyFiber): Batch {
     const batch: Batch = {
       of,
       context: starter.context,
@@ -224,10 +224,10 @@ class Batcher {
       fiber: undefined
     }
     this.open.set(of.lane, batch)
-    if (this.isDue) return batch
-    this.isDue = true
+    if (this.isFlushScheduled) return batch
+    this.isFlushScheduled = true
     starter.currentDispatcher.scheduleTask(() => {
-      this.isDue = false
+      this.isFlushScheduled = false
       for (const lane of Array.from(this.open.keys())) this.flush(lane)
     }, 0)
     return batch
@@ -236,7 +236,7 @@ class Batcher {
   /** Sends the open batch early, because the next call can't join the batch and must not overtake it. */
   private flushEarly(lane: string): void {
     const batch = this.open.get(lane)
-    if (batch?.calls.length === 1) batch.of.paused ||= pauses.afterOne
+    if (batch?.calls.length === 1) batch.of.paused ||= pauseLengths.afterOne
     this.flush(lane)
   }
 
@@ -275,8 +275,8 @@ class Batcher {
         // An earlier copy may still take effect. Send the batch empty, so that the server stores a refusal for its id.
         if (followsRefusal()) payload.calls = []
         // A server that accepts only batches of reads can still report the outcome of an earlier copy.
-        const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
-        isUnsupported = !mayAsk && !this.fits(of, length)
+        const canGetOutcome = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
+        isUnsupported = !canGetOutcome && !this.serverAccepts(of, length)
         if (!isUnsupported) return void (batch.wasSent = true)
         // After a failover, an earlier copy may have taken effect. `retry.ts` knows whether one was lost.
         return batch.wasSent && !of.isRead ? Effect.die(`Unknown request tag: ${batchTag}`) : Effect.fail(batchRefused)
@@ -298,13 +298,13 @@ class Batcher {
   private split(batch: Batch, number?: number): void {
     for (const [i, text] of batch.calls.entries())
       this.resume(batch, i, () =>
-        this.again(batch.of, text, number === undefined ? number : { number: number + 1 + i })
+        this.resendAlone(batch.of, text, number === undefined ? number : { number: number + 1 + i })
       )
   }
 
   /** Sends a call of a batch alone. The fiber does not yield on the way, or a later call could overtake this call. */
-  private again(of: Batched, text: string, position?: BatchPosition): Reply {
-    return withoutYields(this.alone(of, encodedPayload(JSON.parse(text)), position))
+  private resendAlone(of: BatchedOperation, text: string, position?: BatchPosition): Reply {
+    return withoutYields(this.sendAlone(of, encodedPayload(JSON.parse(text)), position))
   }
 
   private resume({ callers }: Batch, index: number, reply: () => Reply): void {
@@ -314,16 +314,16 @@ class Batcher {
   }
 
   /** Decodes a result. A read whose result is missing or unreadable goes alone, and gets its error that way. */
-  private replyOf(of: Batched, call: string, result: string): Reply {
+  private replyOf(of: BatchedOperation, call: string, result: string): Reply {
     if (of.operation.success === Schema.Void) return Effect.void
-    if (result === absent) return this.again(of, call)
+    if (result === absent) return this.resendAlone(of, call)
     const json = JSON.parse(result)
     const fast = of.codec.decodeFast(json)
     if (Option.isSome(fast)) return Effect.succeed(fast.value)
     const decoded = Effect.suspend(() => of.codec.decode(json) as Effect.Effect<unknown, Schema.SchemaError>)
     return Effect.catchCause(decoded, (cause) =>
       of.isRead
-        ? this.again(of, call)
+        ? this.resendAlone(of, call)
         : Effect.fail(unreadableResult(of.tag, misunderstanding(of.tag, Cause.squash(cause))))
     )
   }
@@ -335,12 +335,12 @@ class Batcher {
   private interrupt(batch: Batch, index: number): Effect.Effect<void> {
     const { callers, calls, fiber, of, wasSent } = batch
     callers[index] = undefined
-    const leave = () => {
+    const removeCall = () => {
       calls[index] = absent
       if (calls.every((text) => text === absent)) fiber?.interruptUnsafe()
     }
-    if (!wasSent || of.isRead || fiber === undefined) return Effect.sync(leave)
-    return Effect.map(this.sender.grace.wait(Fiber.await(fiber), Effect.void), leave)
+    if (!wasSent || of.isRead || fiber === undefined) return Effect.sync(removeCall)
+    return Effect.map(this.sender.grace.wait(Fiber.await(fiber), Effect.void), removeCall)
   }
 }
 

@@ -41,13 +41,13 @@ export type Known = typeof Known.Type
 export const knownField = { known: Schema.optionalKey(Known) }
 
 /** Returns a node and its encodings, in the order in which they are applied. */
-const stagesOf = (ast: AST): ReadonlyArray<AST> => [ast, ...(ast.encoding ?? []).flatMap(({ to }) => stagesOf(to))]
+const encodingChainOf = (ast: AST): ReadonlyArray<AST> => [ast, ...(ast.encoding ?? []).flatMap(({ to }) => encodingChainOf(to))]
 
 /** Returns the nodes that describe the JSON of a node, one for each member of a union. */
 const membersOf = (ast: AST, seen = new Set<AST>()): ReadonlyArray<AST> => {
   if (seen.has(ast)) return []
   seen.add(ast)
-  const stages = stagesOf(ast)
+  const stages = encodingChainOf(ast)
   // `JsonCodec` gives some unions a last encoding that only says "any JSON". Use the union before it in that case.
   const last = stages.findLast(({ _tag }) => _tag !== "Declaration")
   const json = last?._tag === "Union" ? last : stages.at(-1)!
@@ -93,30 +93,30 @@ const firstUnknown = (whole: unknown, known: Known): string | undefined => {
   // Caches the result for each part and entry. Several forms of a union may lead to the same part, so without the cache
   // the work would multiply at each level.
   const results = known.map(() => new Map<object, string | undefined>())
-  const inPart = (json: unknown, index: number): string | undefined => {
+  const unknownInPart = (json: unknown, index: number): string | undefined => {
     const forms = known[index] ?? []
     if (!Predicate.isObjectOrArray(json) || forms.length === 0) return undefined
     if (results[index]!.has(json)) return results[index]!.get(json)
     const parts = new Map(Object.entries(json))
-    const otherTag = ({ tags }: Form) =>
+    const mismatchedTag = ({ tags }: Form) =>
       tags?.find(([name, tag]) => parts.has(name) && JSON.stringify(parts.get(name)) !== tag)
-    const found = forms.filter((form) => otherTag(form) === undefined).map((form) => inForm(parts, form))
+    const found = forms.filter((form) => mismatchedTag(form) === undefined).map((form) => unknownInForm(parts, form))
     // The value is fine if any form with matching tags keeps all of it. If no form has matching tags, the client does
     // not know this member of the union, and the tag's field is reported.
-    const result = found.includes(undefined) ? undefined : (found[0] ?? `.${otherTag(forms[0]!)![0]}`)
+    const result = found.includes(undefined) ? undefined : (found[0] ?? `.${mismatchedTag(forms[0]!)![0]}`)
     results[index]!.set(json, result)
     return result
   }
-  const inForm = (parts: ReadonlyMap<string, unknown>, { fields, rest }: Form): string | undefined => {
+  const unknownInForm = (parts: ReadonlyMap<string, unknown>, { fields, rest }: Form): string | undefined => {
     const indexes = new Map(fields)
     for (const [key, part] of parts) {
       const index = indexes.get(key) ?? rest
-      const below = index === undefined ? "" : inPart(part, index)
+      const below = index === undefined ? "" : unknownInPart(part, index)
       if (below !== undefined) return `.${key}${below}`
     }
     return undefined
   }
-  return inPart(whole, 0)
+  return unknownInPart(whole, 0)
 }
 
 export class KnownFields {

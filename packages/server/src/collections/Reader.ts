@@ -11,13 +11,13 @@ import { steadyMillis } from "../client/callTimeouts.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
 
 /** The least time between two warnings, in milliseconds. */
-const warningMillis = 10_000
+const warningIntervalMillis = 10_000
 
 export class Reader {
   private digest: number | undefined
-  private failedMillis = Number.NEGATIVE_INFINITY
+  private lastFailureMillis = Number.NEGATIVE_INFINITY
   private readonly schema: Schema.Constraint
-  private warnedMillis = Number.NEGATIVE_INFINITY
+  private lastWarningMillis = Number.NEGATIVE_INFINITY
 
   constructor(schema: Schema.Constraint) {
     this.schema = schema
@@ -25,16 +25,16 @@ export class Reader {
 
   /** The digest of the Schema if decoding has failed recently, and otherwise `undefined`. */
   readonly current: Effect.Effect<number | undefined> = Clock.clockWith((clock) =>
-    Effect.succeed(steadyMillis(clock) - this.failedMillis < retryUnreadableMillis ? this.digest : undefined)
+    Effect.succeed(steadyMillis(clock) - this.lastFailureMillis < retryUnreadableMillis ? this.digest : undefined)
   )
 
   /** Warns of work that did not decode, and returns the digest. */
   noteFailure({ message }: StoreError): Effect.Effect<number> {
     return Clock.clockWith((clock) => {
       const digest = (this.digest ??= signatureOf("function", { payload: {}, success: this.schema })().digest)
-      const now = (this.failedMillis = steadyMillis(clock))
-      if (now - this.warnedMillis < warningMillis) return Effect.succeed(digest)
-      this.warnedMillis = now
+      const now = (this.lastFailureMillis = steadyMillis(clock))
+      if (now - this.lastWarningMillis < warningIntervalMillis) return Effect.succeed(digest)
+      this.lastWarningMillis = now
       const warning = `This client cannot read some of its work, and leaves it for one that can. ${message}`
       return Effect.as(Effect.logWarning(warning), digest)
     })

@@ -27,7 +27,7 @@ const Start = Schema.TaggedStruct("Start", { from: Position })
  * Begins a stream at a position, or else at the current version, and emits that position first. With `hasPositions`, it
  * also emits later positions as progress markers.
  */
-export const afterStart = <S, A>(
+export const withStartPosition = <S, A>(
   given: Position | undefined,
   server: ServerCall,
   start: (from: Position) => S,
@@ -63,7 +63,7 @@ export const changesFeed = <C extends Change, const F extends Schema.Struct.Fiel
   payload: { ...fields, ...positionField },
   success: Schema.Union([Start, change]),
   run: (p, server) =>
-    afterStart(
+    withStartPosition(
       p.from,
       server,
       (from) => Start.make({ from }),

@@ -23,7 +23,7 @@ import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } f
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { isUnchangedFrom } from "./nondeterministic.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
-import { decodeNoticing, wouldDrop } from "./sentFields.ts"
+import { decodeReportingDropped, wouldDrop } from "./sentFields.ts"
 
 type Path = ReadonlyArray<string>
 type AnyDoc = DDoc<any, any>
@@ -91,7 +91,7 @@ class PartCodec {
     if (codec === undefined)
       return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined
-    return Effect.flatMap(Effect.mapError(decodeNoticing(codec, value), mismatch(keys)), ({ dropped, value }) =>
+    return Effect.flatMap(Effect.mapError(decodeReportingDropped(codec, value), mismatch(keys)), ({ dropped, value }) =>
       dropped === undefined || writtenTo === undefined ? Effect.succeed(value) : wouldDrop(writtenTo, dropped)
     )
   }

@@ -17,7 +17,7 @@ import {
 import type { Remote } from "../client/Remote.ts"
 import { type Stub, rpc } from "./Kind.ts"
 
-const maybe = <S extends Schema.Constraint>(schema: S) => Schema.optional(Schema.NullOr(schema))
+const optionalOrNull = <S extends Schema.Constraint>(schema: S) => Schema.optional(Schema.NullOr(schema))
 
 /** A rate limit, with its period in milliseconds. */
 export const SentRate = Schema.Struct({ max: Schema.Number, per: Schema.Number })
@@ -29,18 +29,18 @@ export const sentRate = ({ max, per }: NonNullable<Limits["rateLimit"]>) =>
 const target = { group: Schema.optional(Schema.String) }
 
 export const controlsTable = (h: QueueControls<any> & Pick<DJobs<unknown, unknown, any>, "group">) => {
-  const of = ({ group }: { readonly group?: string | undefined }) => (group === undefined ? h : h.group(group))
+  const targetOf = ({ group }: { readonly group?: string | undefined }) => (group === undefined ? h : h.group(group))
   return {
-    pause: rpc("write", target, Schema.Void, (p) => of(p).pause),
-    resume: rpc("write", target, Schema.Void, (p) => of(p).resume),
-    hold: rpc("write", { ...target, millis: Schema.Number }, Schema.Void, (p) => of(p).hold(p.millis)),
+    pause: rpc("write", target, Schema.Void, (p) => targetOf(p).pause),
+    resume: rpc("write", target, Schema.Void, (p) => targetOf(p).resume),
+    hold: rpc("write", { ...target, millis: Schema.Number }, Schema.Void, (p) => targetOf(p).hold(p.millis)),
     setLimits: rpc(
       "write",
-      { ...target, maxActive: maybe(Schema.Number), rateLimit: maybe(SentRate) },
+      { ...target, maxActive: optionalOrNull(Schema.Number), rateLimit: optionalOrNull(SentRate) },
       Schema.Void,
-      (p) => of(p).setLimits({ maxActive: p.maxActive, rateLimit: p.rateLimit })
+      (p) => targetOf(p).setLimits({ maxActive: p.maxActive, rateLimit: p.rateLimit })
     ),
-    controls: rpc("read", target, Controls, (p) => of(p).controls),
+    controls: rpc("read", target, Controls, (p) => targetOf(p).controls),
     groupCounts: rpc("read", { group: Schema.String }, JobSchemas.GroupCounts, (p) => h.group(p.group).counts)
   }
 }

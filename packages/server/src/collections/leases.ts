@@ -37,7 +37,7 @@ import {
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
-import { over, type OwnConnection } from "../client/ownConnection.ts"
+import { pinnedTo, type OwnConnection } from "../client/ownConnection.ts"
 import { beginWait, retryingInOutages } from "../client/retryingInOutages.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
@@ -47,7 +47,7 @@ import type { Call } from "./Kind.ts"
 import type { Reader } from "./Reader.ts"
 import { RequestId } from "./locks/fields.ts"
 
-type Calling<A> = Effect.Effect<A, StoreError, Remote>
+type RemoteEffect<A> = Effect.Effect<A, StoreError, Remote>
 
 /**
  * Identifies an item, a tuple or a job that a client holds. Put it into the payload of a function that calls
@@ -114,12 +114,12 @@ export const endCall = <B>(
   error?: Wire<any>
 ): Call<{ readonly id: typeof RequestId.Type; readonly end: End<B> }, boolean, never> => ({
   mode: "read",
-  payload: { id: RequestId, end: endOf(result, error) },
+  payload: { id: RequestId, end: endSchemaOf(result, error) },
   success: Schema.Boolean,
   run: ({ end: how, id }, { permit }) =>
     how._tag === "Succeeded" || how._tag === "Failed"
-      ? permit(end(id, toExit(how)))
-      : end(id, toExit(how), how._tag === "Cancelled" ? how.reader : undefined),
+      ? permit(end(id, decodeExit(how)))
+      : end(id, decodeExit(how), how._tag === "Cancelled" ? how.reader : undefined),
   permission: "own",
   isKeepAlive: true
 })
@@ -156,7 +156,7 @@ const failureFields = {
  * How a handler has ended. `Cancelled` means that the handler never got the item, or that its worker is stopping. The
  * item then goes back without counting as a delivery. It has a `reader` if the client could not decode the item.
  */
-const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
+const endSchemaOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
     Schema.TaggedStruct("Failed", { ...failureFields, error: omittable(error) }),
@@ -164,12 +164,12 @@ const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, 
     Schema.TaggedStruct("Cancelled", readerField)
   ])
 
-type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
+type End<B> = ReturnType<typeof endSchemaOf<Schema.Codec<B>>>["Type"]
 
 /** The maximum number of characters of a handler's error that a client sends. The store keeps even fewer. */
 const maxMessageLength = 1_000
 
-const toEnd = <B>(
+const encodeExit = <B>(
   exit: Exit.Exit<B, unknown>,
   worker: string | undefined,
   isTyped?: (error: unknown) => boolean
@@ -191,7 +191,7 @@ const toEnd = <B>(
 }
 
 /** Converts the end that a client has sent into the exit of its handler. `undefined` if the take is to be undone. */
-const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
+const decodeExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
   const { message, tag, name = tag } = end
@@ -205,16 +205,16 @@ export interface LeaseCalls<A, B> {
   /** Key of the member's store. */
   readonly store: string | undefined
   /** Waits for an item. `None`: the request has ended without one. */
-  readonly take: (id: CallId, reader: number | undefined) => Calling<Option.Option<A>>
+  readonly take: (id: CallId, reader: number | undefined) => RemoteEffect<Option.Option<A>>
   /**
    * Waits without a session until there may be an item. If this is set, a take that has waited long lets its session
    * close. Tuple spaces don't set it, because their takers would lose their positions in the wait queue.
    */
-  readonly park?: ((reader: number | undefined) => Calling<unknown>) | undefined
+  readonly park?: ((reader: number | undefined) => RemoteEffect<unknown>) | undefined
   /** If set, a take skips the items that this client can't decode. Otherwise the take fails at such an item. */
   readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
-  readonly end: (id: CallId, end: End<B>) => Calling<boolean>
+  readonly end: (id: CallId, end: End<B>) => RemoteEffect<boolean>
   /** Whether an error of a handler matches the Schema that `end` has for it. */
   readonly isTyped?: ((error: unknown) => boolean) | undefined
 }
@@ -233,7 +233,7 @@ export interface HeldLease<A, B> {
   /** Frees the series of `id` for reuse by a later request. Call it once a server has ended the lease. Idempotent. */
   readonly release: () => void
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
-  readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
+  readonly call: <C>(call: RemoteEffect<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
    * Ends the lease. Waits some seconds for a server's response, and then leaves the retries to the background. Returns
    * `false` if the lease is known to be lost. `true` does not prove that a server has received the end.
@@ -261,7 +261,7 @@ const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean 
 /**
  * The backoff after an item that this client can't decode, if the store could not record that failure. In milliseconds.
  */
-const unreadableMillis = 1_000
+const unreadableBackoffMillis = 1_000
 
 /** A take parks after it has waited this many lease durations (`LeaseCalls.park`). */
 const leasesUntilParking = 3
@@ -269,18 +269,18 @@ const leasesUntilParking = 3
 /**
  * With a `reader`, a wait skips undecodable items. This times the wait out when these items are due for another try.
  */
-const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A>>): Calling<Option.Option<A>> =>
+const untilUnreadableRetry = <A>(reader: number | undefined, wait: RemoteEffect<Option.Option<A>>): RemoteEffect<Option.Option<A>> =>
   reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
 
 /** Waits without a session until there may be an item. */
-const park = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): Calling<unknown> =>
-  untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.park!(reader))))
+const park = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): RemoteEffect<unknown> =>
+  untilUnreadableRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.park!(reader))))
 
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
  * end the lease.
  */
-export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<HeldLease<A, B>> =>
+export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): RemoteEffect<HeldLease<A, B>> =>
   Effect.gen(function* () {
     const remote = yield* calls.connection
     const worker = yield* Owner
@@ -304,11 +304,11 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
               !hasNoSession(error),
             (error) => {
               if (how._tag === "Failed") return calls.end(id, { ...how, error: undefined })
-              return calls.end(id, toEnd<B>(Exit.fail(error), worker))
+              return calls.end(id, encodeExit<B>(Exit.fail(error), worker))
             }
           )
           const settled = session.settle(
-            Effect.tap(over(remote, sent), () => Effect.sync(release)),
+            Effect.tap(pinnedTo(remote, sent), () => Effect.sync(release)),
             (error) => hasCode(error, "Dropped") || (how._tag === "Cancelled" && holdsNothing(error, refusal))
           )
           return Effect.map(session.withinGrace(settled), () => {
@@ -338,19 +338,19 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
               duration: leasesUntilParking * session.leaseMillis,
               orElse: () => startParking
             })
-      const taken = yield* Effect.exit(restore(orIfLost(session.run(untilRetry(reader, limited)), Option.none())))
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(untilUnreadableRetry(reader, limited)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
-        const call = <C>(call: Calling<C>, ifLost: C) =>
-          orIfLost(session.run(over(remote, retryingInOutages(calls.connection, call))), ifLost)
+        const call = <C>(call: RemoteEffect<C>, ifLost: C) =>
+          orIfLost(session.run(pinnedTo(remote, retryingInOutages(calls.connection, call))), ifLost)
         return { item: taken.value.value, id, session, remote, call, end, release }
       }
       // There is no item. Cancel the request, in case a server still has it. Then rethrow its failure, or try again.
       const refusal = Option.getOrUndefined(Exit.findErrorOption(taken))
       if (refusal?.reason._tag === "Undecodable" && calls.reader !== undefined) {
-        const isNoted = yield* end({ _tag: "Cancelled", reader: yield* calls.reader.noteFailure(refusal) }, refusal)
-        if (!isNoted) yield* restore(Effect.sleep(unreadableMillis))
+        const wasRecorded = yield* end({ _tag: "Cancelled", reader: yield* calls.reader.noteFailure(refusal) }, refusal)
+        if (!wasRecorded) yield* restore(Effect.sleep(unreadableBackoffMillis))
         continue
       }
       yield* end({ _tag: "Cancelled" }, refusal)
@@ -374,7 +374,7 @@ interface HandleOptions<A, B> {
 
 export interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
   /** Returns `false` if the item was removed. Fails if the session has ended. Idempotent while the session lasts. */
-  readonly acknowledge: (id: CallId, result: B) => Calling<boolean>
+  readonly acknowledge: (id: CallId, result: B) => RemoteEffect<boolean>
   /** Returns the name of an item in messages, with that of its collection. */
   readonly labelOf: (item: A) => string
 }
@@ -385,29 +385,29 @@ type Outcome = "acknowledged" | "removed" | "lost"
  * Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if a copy may have taken
  * effect, and no server can tell that any more.
  */
-const confirm = <A, B>(
+const acknowledgeAndWait = <A, B>(
   calls: HandlerCalls<A, B>,
   { id, release, session }: HeldLease<A, B>,
   result: B
-): Calling<Outcome> =>
+): RemoteEffect<Outcome> =>
   Effect.flatMap(calls.connection, ({ outages }) => {
     if (session.isLost()) return Effect.succeed("lost")
-    let unknown: StoreError | undefined
+    let commitUnknown: StoreError | undefined
     // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt the
     // call. Only its response tells whether the item was acknowledged or has gone back.
     const sent = Effect.tapError(Effect.provideService(calls.acknowledge(id, result), UnderSession, session), (error) =>
       Effect.sync(() => {
-        if (error.mayHaveTakenEffect) unknown = error
+        if (error.mayHaveTakenEffect) commitUnknown = error
       })
     )
     return Effect.matchEffect(outages.retry(sent, isOutage), {
       onFailure: (error): Effect.Effect<Outcome, StoreError> => {
         if (hasCode(error, "Dropped")) return Effect.succeed("removed")
-        return unknown === undefined && hasNoSession(error) ? Effect.succeed("lost") : Effect.fail(unknown ?? error)
+        return commitUnknown === undefined && hasNoSession(error) ? Effect.succeed("lost") : Effect.fail(commitUnknown ?? error)
       },
-      onSuccess: (isOurs) => {
+      onSuccess: (isStillLeased) => {
         release()
-        return Effect.succeed<Outcome>(isOurs ? "acknowledged" : "removed")
+        return Effect.succeed<Outcome>(isStillLeased ? "acknowledged" : "removed")
       }
     })
   })
@@ -418,7 +418,7 @@ export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
     if (lease.state !== undefined) return Effect.fail(leaseEndedError(calls.labelOf(item)))
     // If the caller is interrupted, the removal continues. After an error, the handler or the scope ends the lease.
-    const confirmed = Effect.onInterrupt(restore(over(remote, confirm(calls, lease, undefined))), () =>
+    const confirmed = Effect.onInterrupt(restore(pinnedTo(remote, acknowledgeAndWait(calls, lease, undefined))), () =>
       lease.end({ _tag: "Succeeded", result: undefined })
     )
     return Effect.flatMap(confirmed, (outcome) => {
@@ -430,7 +430,7 @@ export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<
   return { done, lease: { session: session.id, id } }
 }
 
-const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boolean) =>
+const warnUnacknowledged = (label: string, { leaseMillis }: ClientSession, isLost: boolean) =>
   Effect.logWarning(
     isLost
       ? `${label} lost its lease of ${leaseMillis} ms. What its handler did is not acknowledged, and it will be delivered again. If this happens often, set a longer Sessions.Lease`
@@ -445,14 +445,14 @@ const finish = <A, B>(
   calls: HandlerCalls<A, B>,
   lease: HeldLease<A, B>,
   exit: Exit.Exit<B, unknown>,
-  isOfWorker = false
+  isInWorker = false
 ) =>
   Effect.gen(function* () {
     const { item, session } = lease
-    const how = toEnd(exit, yield* Owner, calls.isTyped)
-    if (yield* lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)) return true
+    const how = encodeExit(exit, yield* Owner, calls.isTyped)
+    if (yield* lease.end(isInWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)) return true
     const isLost = session.isLost()
-    yield* warnOfItem(calls.labelOf(item), session, isLost)
+    yield* warnUnacknowledged(calls.labelOf(item), session, isLost)
     return !isLost || (Exit.isFailure(exit) && !isCausedByLeaseLoss(exit))
   })
 
@@ -461,12 +461,12 @@ const finish = <A, B>(
  * it falls back to `lease.end`, so that the item is not held forever.
  */
 const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, result: B, restore: Restore) =>
-  restore(confirm(calls, lease, result)).pipe(
+  restore(acknowledgeAndWait(calls, lease, result)).pipe(
     Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
     Effect.tap((outcome) =>
       outcome === "acknowledged"
         ? Effect.void
-        : warnOfItem(calls.labelOf(lease.item), lease.session, outcome === "lost")
+        : warnUnacknowledged(calls.labelOf(lease.item), lease.session, outcome === "lost")
     ),
     Effect.map((outcome) => outcome !== "lost")
   )

@@ -53,7 +53,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const fields = new KnownFields(v)
   const guarded = <A>(p: { readonly key: K; readonly known?: Known }, write: Effect.Effect<A, StoreError, any>) =>
     fields.guard(h.name, p, () => h.get(p.key), write)
-  const isAt = ({ key, version }: { readonly key: K; readonly version: number }) =>
+  const hasVersion = ({ key, version }: { readonly key: K; readonly version: number }) =>
     Effect.map(h.getVersioned(key), (found) => Option.isSome(found) && found.value.version === version)
   return {
     getAndSet: readFirst(
@@ -76,7 +76,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       Schema.Boolean,
       (p) => {
         const write = h.modify(p.key, () => p.value, Fields.optionsOf(p))
-        return Fields.onlyIf(isAt(p), guarded(p, write))
+        return Fields.onlyIf(hasVersion(p), guarded(p, write))
       },
       batchedByKey
     ),
@@ -84,7 +84,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       "write",
       { key: k, version: Fields.Version },
       Schema.Boolean,
-      (p) => Fields.onlyIf(isAt(p), h.remove(p.key)),
+      (p) => Fields.onlyIf(hasVersion(p), h.remove(p.key)),
       batchedByKey
     )
   }
@@ -277,7 +277,7 @@ export interface MapKind extends KindTypes {
 }
 
 /** Joins the tables of all indexes, or of all totals. Each operation gets the name of its index or total as a suffix. */
-const partsOf = (
+const joinTables = (
   declared: CollectionSchemas["indexes"] = {},
   tableOf: (name: string, key: Wire<unknown>, isUnique: boolean) => Table,
   handleOf: (stub: Stub<any>, isUnique: boolean) => unknown
@@ -308,7 +308,7 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, schemas) => {
   const table = mapTable(handle, k, v)
   const fields = new KnownFields(v)
   if ((schemas.indexes ?? schemas.totals) === undefined) return { table, client: (stub) => mapHandle(stub, fields) }
-  const by = partsOf(
+  const by = joinTables(
     schemas.indexes,
     (name, i, isUnique) => ({
       ...indexTable(handle, handle?.by[name], i, k, v),
@@ -316,7 +316,7 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, schemas) => {
     }),
     (stub, isUnique) => (isUnique ? uniqueHandle : indexHandle)(stub)
   )
-  const totals = partsOf(schemas.totals, (name, i) => totalTable(handle?.totals[name], i), totalHandle)
+  const totals = joinTables(schemas.totals, (name, i) => totalTable(handle?.totals[name], i), totalHandle)
   return {
     table: { ...table, ...by.table, ...totals.table },
     client: (stub) => ({ ...mapHandle(stub, fields), by: by.client(stub), totals: totals.client(stub) })

@@ -48,16 +48,16 @@ const rpcOf = (tag: string, isOfApi: boolean, hasArguments: boolean, { error, mo
 const plans = sharedByCopies("plans", () => new WeakMap<object, Plan>())
 
 /** Makes the plan of an API once. Throws `TypeError` if a member is of no kind. */
-export const planOf = (collections: object): Plan => planBy(collections, memberOf)
+export const planOf = (collections: object): Plan => cachedPlan(collections, memberOf)
 
 /** Like `planOf`, for declarations only. It does not use the list of all kinds, so a bundler can leave that out. */
 export const planOfDeclarations = (api: Declarations): Plan =>
-  planBy(api, (tag, { "~member": member }: Partial<Declarations[string]>) => {
+  cachedPlan(api, (tag, { "~member": member }: Partial<Declarations[string]>) => {
     if (member === undefined) throw new TypeError(`"${tag}" is not a declaration: use Api.map and the like, or Api.of`)
     return member
   })
 
-const planBy = (collections: object, find: (tag: string, handle: any) => Member): Plan => {
+const cachedPlan = (collections: object, find: (tag: string, handle: any) => Member): Plan => {
   const known = plans.get(collections)
   if (known !== undefined) return known
   const members = Object.entries(collections).map(([tag, handle]) => {

@@ -92,12 +92,12 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(argumentsOf(payload))))
   const decodeValue = Schema.decodeUnknownEffect(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownEffect(textCodec<E | StoreError>(failuresOf(error)))
-  const cannotWait = () =>
+  const asyncSchemaError = () =>
     invalidInput(mustBeSynchronous("a live query's payload, result or error", `${tag}.live returns no result`), {
       code: "AsynchronousSchema"
     })
   const unreadable = (exit: Exit.Failure<unknown, unknown>) =>
-    Exit.fail(hasWaited(exit) ? cannotWait() : outdated(name, String(Cause.squash(exit.cause))))
+    Exit.fail(hasWaited(exit) ? asyncSchemaError() : outdated(name, String(Cause.squash(exit.cause))))
   const decodeIn =
     (context: SchemaContext) =>
     (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
@@ -117,7 +117,7 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
       const text = Exit.isSuccess(encoded) ? JSON.stringify(encoded.value) : String(Cause.squash(encoded.cause))
       const refusal = Exit.isSuccess(encoded)
         ? undefined
-        : Exit.fail(hasWaited(encoded) ? cannotWait() : invalidInput(`${tag}.live was not sent: ${text}`))
+        : Exit.fail(hasWaited(encoded) ? asyncSchemaError() : invalidInput(`${tag}.live was not sent: ${text}`))
       return { payload: text, refusal, decode: decodeIn(context) }
     })
     // The JSON can't be the key if it needs a client's context, or has a random IV. Each render of a component would

@@ -176,7 +176,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQue
    * Takes up to `max` items, and fewer if the commit is too large. The server stores the items with the outcome of
    * their take, so fewer fit into a commit than in a local take.
    */
-  const orFewer = <B>(
+  const takeOrFewer = <B>(
     min: number,
     max: number,
     take: (max: number) => Effect.Effect<B, StoreError, Remote>
@@ -185,13 +185,13 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQue
     if (max <= least) return take(max)
     const halfOf = (size: number) => Math.max(least, Math.floor(Math.min(max, size) / 2))
     return Effect.catchIf(take(max), isTooLarge, () =>
-      Effect.flatMap(send("size", {}), (size) => orFewer(min, halfOf(size), take))
+      Effect.flatMap(send("size", {}), (size) => takeOrFewer(min, halfOf(size), take))
     )
   }
   const takeBetween = (min: number, max: number, begin = min === 0 ? undefined : beginWait) =>
     untilDone(
       connection,
-      orFewer(min, max, (max) => send("takeBetween", { min, max })),
+      takeOrFewer(min, max, (max) => send("takeBetween", { min, max })),
       send("takeBetweenReady", { min, max }),
       begin
     )
@@ -214,7 +214,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQue
     takeN: (count) => takeBetween(count, count),
     takeBetween: (min, max) => takeBetween(min, Math.min(max, Number.MAX_SAFE_INTEGER)),
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
-    pollUpTo: (max) => orFewer(0, max, (max) => send("pollUpTo", { max })),
+    pollUpTo: (max) => takeOrFewer(0, max, (max) => send("pollUpTo", { max })),
     peek: send("peek", {}),
     ...listsOf<A>(send),
     size: send("size", {}),

@@ -31,7 +31,7 @@ export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => 
   const signature = signatureOf("function", { payload: {}, success })
   const decode = (result: Schema.Json) =>
     catchDecoderDefect(Schema.decodeEffect(JsonCodec.of(wire<A>(success)))(result), Effect.fail)
-  let differs = false
+  let schemaDiffers = false
   return {
     ...call,
     payload: { ...fieldsOf(call.payload), ...readerFields },
@@ -41,9 +41,9 @@ export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => 
       server.ifConfirmed(payload as ReaderFields, signature, success, call.run(payload, server)) as Effect.Effect<A>,
     confirmation: {
       isExpected: false,
-      first: () => ({ reader: differs ? signature().text : signature().digest }),
+      first: () => ({ reader: schemaDiffers ? signature().text : signature().digest }),
       next: Effect.fnUntraced(function* (name, { result }, count) {
-        differs = true
+        schemaDiffers = true
         const seen = yield* Effect.mapError(decode(result), (why) => unreadableValue(name, why))
         // A result is likely to be stale after a backoff. So every second copy is sent immediately, while its result is
         // fresh.

@@ -21,7 +21,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
   const fields = new KnownFields(value)
   const guarded = <B>(p: { readonly known?: Known }, write: Effect.Effect<B, StoreError, any>) =>
     fields.guard(h.name, p, () => Effect.asSome(h.get), write)
-  const isAt = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
+  const hasVersion = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
   return {
     get: rpc("read", {}, value, () => h.get, batched),
     getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned, batched),
@@ -37,7 +37,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
     /** Replaces the value that `getVersioned` returned with `version`, including the initial value. */
     replace: rpc("write", { value, version: Version, ...knownField }, Schema.Boolean, (p) => {
       const write = h.update(() => p.value)
-      return onlyIf(isAt(p.version), guarded(p, write))
+      return onlyIf(hasVersion(p.version), guarded(p, write))
     }),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
     changes: changesFeed(changeOf(Schema.Void, value), (p) => h.changes(p))

@@ -49,10 +49,10 @@ const refuseAfterDefect = (defect: unknown) => {
  * part of the JSON in which to look for dropped fields. If there are no unknown fields, this costs no more than
  * decoding.
  */
-export const decodeNoticing = <A, R>(
+export const decodeReportingDropped = <A, R>(
   codec: Schema.Codec<A, Schema.Json, R, R>,
   json: unknown,
-  matters: (json: unknown) => unknown = (all) => all
+  selectChecked: (json: unknown) => unknown = (all) => all
 ): Effect.Effect<{ readonly value: A; readonly dropped?: string | undefined }, Schema.SchemaError, R> =>
   catchDecoderDefect(
     Effect.catchEager(
@@ -62,7 +62,7 @@ export const decodeNoticing = <A, R>(
       () =>
         Effect.gen(function* () {
           const value = yield* Schema.decodeUnknownEffect(codec)(json)
-          return { value, dropped: firstDropped(matters(json), yield* Schema.encodeEffect(codec)(value)) }
+          return { value, dropped: firstDropped(selectChecked(json), yield* Schema.encodeEffect(codec)(value)) }
         })
     ),
     refuseAfterDefect
@@ -97,7 +97,7 @@ export const checkedPayload = (declared: Payload, areArguments: boolean): Schema
   const codec = () => (made ??= JsonCodec.of(struct) as Schema.Codec<object, Schema.Json>)
   const known = (json: unknown) => Object.fromEntries(Object.entries(json as object).filter(([name]) => name in fields))
   const decode = (json: unknown) =>
-    Effect.matchEager(decodeNoticing(codec(), json, areArguments ? undefined : known), {
+    Effect.matchEager(decodeReportingDropped(codec(), json, areArguments ? undefined : known), {
       onFailure: ({ message }) => mismatch(message),
       onSuccess: ({ dropped, value }) => (dropped === undefined ? value : mismatch(whyDropped(dropped)))
     }) as Effect.Effect<object>

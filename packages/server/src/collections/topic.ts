@@ -5,7 +5,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
-import { over } from "../client/ownConnection.ts"
+import { pinnedTo } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
@@ -108,18 +108,18 @@ const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>)
   const subscription = (remote: RemoteShape, name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
-      Effect.flatMap(over(remote, beginWait(connection, send("next", { name }))), (message) =>
+      Effect.flatMap(pinnedTo(remote, beginWait(connection, send("next", { name }))), (message) =>
         Effect.tap(
           Effect.suspend(() => withoutPromise("handler", handler(message))),
           // Idempotent, so it is also repeated after `CommitUnknown`.
           remote.outages.retry(
-            over(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed })),
+            pinnedTo(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed })),
             isOutage
           )
         )
       ),
-    seek: (to) => over(remote, send("seek", { name, to })),
-    remove: over(remote, send("unsubscribe", { name }))
+    seek: (to) => pinnedTo(remote, send("seek", { name, to })),
+    remove: pinnedTo(remote, send("unsubscribe", { name }))
   })
   return {
     name,

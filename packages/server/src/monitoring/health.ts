@@ -65,28 +65,28 @@ export const healthOf = Effect.fnUntraced(function* (
   return Effect.gen(function* () {
     const node = Option.isSome(replica) ? yield* nodeOf(replica.value) : undefined
     const version = yield* probe
-    const isThere = typeof version === "number"
+    const isResponding = typeof version === "number"
     const { value: refusedSeconds } = yield* Metric.value(lastRefusal)
     const now = yield* Clock.currentTimeMillis
     // A refusal counts only for `refusalSeconds`. Without a later commit, nobody knows whether the store still refuses.
     // A short failure would otherwise alarm people for as long as nothing is written.
     const refuses = now / 1000 - refusedSeconds < refusalSeconds
-    const ofProbe = isThere ? yield* writeProblems : []
+    const probeProblems = isResponding ? yield* writeProblems : []
     const problems = [
-      ...(isThere ? [] : [`The store is not responding: ${version}`]),
-      ...ofProbe,
-      ...(isThere && refuses && ofProbe.length === 0
+      ...(isResponding ? [] : [`The store is not responding: ${version}`]),
+      ...probeProblems,
+      ...(isResponding && refuses && probeProblems.length === 0
         ? ["The store refuses commits, for example because its disk is full. The server log says why"]
         : []),
       ...(node?.problems ?? [])
     ]
     const { durability, name } = backend.capabilities
     const health: Health = {
-      status: !isThere ? "unavailable" : problems.length > 0 ? "degraded" : "ok",
+      status: !isResponding ? "unavailable" : problems.length > 0 ? "degraded" : "ok",
       problems,
       uptimeSeconds: Math.floor((now - started) / 1000),
       store: { name, durability },
-      ...(isThere && { version, epoch: Version.epochOf(version) }),
+      ...(isResponding && { version, epoch: Version.epochOf(version) }),
       ...(node !== undefined && { node: node.node })
     }
     return health

@@ -49,7 +49,7 @@ export class RecentSpans {
 }
 
 /** Patterns for the transaction labels of locks and coordination primitives: the kind, the name, and perhaps a step. */
-const labelsOfTools = [
+const lockLabelPatterns = [
   /^(lock tree|lock with modes|semaphore) ".*"(\.\w+)?$/s,
   /^(lock|latch|barrier|election)\..+(\.\w+)$/s
 ]
@@ -58,7 +58,7 @@ const labelsOfTools = [
  * Removes the name of a lock or primitive from a label. `/traces` needs no login, and these names are user data, like
  * keys. `toJson` leaves out the ids of jobs for the same reason.
  */
-const withoutNames = (label: string): string => labelsOfTools.reduce((text, form) => text.replace(form, "$1$2"), label)
+const withoutNames = (label: string): string => lockLabelPatterns.reduce((text, form) => text.replace(form, "$1$2"), label)
 
 const jobId = "messaging.message.id"
 

@@ -48,11 +48,11 @@ const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
     Schema.String.pipe(
       Schema.decodeTo(Schema.declare(isPrefix, { identifier: "Prefix" }), {
         decode: SchemaGetter.transformEffect((text: string) =>
-          /^[[{]/.test(text) ? SchemaParser.decodeEffect(asJson())(text) : attempt(text, () => decode(text)[0])
+          /^[[{]/.test(text) ? SchemaParser.decodeEffect(asJson())(text) : catchKeyError(text, () => decode(text)[0])
         ),
         encode: SchemaGetter.transformEffect((prefix: unknown) =>
           Effect.catchEager(
-            attempt(prefix, (): Key => encode([prefix as Part])),
+            catchKeyError(prefix, (): Key => encode([prefix as Part])),
             (issue) => Effect.mapError(SchemaParser.encodeEffect(asJson())(prefix), () => issue)
           )
         )
@@ -63,7 +63,7 @@ const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
 
 type StampTuple = readonly [version: number, index: number, tag?: number]
 
-const attempt = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.Issue> =>
+const catchKeyError = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.Issue> =>
   Effect.try({
     try: run,
     catch: (error) => {

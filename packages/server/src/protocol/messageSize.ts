@@ -63,16 +63,16 @@ const tooLong = (bytes: number): StoreError =>
  * Sends changes in several messages if they are too long for one. A commit that is too long by itself becomes a `Gap`,
  * after which a client reads the present cells.
  */
-export const inMessages = <E, R>(changes: Stream.Stream<Change, E, R>): Stream.Stream<Change, E, R> =>
+export const splitIntoMessages = <E, R>(changes: Stream.Stream<Change, E, R>): Stream.Stream<Change, E, R> =>
   Stream.flattenArray(Stream.mapArray(Stream.chunks(changes), ([all]) => split(all)))
 
 type Changes = readonly [Change, ...Array<Change>]
 
 const split = ([first, ...rest]: Changes): [Changes, ...Array<Changes>] => {
-  let message: [Change, ...Array<Change>] = [orGap(first)]
+  let message: [Change, ...Array<Change>] = [gapIfTooLong(first)]
   const messages: [Changes, ...Array<Changes>] = [message]
   let bytes = sizeOfChange(message[0])
-  for (const change of rest.map(orGap)) {
+  for (const change of rest.map(gapIfTooLong)) {
     const size = sizeOfChange(change)
     bytes += size
     if (bytes <= maxFrameBytes) message.push(change)
@@ -84,7 +84,7 @@ const split = ([first, ...rest]: Changes): [Changes, ...Array<Changes>] => {
   return messages
 }
 
-const orGap = (change: Change): Change =>
+const gapIfTooLong = (change: Change): Change =>
   change._tag === "Commit" && sizeOfChange(change) > maxFrameBytes ? gapFor(change) : change
 
 const sizeOfChange = (change: Change): number =>

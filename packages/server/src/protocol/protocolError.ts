@@ -49,7 +49,7 @@ const commonFailures = [
   TransactionTimeout
 ]
 
-const undeclared = /* @__PURE__ */ wire<unknown>(/* @__PURE__ */ Schema.Union(commonFailures))
+const commonFailureSchema = /* @__PURE__ */ wire<unknown>(/* @__PURE__ */ Schema.Union(commonFailures))
 
 const withDeclared = /* @__PURE__ */ memoize((error: Schema.Constraint) =>
   wire<unknown>(Schema.Union([...commonFailures, wire(error)]))
@@ -60,7 +60,7 @@ const withDeclared = /* @__PURE__ */ memoize((error: Schema.Constraint) =>
  * Schema, so that all operations and servers share its codecs.
  */
 export const failuresOf = (error: Schema.Constraint | undefined) =>
-  error === undefined ? undeclared : withDeclared(error)
+  error === undefined ? commonFailureSchema : withDeclared(error)
 
 /** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): Cause.Die | undefined => {

@@ -23,7 +23,7 @@ const people = DMap.indexed("people", {
   indexes: { email: { key: Schema.String, of: ({ email }) => [email] }, left: { fields: ["email", "left"] } }
 })
 
-const work = Effect.gen(function* () {
+const seedData = Effect.gen(function* () {
   yield* Effect.all([people.set(7, { email: "ada@example.org" }), news.subscribe("archive"), news.publish("hello")])
   yield* Effect.andThen(mails.add("hi", { maxAttempts: 1 }), Effect.flip(mails.process(() => Effect.fail("full"))))
   yield* Lock.write("/reports").scoped
@@ -41,7 +41,7 @@ it("problems, job queues, find, topic lag and clients print their rows, within t
       ])
       yield* Effect.provide(allow, Store.layer(backend))
       const store = Store.layer(RemoteStore.layer({ url, token: users.billing }))
-      yield* Effect.provideContext(work, yield* Layer.build(Layer.merge(store, Logger.layer([]))))
+      yield* Effect.provideContext(seedData, yield* Layer.build(Layer.merge(store, Logger.layer([]))))
       const weft = (token: string, ...args: ReadonlyArray<string>) =>
         Effect.map(
           Effect.promise(() => runWeft({ WEFT_STORE: url, WEFT_TOKEN: token })(...args, "--json")),

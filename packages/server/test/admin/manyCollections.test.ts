@@ -134,7 +134,7 @@ simulate("/metrics reads no cell of a dropped collection", function* (server) {
 const [list, counter] = [DList.make("it", { value }), DCounter.make("it")]
 const [queue, jobs] = [DQueue.make("it", { value }), DJobs.make("it", { value })]
 const space = StoreTupleSpace.make("it", { tuple: Schema.Tuple([value]) })
-const begin = (work: Work) => Effect.andThen(Effect.forkChild(work), Effect.sleep(10))
+const forkAndWait = (work: Work) => Effect.andThen(Effect.forkChild(work), Effect.sleep(10))
 const fail = () => Effect.fail("no")
 
 const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<Work>>> = {
@@ -143,14 +143,14 @@ const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<W
     "an item with a priority": [DPriorityQueue.make("it", { value }).offer(1)],
     "a delayed item": [queue.offer(1, { delay: "1 day" })],
     "a message": [DTopic.make("it", { value }).publish(1)],
-    "an item in flight": [queue.offer(1), begin(queue.process(() => Effect.never))],
+    "an item in flight": [queue.offer(1), forkAndWait(queue.process(() => Effect.never))],
     "a dead letter": [queue.offer(1), Effect.ignore(DQueue.make("it", { value, maxDeliveries: 1 }).process(fail))],
     "a tuple": [space.out([1])],
-    "a tuple in flight": [space.out([1]), begin(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))],
+    "a tuple in flight": [space.out([1]), forkAndWait(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))],
     "a job in the outbox": [jobs.pause, jobs.resume, setCell(encode(["it", null, "outbox", "to-1"]), fromCounter(1))],
     "a waiting job": [jobs.add(1)],
     "a delayed job": [jobs.add(1, { delay: "1 day" })],
-    "an active job": [jobs.add(1), begin(jobs.process(() => Effect.never))],
+    "an active job": [jobs.add(1), forkAndWait(jobs.process(() => Effect.never))],
     "a dead job": [jobs.add(1, { maxAttempts: 1 }), Effect.ignore(jobs.process(fail))],
     "a schedule": [jobs.repeat("nightly", "1 day", 1)],
     "a hold": [jobs.hold("1 day")],

@@ -134,7 +134,7 @@ describe.each(Object.keys(kinds))("%s", (words) => {
     ))
 })
 
-const close = (body: Any) => Effect.exit(Tx.transactWith(body, { label: "close" }))
+const closeBooks = (body: Any) => Effect.exit(Tx.transactWith(body, { label: "close" }))
 const every = (interval: Duration.Input, self: Any) => Effect.repeat(Effect.exit(self), Schedule.spaced(interval))
 const running = (self: Any, time: Duration.Input = "3 minutes") => Effect.andThen(start(self), Effect.sleep(time))
 const cron = (body: Body) => Lock.write("/cron").withLockIfFree(body)
@@ -193,21 +193,21 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
     /subscriber "a": is 9h behind · It is not taking messages/
   ],
   "a cron job has stopped running": [
-    [nights(7, close(succeeds)), Effect.sleep("37 hours")],
+    [nights(7, closeBooks(succeeds)), Effect.sleep("37 hours")],
     /^transaction "close": has not run for 1d 13h/
   ],
   "a cron job was killed while it hung": [
-    [runThenWait(Effect.timeout(close(Effect.never), "5 minutes"))],
+    [runThenWait(Effect.timeout(closeBooks(Effect.never), "5 minutes"))],
     /was cut off after [45]m/
   ],
   "a few calls of a night have a defect": [
-    [runThenWait(Effect.forEach(Array.range(1, 99), (n) => close(n % 20 === 0 ? dies : Effect.void)))],
+    [runThenWait(Effect.forEach(Array.range(1, 99), (n) => closeBooks(n % 20 === 0 ? dies : Effect.void)))],
     /^RangeError: disk full · transaction "close": 4 of 99 calls failed/
   ],
   "calls have become slow": [
     [
-      runThenWait(Effect.replicateEffect(close(Effect.sleep(5)), 200)),
-      running(Effect.forever(close(succeeds)), "1 minute")
+      runThenWait(Effect.replicateEffect(closeBooks(Effect.sleep(5)), 200)),
+      running(Effect.forever(closeBooks(succeeds)), "1 minute")
     ],
     /^transaction "close": calls take \ds/
   ],
@@ -290,7 +290,7 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
     /^lock "cron": has been held for .*, and others skip their work/
   ],
   "an error names its field on a second line": [
-    [runThenWait(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
+    [runThenWait(closeBooks(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
     /^Error: Missing key at \["zip"\] · /
   ],
   "the jobs of one name have become slow": [
@@ -324,9 +324,9 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
   ]
 }
 
-it.each(Object.entries(problemCases))("exactly one problem is reported if %s", (_, [plant, line]) =>
+it.each(Object.entries(problemCases))("exactly one problem is reported if %s", (_, [setup, line]) =>
   simulate(
-    Effect.map(Effect.andThen(Effect.all(plant), lines), (found) =>
+    Effect.map(Effect.andThen(Effect.all(setup), lines), (found) =>
       expect(found).toEqual([expect.stringMatching(line)])
     )
   )
@@ -363,9 +363,9 @@ it("a schedule with an idle (parked) worker is healthy, but is overdue once the 
 it("a failure is reported until a later run succeeds", () =>
   simulate(
     Effect.gen(function* () {
-      yield* runThenWait(close(dies), "6 days")
+      yield* runThenWait(closeBooks(dies), "6 days")
       expect(yield* problems).toMatchObject([{ level: "error" }])
-      yield* runThenWait(close(succeeds))
+      yield* runThenWait(closeBooks(succeeds))
       expect(yield* lines).toEqual([])
     })
   ))

@@ -42,7 +42,7 @@ const addDead = (id: string) => Effect.andThen(mails.add("hello", { id, maxAttem
 const errorMessageOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(call), (error) => (error as StoreError).reason.message)
 
-const problemsBy = (lostWorkers: typeof awaitWorkers) =>
+const problemsWith = (lostWorkers: typeof awaitWorkers) =>
   Effect.flatMap(Catalog.list, (entries) => statusOf(administrator, entries, [], lostWorkers)).pipe(
     Effect.map(({ problems }) => problems.map(({ level, message }) => `${level}: ${message}`))
   )
@@ -50,7 +50,7 @@ const problemsBy = (lostWorkers: typeof awaitWorkers) =>
 describe("the problems of statusOf", () => {
   it.effect("include dead jobs, late jobs and late subscribers, but jobs of a paused queue are not late", () =>
     Effect.gen(function* () {
-      const problems = problemsBy(awaitWorkers)
+      const problems = problemsWith(awaitWorkers)
       const reader = yield* news.subscribe("archive")
       yield* Effect.all([mails.add("now"), mails.add("later", { delay: "1 day" }), news.publish("hello")])
       assert.deepStrictEqual(yield* problems, [])
@@ -63,7 +63,7 @@ describe("the problems of statusOf", () => {
 
   it.effect("include a job that keeps failing, even among many delayed jobs, until it is retried or removed", () =>
     Effect.gen(function* () {
-      const problems = problemsBy(awaitWorkers)
+      const problems = problemsWith(awaitWorkers)
       const failAgain = (times: number) => Effect.replicateEffect(Effect.andThen(mails.retry("m1"), failOne), times)
       yield* mails.addMany(Array.range(1, 300).map(() => ({ value: "planned", delay: 1 })))
       yield* Effect.andThen(mails.add("hello", { id: "m1" }), failOne)
@@ -90,7 +90,7 @@ describe("the problems of statusOf", () => {
       yield* visits.add(1, { maxAttempts: 1 })
       yield* Effect.provide(Effect.ignore(visits.process(() => Effect.fail("gone"))), Logger.layer([]))
       assert.deepInclude((yield* Catalog.list)[0], { kind: "unreadable" })
-      assert.deepStrictEqual(yield* problemsBy(awaitWorkers), ["error: 1 dead job"])
+      assert.deepStrictEqual(yield* problemsWith(awaitWorkers), ["error: 1 dead job"])
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
@@ -108,7 +108,7 @@ describe("the problems of statusOf", () => {
           Effect.forkScoped
         )
       yield* Deferred.await(started)
-      const problems = problemsBy(yield* watchWorkers)
+      const problems = problemsWith(yield* watchWorkers)
       const later = Effect.andThen(TestClock.adjust("25 seconds"), problems)
       assert.deepStrictEqual(yield* problems, [])
       yield* Effect.repeat(Effect.andThen(clock.adjust(100), InspectProcesses.heartbeats), {
@@ -118,7 +118,7 @@ describe("the problems of statusOf", () => {
 
       const died = ["error: a worker has died, with 1 job active"]
       assert.deepStrictEqual(yield* later, died)
-      const command = yield* Effect.forkScoped(problemsBy(awaitWorkers))
+      const command = yield* Effect.forkScoped(problemsWith(awaitWorkers))
       yield* Effect.repeat(TestClock.adjust("1 second"), { until: () => command.pollUnsafe() !== undefined })
       assert.deepStrictEqual(yield* Fiber.join(command), died)
     }).pipe(
@@ -172,9 +172,9 @@ describe("an entry", () => {
   const entries = { collection: "people", section: "entries" }
   const seven = { collection: "people", id: "7" }
 
-  for (const isOwn of [false, true]) {
-    it.live(`can be searched and edited, ${isOwn ? "with" : "without"} the application's map on the server`, () => {
-      const people = indexed(isOwn)
+  for (const hasHandle of [false, true]) {
+    it.live(`can be searched and edited, ${hasHandle ? "with" : "without"} the application's map on the server`, () => {
+      const people = indexed(hasHandle)
       return Effect.gen(function* () {
         const admin = yield* client
         yield* people.setMany(Array.range(1, 60).map(person))
@@ -194,20 +194,20 @@ describe("an entry", () => {
           admin["Admin.edit"]({ ...seven, version, value: { ...fields, since: 0, ...change } })
         assert.include(yield* errorMessageOf(edit({ age: 1.5 })), "does not match its Schema")
         assert.include(yield* errorMessageOf(edit({ agee: 1 })), "does not match its Schema")
-        if (isOwn) assert.include(yield* errorMessageOf(edit({ email: "p8@example.org" })), "has the same email")
+        if (hasHandle) assert.include(yield* errorMessageOf(edit({ email: "p8@example.org" })), "has the same email")
         yield* edit({ email: "new@example.org" })
         assert.include(yield* errorMessageOf(edit({ age: 31 })), "changed since you opened it")
-        if (!isOwn) assert.include(yield* errorMessageOf(find("new")), "a search could miss entries")
+        if (!hasHandle) assert.include(yield* errorMessageOf(find("new")), "a search could miss entries")
         assert.deepStrictEqual(
           (yield* people.by.email.entries({ equals: "new@example.org" })).map(([id, { age }]) => [id, age]),
           [[7, 30]]
         )
         const [now, before] = [yield* find("new"), yield* find("p7@")]
         assert.deepStrictEqual([now.rows.length, now.warning], [1, undefined])
-        if (isOwn) assert.isEmpty(before.rows)
+        if (hasHandle) assert.isEmpty(before.rows)
         else assert.include(before.warning, "may no longer match")
         assert.isEmpty(yield* people.by.email.entries({ equals: "p7@example.org" }))
-      }).pipe(Effect.scoped, Effect.provide(served({ collections: isOwn ? [people] : [] })))
+      }).pipe(Effect.scoped, Effect.provide(served({ collections: hasHandle ? [people] : [] })))
     })
   }
 

@@ -21,7 +21,7 @@ const queue = "workflow/runs/Order"
 const token = Redacted.make("root")
 const users = { ada: Redacted.make("ada") }
 
-const stuck = {
+const orderStates = {
   small: "ended",
   large: "suspended",
   rare: "suspended",
@@ -50,7 +50,7 @@ it("the command line lists executions by state, and shows their steps and why th
   run(
     Effect.gen(function* () {
       const { backend, json, text } = yield* onFile
-      const { call, clock } = yield* openShop(backend, stuck)
+      const { call, clock } = yield* openShop(backend, orderStates)
       expect(yield* json("workflow list")).toEqual([
         0,
         { name: "Order", ready: 0, running: 0, suspended: 2, stalled: 1, failed: 1, errors: { count: 0, among: 1 } },
@@ -119,7 +119,7 @@ it("through a server, interrupt and resume need the write permission, and resume
     Effect.gen(function* () {
       const backend = inMemory()
       const declined = Array.from({ length: 12 }, (_, i) => `declined-${i}`)
-      const orders = { ...stuck, ...Object.fromEntries(declined.map((order) => [order, "failed" as const])) }
+      const orders = { ...orderStates, ...Object.fromEntries(declined.map((order) => [order, "failed" as const])) }
       const { bank, call, steps, stop } = yield* openShop(backend, orders, { maxActive: 2 })
       const { json, text } = weftAt({
         WEFT_STORE: `weft://127.0.0.1:${yield* serve({ token, users }, backend)}`,
@@ -299,7 +299,7 @@ it("executions in every state continue after a backup and a restore, and no step
   run(
     Effect.gen(function* () {
       const [old, fresh] = [yield* onFile, yield* onFile]
-      const orders = { ...stuck, slow: "running" } as const
+      const orders = { ...orderStates, slow: "running" } as const
       yield* openShop(old.backend, orders)
       expect(yield* old.text(`backup ${old.file}.bak`)).toMatchObject({ exitCode: 0 })
       expect(yield* fresh.text(`restore ${old.file}.bak`)).toMatchObject({ exitCode: 0 })

@@ -9,7 +9,7 @@ import { logLength } from "../../src/auth/disconnects.ts"
 import { fill, posts, remote } from "../support/blog.ts"
 import { forEver, onSite } from "../support/simulatedSite.ts"
 
-const second = Effect.sleep(1000)
+const oneSecond = Effect.sleep(1000)
 
 /** The application's table of valid logins. Each lookup reads it immediately, and responds after 200 ms. */
 const sessionsOf = (...users: ReadonlyArray<string>) => {
@@ -22,8 +22,8 @@ it("disconnect ends the connections of one user on all servers, if its transacti
   return onSite(lookUp, function* ({ locally, login, page, serve }) {
     yield* Effect.all([serve("one"), serve("two")])
     const pages = [yield* page("ada"), yield* page("ada", { servers: ["two"] }), yield* page("bob")]
-    const opened = Effect.map(second, () => pages.map(({ sockets }) => sockets.length))
-    yield* second
+    const opened = Effect.map(oneSecond, () => pages.map(({ sockets }) => sockets.length))
+    yield* oneSecond
     yield* Effect.flip(locally(Tx.transact(Effect.andThen(login.disconnect("ada"), Effect.fail("no")))))
     expect(yield* opened).toEqual([1, 1, 1])
     yield* locally(login.disconnect("ada"))
@@ -31,7 +31,7 @@ it("disconnect ends the connections of one user on all servers, if its transacti
     yield* locally(login.disconnect("bob"))
     expect(yield* opened).toEqual([2, 2, 2])
     valid.delete("ada")
-    yield* Effect.andThen(locally(login.disconnect("ada")), second)
+    yield* Effect.andThen(locally(login.disconnect("ada")), oneSecond)
     expect(pages.map(({ state }) => state())).toEqual(["denied", "denied", "connected"])
   })
 })
@@ -41,13 +41,13 @@ it.for(["a login that is being checked", "a login whose log entry is truncated"]
   return onSite(lookUp, function* ({ locally, login, page, serve }) {
     yield* serve("one")
     const { state } = yield* page("ada")
-    yield* Effect.andThen(second, second)
+    yield* Effect.andThen(oneSecond, oneSecond)
     yield* locally(login.disconnect("ada"))
     const [millis, others] = kind.includes("checked") ? [100, 0] : [1000, logLength]
     yield* Effect.sleep(millis)
     valid.clear()
     const ended = Effect.andThen(login.disconnect("ada"), Effect.replicateEffect(login.disconnect("bob"), others))
-    yield* Effect.andThen(locally(Tx.transact(ended)), second)
+    yield* Effect.andThen(locally(Tx.transact(ended)), oneSecond)
     expect(state()).toBe("denied")
   })
 })
@@ -75,7 +75,7 @@ it("renewing a login resends no unchanged query result, and a failed lookup only
     yield* Effect.sleep(3000)
     expect([valueOf(two), received()]).toEqual([yield* locally(posts.values({ from: 18 })), 5])
     // The next update is a patch against the result that the client kept across the renewal.
-    yield* Effect.andThen(locally(posts.set(20, "new")), second)
+    yield* Effect.andThen(locally(posts.set(20, "new")), oneSecond)
     expect([valueOf(one), received()]).toEqual([yield* locally(posts.values({ from: 19 })), 5])
   })
 })

@@ -39,16 +39,16 @@ const notes = DMap.make("notes", {
   migrations: [Migrations.migration(Schema.String, BigInt)]
 })
 
-const bare = { payload: {}, success: Schema.Void }
+const voidSignature = { payload: {}, success: Schema.Void }
 const functions = {
   spend: ServerFunction.make("spend", {
-    ...bare,
+    ...voidSignature,
     run: () => Effect.asVoid(accounts.modify("SECRET", (account) => ({ ...account, points: -1 })))
   }),
-  signUp: ServerFunction.make("signUp", { ...bare, run: () => accounts.set("eve", { hash: "HASH", points: 0 }) }),
-  charge: ServerFunction.make("charge", { ...bare, payload: { card: hiddenIn(Sealed) }, run: () => Effect.void }),
-  find: ServerQuery.make("find", { ...bare, run: () => Effect.asVoid(accounts.get("SECRET!")) }),
-  page: ServerQuery.make("page", { ...bare, run: () => Effect.asVoid(accounts.page({ limit: 1, cursor: "?" })) }),
+  signUp: ServerFunction.make("signUp", { ...voidSignature, run: () => accounts.set("eve", { hash: "HASH", points: 0 }) }),
+  charge: ServerFunction.make("charge", { ...voidSignature, payload: { card: hiddenIn(Sealed) }, run: () => Effect.void }),
+  find: ServerQuery.make("find", { ...voidSignature, run: () => Effect.asVoid(accounts.get("SECRET!")) }),
+  page: ServerQuery.make("page", { ...voidSignature, run: () => Effect.asVoid(accounts.page({ limit: 1, cursor: "?" })) }),
   list: ServerQuery.make("list", { payload: {}, success: Schema.Array(Schema.BigInt), run: () => notes.values() })
 }
 const { charge, find, list, page, signUp, spend } = Collections.remote(functions)
@@ -67,7 +67,7 @@ const users = { partner: Redacted.make("partner"), reader: Redacted.make("reader
 const tokens = { token: Redacted.make("administrator"), users }
 const withCollections = { ...functions, accounts, notes }
 
-const filled = Effect.all([
+const seedData = Effect.all([
   accounts.set("SECRET", { hash: "HASH", points: 1 }),
   oldNotes.set("a", "SECRET"),
   permissions.set("partner", { functions: ["*"], read: ["other"] }),
@@ -76,7 +76,7 @@ const filled = Effect.all([
 
 /** Starts a server, and returns a function that connects a client. */
 const serve = Effect.fnUntraced(function* (api: typeof functions, options: object) {
-  yield* filled
+  yield* seedData
   const url = `weft://127.0.0.1:${portOf(yield* Layer.build(StoreServer.layerWith(api, { port: 0, ...options })))}`
   return (token?: Redacted.Redacted) =>
     Effect.map(Layer.build(Client.layer(functions, url, { token })), (client) => Effect.provideContext(client))
@@ -131,18 +131,18 @@ class Archive extends Store.named<Archive>()("archive") {}
 
 it("read permission does not reveal errors of a same-named collection in a partition or another store", () => {
   const options = { key: Schema.String, value: Schema.Int }
-  const [placed, archived] = [
+  const [partitioned, archived] = [
     DMap.make("accounts", { ...options, partitionBy: (name) => name }),
     DMap.make("accounts", { ...options, store: Archive })
   ]
   const api = {
     accounts,
-    pay: ServerFunction.make("pay", { ...bare, partition: { of: Bank, by: () => "" }, run: () => placed.set("", 0.5) }),
-    file: ServerFunction.make("file", { ...bare, store: Archive, run: () => archived.set("", 0.5) })
+    pay: ServerFunction.make("pay", { ...voidSignature, partition: { of: Bank, by: () => "" }, run: () => partitioned.set("", 0.5) }),
+    file: ServerFunction.make("file", { ...voidSignature, store: Archive, run: () => archived.set("", 0.5) })
   }
   const { file, pay } = Collections.remote(api)
   return Effect.gen(function* () {
-    yield* filled
+    yield* seedData
     const port = portOf(yield* Layer.build(StoreServer.layerWith(api, { port: 0, ...tokens, rawStore: true })))
     const asReader = Effect.provide(Client.layer(api, `weft://127.0.0.1:${port}`, { token: users.reader }))
     for (const call of [pay, file])
@@ -168,7 +168,7 @@ it("the server's log names the invalid field, but does not quote the stored valu
 
 it("the error of a query whose result is sent in chunks is redacted, too", () =>
   Effect.gen(function* () {
-    yield* filled
+    yield* seedData
     const handlers: any = yield* Layer.build(layerHandlers(functions))
     const client: any = yield* Effect.provideContext(RpcTest.makeClient(planOf(functions).group), handlers)
     const chunks: Stream.Stream<unknown, unknown> = client[`list.${inChunks("call")}`]({ args: {} })

@@ -179,11 +179,11 @@ describe("a login", () => {
           Effect.succeed({ ...ada, roles: "staff" as never }),
           Effect.as(notes.size, ada)
         ]
-        const shaky = Login.make({
+        const flakyLogin = Login.make({
           authenticate: () => results.shift()!,
           permissions: { nobody: { functions: ["name"] } }
         })
-        const { on } = yield* visit((yield* start({ login: shaky })).port)
+        const { on } = yield* visit((yield* start({ login: flakyLogin })).port)
         expect([yield* on(remote.name({})), results.length]).toEqual(["login:ada", 0])
       })
     ))
@@ -256,14 +256,14 @@ describe("other sites", () => {
 
 describe("the expiry", () => {
   type SkipTo = (millis: number) => Effect.Effect<void>
-  const skipping = <E>(test: (skipTo: SkipTo) => Effect.Effect<void, E, Scope.Scope>) =>
+  const withSkippingClock = <E>(test: (skipTo: SkipTo) => Effect.Effect<void, E, Scope.Scope>) =>
     run(Effect.flatMap(skippingClock, ({ clock, skipTo }) => Effect.provideService(test(skipTo), Clock.Clock, clock)))
 
   /** The first attempt to renew is from 60 to 45 seconds before the expiry. */
   const afterFirstAttempt = 44_000
 
   it.for(["a cookie", "a token"])("a client renews %s without losing its streams", (kind) =>
-    skipping(
+    withSkippingClock(
       Effect.fnUntraced(function* (skipTo) {
         const { locally, port } = yield* start()
         let [jwt, roles] = ["", ["staff"]]
@@ -304,7 +304,7 @@ describe("the expiry", () => {
   )
 
   it("a renewal is delayed while a stream is open that can't be resumed", () =>
-    skipping(
+    withSkippingClock(
       Effect.fnUntraced(function* (skipTo) {
         const { locally, port } = yield* start()
         yield* locally(notes.setMany(Array.from({ length: 30_000 }, (_, i) => [["bob", i], ""])))
@@ -328,7 +328,7 @@ describe("the expiry", () => {
     ))
 
   it("calls fail with Unauthenticated if the login was not renewed, and don't continue as nobody", () =>
-    skipping(
+    withSkippingClock(
       Effect.fnUntraced(function* (skipTo) {
         const { port } = yield* start()
         const { on } = yield* visit(port, cookie(yield* sign("ada")))

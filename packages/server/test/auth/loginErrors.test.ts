@@ -66,33 +66,33 @@ it("an end user gets the reason of a function's or a query's error, and only the
       )
       const url = `ws://127.0.0.1:${portOf(server)}`
       const asVisitor = Effect.provideContext(yield* Layer.build(Client.layer(app, url)))
-      const refusal = (call: Effect.Effect<unknown, unknown, Collections.Remote>) =>
+      const redactedReason = (call: Effect.Effect<unknown, unknown, Collections.Remote>) =>
         Effect.map(asVisitor(reasonOf(call)), (reason) => {
           expect(inspect(reason, { depth: null }).replaceAll(/^\s+at .*/gm, "")).not.toMatch(/victim|7777/)
           return reason
         })
 
       yield* locally(accounts.set("victim", { email: "a@b", cents: 7777 }))
-      const twin = signUp({ email: "a@b", cents: 0 })
-      expect(yield* refusal(twin)).toMatchObject({ _tag: "NotUnique", index: "email" })
-      expect((yield* refusal(charge({})))._tag).toBe("InvalidInput")
+      const duplicateEmail = signUp({ email: "a@b", cents: 0 })
+      expect(yield* redactedReason(duplicateEmail)).toMatchObject({ _tag: "NotUnique", index: "email" })
+      expect((yield* redactedReason(charge({})))._tag).toBe("InvalidInput")
       // The store finds this overflow only in the commit.
-      expect((yield* refusal(signUp({ email: "", cents: Number.MAX_SAFE_INTEGER })))._tag).toBe("InvalidInput")
-      expect((yield* Effect.provide(reasonOf(twin), Client.layer(app, url, { token }))).message).toContain("victim")
+      expect((yield* redactedReason(signUp({ email: "", cents: Number.MAX_SAFE_INTEGER })))._tag).toBe("InvalidInput")
+      expect((yield* Effect.provide(reasonOf(duplicateEmail), Client.layer(app, url, { token }))).message).toContain("victim")
 
       for (const reason of ["Unavailable", "LimitExceeded"] as const)
-        expect((yield* refusal(fail({ reason })))._tag).toBe(reason)
+        expect((yield* redactedReason(fail({ reason })))._tag).toBe(reason)
       // Calls and live queries are retried after this reason, so a client would get it only much later.
-      expect((yield* refusal(Effect.flip(redactErrors("fail")(failures.CommitUnknown))))._tag).toBe("CommitUnknown")
+      expect((yield* redactedReason(Effect.flip(redactErrors("fail")(failures.CommitUnknown))))._tag).toBe("CommitUnknown")
 
       const once = (cents: number) => signUp({ email: "", cents }, { idempotencyKey: "k" })
       yield* asVisitor(once(1))
-      expect((yield* refusal(once(2))).message).toContain("same idempotency key")
+      expect((yield* redactedReason(once(2))).message).toContain("same idempotency key")
 
       // A process without the total writes an entry that the total can't count.
       yield* locally(DMap.make("accounts", plain).set("victim", { email: "a@b", cents: 0 }, { timeToLive: "1 hour" }))
       for (const call of [count({}), Stream.runDrain(count.live({}))])
-        expect((yield* refusal(call))._tag).toBe("Undecodable")
+        expect((yield* redactedReason(call))._tag).toBe("Undecodable")
       for (const tag of ["NotUnique", "Undecodable"]) expect(log.join("\n")).toMatch(new RegExp(`${tag}.*victim`))
     }).pipe(
       Effect.provide(Logger.layer([Logger.make(({ message }) => void log.push(message))])),

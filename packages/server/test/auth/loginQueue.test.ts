@@ -34,15 +34,15 @@ it.for([
     return onSite(lookUp, function* ({ page, serve }) {
       const { kill } = yield* serve("one")
       const pages = yield* Effect.forEach(names(count), (user) => page(user))
-      const away = () => pages.filter(({ state }) => state() !== "connected").length
+      const disconnected = () => pages.filter(({ state }) => state() !== "connected").length
       const allLookups = Effect.sleep((count * millis) / size + 2000)
       yield* allLookups
       kill()
       yield* Effect.sleep(100)
-      expect(away()).toBe(count)
+      expect(disconnected()).toBe(count)
       users.length = 0
       yield* Effect.andThen(serve("one"), allLookups)
-      expect([away(), users.length]).toEqual([0, count + retries])
+      expect([disconnected(), users.length]).toEqual([0, count + retries])
     })
   }
 )

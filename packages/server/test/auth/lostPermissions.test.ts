@@ -74,8 +74,8 @@ describe("a user who loses its permission while it waits", () => {
         yield* until(Effect.delay(servers.local(put("public")), 20), () => seen.length > 0)
         // The last wait is likely to have begun then. The result is the same if it has not.
         yield* Effect.sleep(50)
-        const narrowed = permissions.set("ada", { read: [], write: ["other"] })
-        yield* servers.local(Tx.transact(Effect.andThen(put("classified"), narrowed)))
+        const revocation = permissions.set("ada", { read: [], write: ["other"] })
+        yield* servers.local(Tx.transact(Effect.andThen(put("classified"), revocation)))
         expect(String(yield* Fiber.join(fiber))).toMatch(/Denied|lost its lease/)
         expect(JSON.stringify(seen)).not.toContain("classified")
       }) as Effect.Effect<void> // the table of waits has no types
@@ -84,7 +84,7 @@ describe("a user who loses its permission while it waits", () => {
 })
 
 /** An RPC server that the application builds itself. Unlike a `StoreServer`, it does not watch the permissions. */
-const ownServer = Effect.fnUntraced(function* (leaseMillis: number) {
+const customServer = Effect.fnUntraced(function* (leaseMillis: number) {
   const store = yield* Layer.build(Store.layer(MemoryBackend.layer()))
   const server = RpcServer.layer(Collections.rpcs(local)).pipe(
     Layer.provide(Collections.layerHandlers(local)),
@@ -104,7 +104,7 @@ describe("a user who loses its permission while it holds a lease", () => {
   it("can't acknowledge an item", () =>
     run(
       Effect.gen(function* () {
-        const { direct, narrow, use } = yield* ownServer(600_000)
+        const { direct, narrow, use } = yield* customServer(600_000)
         yield* direct(local.queue.offer("item"))
         yield* use(Effect.exit(queue.process(() => narrow)))
         expect(yield* direct(local.queue.take)).toBe("item")
@@ -114,7 +114,7 @@ describe("a user who loses its permission while it holds a lease", () => {
   it("can't complete a job, or remove a tuple", () =>
     run(
       Effect.gen(function* () {
-        const { direct, narrow, use } = yield* ownServer(600_000)
+        const { direct, narrow, use } = yield* customServer(600_000)
         yield* direct(Effect.andThen(local.jobs.add("job"), local.space.out(["tuple"])))
         const { done } = yield* use(space.takeLeased([any]))
         const errors: Array<unknown> = []
@@ -153,7 +153,7 @@ describe("a user who loses its permission while it holds a lease", () => {
   it("loses its lock with its next renewal", () =>
     run(
       Effect.gen(function* () {
-        const { direct, narrow, use } = yield* ownServer(6_000)
+        const { direct, narrow, use } = yield* customServer(6_000)
         const error = yield* use(Effect.flip(tree.write("/a").withLock(Effect.andThen(narrow, Effect.never))))
         expect(error.reason._tag).toBe("LockLost")
         yield* direct(local.tree.write("/a").withLock(Effect.void))
@@ -164,7 +164,7 @@ describe("a user who loses its permission while it holds a lease", () => {
 it("the defect of a function does not reach a user", () =>
   run(
     Effect.gen(function* () {
-      const { use } = yield* ownServer(600_000)
+      const { use } = yield* customServer(600_000)
       const defect = yield* use(Effect.catchDefect(faulty({}), Effect.succeed))
       expect(defect).toMatchObject({ _tag: "ServerDefect" })
       expect(JSON.stringify(defect)).not.toContain("classified")

@@ -116,9 +116,9 @@ const shop = [
   { node: encode(["shop"]), mode: 4 }
 ] as const
 const unlock = Cells.cleanupValue({ kind: "unlock", tree, nodes: shop, holding: [], owner: "", nonce: "" })
-const ticketOf = (sid: string) => new Value(encodeString(sid, 0))
+const ticketValue = (sid: string) => new Value(encodeString(sid, 0))
 const append = (prefix: Key, value: Value): Write => ({ _tag: "Append", prefix, index: 0, suffix: "", value })
-const ticketsOfShop = (sid: string) => LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketOf(sid)))
+const ticketsOfShop = (sid: string) => LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketValue(sid)))
 const lockShop = (sid: string) => [append(LockCells.actionPrefix(sid), unlock), ...ticketsOfShop(sid)]
 
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
@@ -234,7 +234,7 @@ describe("a user", () => {
           theirs.map(remove),
           [remove(actionKey), ...theirs.map(remove)],
           [set(actionKey, unlock)],
-          [set(actionKey, unlock), ...theirs.map((key) => set(key, ticketOf("ada/x")))],
+          [set(actionKey, unlock), ...theirs.map((key) => set(key, ticketValue("ada/x")))],
           [set(Cells.cleanupPrefix("ada/x") + LockCells.stampOf(actionKey), unlock)],
           [append(Cells.cleanupPrefix("ada/x"), Cells.cleanupValue({ kind: "remove", keys: theirs }))],
           [{ _tag: "DeleteRange", start: theirs[1]!, end: prefixEnd(theirs[1]!) }],
@@ -286,7 +286,7 @@ describe("a user", () => {
       Effect.gen(function* () {
         const { ada, admin, below, bob } = yield* served(worker, worker)
         let inside = 0
-        const alone = Effect.andThen(
+        const criticalSection = Effect.andThen(
           Effect.sync(() => expect(++inside).toBe(1)),
           Effect.andThen(
             Effect.sleep(1),
@@ -294,9 +294,9 @@ describe("a user", () => {
           )
         )
         const guards: ReadonlyArray<Effect.Effect<unknown, Lock.LockError | StoreError, Store>> = [
-          Lock.read("/shop/a").withLock(Lock.write("/shop/b").withLock(alone)),
-          Coordination.mutex("shop").withLock(alone),
-          Coordination.semaphore("shop", { permits: 1 }).take().withLock(alone)
+          Lock.read("/shop/a").withLock(Lock.write("/shop/b").withLock(criticalSection)),
+          Coordination.mutex("shop").withLock(criticalSection),
+          Coordination.semaphore("shop", { permits: 1 }).take().withLock(criticalSection)
         ]
         for (const guarded of guards) {
           const writers = [ada, bob, admin, ada, bob].map(({ does }) => does(Effect.repeat(guarded, { times: 2 })))

@@ -40,14 +40,14 @@ const passwords = DMap.make("passwords", { key: Schema.String, value: Schema.Str
 const payouts = DJobs.make("payouts", { value: Schema.Int, result: Schema.Int })
 const spaceOf = (name: string) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.String]) })
 
-const offered = {
+const exposedApi = {
   mails,
   board: spaceOf("board"),
   // Serving a query named "payouts" must not expose the job queue of the same name.
   size: ServerQuery.make("payouts", { payload: {}, success: Schema.Int, run: () => passwords.size }),
   broken: ServerQuery.make("broken", { payload: {}, success: Schema.Int, run: () => Effect.die("her hash") })
 }
-const remote = Collections.remote(offered)
+const remote = Collections.remote(exposedApi)
 
 const serve = Effect.fnUntraced(function* (
   options: StoreServer.OptionsWithCollections = {},
@@ -55,7 +55,7 @@ const serve = Effect.fnUntraced(function* (
 ) {
   const backend = Layer.succeedContext(yield* Layer.build(store))
   const server = yield* Layer.build(
-    Layer.provide(StoreServer.layerWith(offered, { port: 0, ...options }), Store.layer(backend))
+    Layer.provide(StoreServer.layerWith(exposedApi, { port: 0, ...options }), Store.layer(backend))
   )
   const { address } = Context.get(server, SocketServer)
   const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
@@ -131,7 +131,7 @@ describe.each(Object.entries(transports))("over %s", (_, connect) => {
         expect(
           yield* Effect.provide(
             remote.size({}),
-            Collections.layerRemote(offered).pipe(Layer.provide(connect(at, given)))
+            Collections.layerRemote(exposedApi).pipe(Layer.provide(connect(at, given)))
           )
         ).toBe(1)
       }) as Effect.Effect<void>
@@ -201,7 +201,7 @@ it("a flow of jobs can't refer to a queue outside the API", () =>
         const own = mails.ref(yield* remote.mails.add(0, { children: [mails.ref(mail)] }))
         expect(yield* remote.mails.get(mail)).toMatchObject({ value: { parents: [own] } })
         expect(yield* remote.mails.list("waiting")).toMatchObject([{ parents: [own] }])
-      }).pipe(Effect.provide(Client.layer(offered, `ws://${at}`)))
+      }).pipe(Effect.provide(Client.layer(exposedApi, `ws://${at}`)))
       expect(yield* local(payouts.get(child.id))).toMatchObject({ value: { parents: [] } })
     })
   ))
@@ -211,7 +211,7 @@ it("an administrator's flow may have children outside the API", () =>
     Effect.gen(function* () {
       const { at, local } = yield* serve({ token })
       const children = [payouts.ref(yield* local(payouts.add(1)))]
-      yield* Effect.provide(remote.mails.add(0, { children }), Client.layer(offered, `weft://${at}`, { token }))
+      yield* Effect.provide(remote.mails.add(0, { children }), Client.layer(exposedApi, `weft://${at}`, { token }))
       expect(yield* local(mails.counts)).toMatchObject({ blocked: 1 })
     })
   ))
@@ -221,9 +221,9 @@ it("collect and copyCollect refuse a target space outside the API", () =>
     Effect.gen(function* () {
       const { at, local } = yield* serve()
       const vault = spaceOf("vault")
-      const claimed = { ...offered, vault }
+      const claimed = { ...exposedApi, vault }
       const { board, vault: into } = Collections.remote(claimed)
-      yield* local(Effect.andThen(offered.board.out(["a"]), vault.out(["b"])))
+      yield* local(Effect.andThen(exposedApi.board.out(["a"]), vault.out(["b"])))
       for (const move of [board.collect, board.copyCollect]) {
         const error = yield* Effect.flip(Effect.provide(move(["a"], into), Client.layer(claimed, `ws://${at}`)))
         expect(error.message).toContain('has no space "vault"')
@@ -236,7 +236,7 @@ it("a caller without a token does not get the message of a defect", () =>
   run(
     Effect.gen(function* () {
       const messageOf = Effect.fnUntraced(function* (options: { readonly token?: Redacted.Redacted }) {
-        const client = Client.layer(offered, `ws://${(yield* serve(options)).at}`, options)
+        const client = Client.layer(exposedApi, `ws://${(yield* serve(options)).at}`, options)
         return String(yield* Effect.catchDefect(Effect.provide(remote.broken({}), client), Effect.succeed))
       })
       expect(yield* messageOf({})).not.toContain("her hash")

@@ -75,7 +75,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
             const { headers } = await fetch(`${httpUrl}/login`, { method: "POST", body, redirect: "manual" })
             return headers.get("set-cookie")?.split(";")[0] ?? ""
           })
-        const isIn = (cookie: string) =>
+        const isLoggedIn = (cookie: string) =>
           Effect.tryPromise(
             async () => !(await (await fetch(httpUrl, { headers: { cookie } })).text()).includes('action="login"')
           ).pipe(
@@ -83,16 +83,16 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
             Effect.retry({ times: 3 })
           )
         const oldCookie = yield* login(old)
-        expect(yield* isIn(oldCookie)).toBe(true)
+        expect(yield* isLoggedIn(oldCookie)).toBe(true)
         const token = yield* create("ops", file)
         // Logins before the server has the token would count as guesses, and lock this address out for a minute.
         yield* until(Effect.isSuccess(version({ url, token })))
-        yield* until(Effect.flatMap(login(token), isIn))
+        yield* until(Effect.flatMap(login(token), isLoggedIn))
         const [client, cookie] = [yield* busyClient("calls", { url, token }), yield* login(token)]
         yield* afterChange(weft({}, "token", "revoke", "ops", "--old", "--file", file), "Loaded new")
-        yield* until(Effect.map(isIn(oldCookie), (yes) => !yes))
+        yield* until(Effect.map(isLoggedIn(oldCookie), (yes) => !yes))
         yield* until(Effect.isFailure(version({ url, token: old })))
-        expect(yield* isIn(cookie)).toBe(true)
+        expect(yield* isLoggedIn(cookie)).toBe(true)
         yield* client.stop
       })
     ))

@@ -104,7 +104,7 @@ describe("a user of typed RPCs", () => {
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
-        let marks = 0
+        let priorityCells = 0
         const { direct, engine, inServer, typed } = yield* served({
           capabilities: { ...store.capabilities },
           read: (request) =>
@@ -114,7 +114,7 @@ describe("a user of typed RPCs", () => {
             })),
           commit: (requests) => {
             const writes = requests.flatMap((request) => request.writes)
-            marks += writes.filter((write) => write._tag === "Append" && write.prefix === priorityPrefix).length
+            priorityCells += writes.filter((write) => write._tag === "Append" && write.prefix === priorityPrefix).length
             return store.commit(requests)
           },
           changes: (request) => store.changes(request),
@@ -139,7 +139,7 @@ describe("a user of typed RPCs", () => {
               ])
             )
           between = Effect.promise(
-            async () => waits.push(wouldWriterWait()) < 14 && marks === 0 && Effect.runPromise(change())
+            async () => waits.push(wouldWriterWait()) < 14 && priorityCells === 0 && Effect.runPromise(change())
           )
           yield* query
           expect(waits.length).toBeGreaterThan(1)
@@ -150,7 +150,7 @@ describe("a user of typed RPCs", () => {
         // The key has a queue now. A user's live query runs with `IsYielding`, too, but does not read the permissions
         // first.
         expect(yield* holdsKey(inServer(Effect.provideService(both({}), IsYielding, true)))).toBe(false)
-        expect(marks).toBe(0)
+        expect(priorityCells).toBe(0)
       })
     ))
 

@@ -65,14 +65,14 @@ const collections = Api.implement(api, {
   })
 })
 
-const formsOf = ({ requests }: RpcGroup.RpcGroup<any>) =>
+const rpcSchemasOf = ({ requests }: RpcGroup.RpcGroup<any>) =>
   Array.from(requests.values(), ({ _tag, payloadSchema, successSchema }: Rpc.AnyWithProps) => [
     _tag,
     Schema.toJsonSchemaDocument(Schema.Tuple([payloadSchema, successSchema]))
   ])
 
 it("declarations produce the same RPCs and Schemas as the real collections", () => {
-  assert.deepStrictEqual(formsOf(Collections.rpcs(api)), formsOf(Collections.rpcs(collections)))
+  assert.deepStrictEqual(rpcSchemasOf(Collections.rpcs(api)), rpcSchemasOf(Collections.rpcs(collections)))
 })
 
 it("the compiler refuses a server that differs from the declarations, and a client with real collections", () => {

@@ -27,7 +27,7 @@ const environment = { WEFT_STORE: `file:${file}` }
 const run = runWeft(environment)
 
 /** Runs `weft` in a process of its own, for commands that start another program. */
-const runApart = (...args: ReadonlyArray<string>): Result => runInto("pipe", ...args)
+const runInSubprocess = (...args: ReadonlyArray<string>): Result => runInto("pipe", ...args)
 
 /** Like `runApart`, but can send the output to an open file. */
 const runInto = (output: "pipe" | number, ...args: ReadonlyArray<string>): Result => {
@@ -97,7 +97,7 @@ describe("the command line", () => {
     expect(found.length).toBeGreaterThan(10)
     for (const { command, printed } of found) {
       const [, ...args] = words(command)
-      const result = args[1] === "run" ? runApart(...args) : await run(...args)
+      const result = args[1] === "run" ? runInSubprocess(...args) : await run(...args)
       expect({ command, ...result }).toEqual({ command, printed, errors: "", exitCode: 0 })
     }
   })

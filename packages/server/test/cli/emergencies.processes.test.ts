@@ -26,7 +26,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
-import { inEnvironment, ownServer, showStoreError } from "../../src/cli/common.ts"
+import { resolveStoreVariable, localServerUrl, showStoreError } from "../../src/cli/common.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { ada, authority, server } from "../support/certificates.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -162,10 +162,10 @@ it("lock list shows the locks of all trees, and the host name of a holder", () =
   ))
 
 it("inEnvironment turns a raft: URL into the servers' URL, so that commands start no second node", () => {
-  expect(inEnvironment("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe("weft://10.0.0.1,[::1]")
-  expect(inEnvironment("raft://:secret@?id=d&join=node:7000,other")).toBe("weft://node,other,127.0.0.1")
-  expect(inEnvironment("raft:?id=a&path=a.raft")).toBe(ownServer)
-  expect(inEnvironment("file:a=b:1")).toBe("file:a=b:1")
+  expect(resolveStoreVariable("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe("weft://10.0.0.1,[::1]")
+  expect(resolveStoreVariable("raft://:secret@?id=d&join=node:7000,other")).toBe("weft://node,other,127.0.0.1")
+  expect(resolveStoreVariable("raft:?id=a&path=a.raft")).toBe(localServerUrl)
+  expect(resolveStoreVariable("file:a=b:1")).toBe("file:a=b:1")
 })
 
 it("status asks the next server of its URL if the first is unreachable", () =>

@@ -152,14 +152,14 @@ describe.for(clients)("$name", ({ name, open }) => {
       Effect.gen(function* () {
         const { commits, first, reads } = yield* twoServers
         const longTimeout = yield* open([first])
-        const hasty = yield* open([first], { timeout: "1 second" })
+        const shortTimeout = yield* open([first], { timeout: "1 second" })
         // A typed client connects in the background.
-        for (const { handles, use } of [longTimeout, hasty]) yield* use(handles.total.get)
+        for (const { handles, use } of [longTimeout, shortTimeout]) yield* use(handles.total.get)
         reads.closeUnsafe()
         commits.closeUnsafe()
         yield* Effect.sleep("2 seconds")
         const writing = yield* Effect.forkChild(write(longTimeout))
-        expect((yield* Effect.flip(write(hasty))).reason).toMatchObject({
+        expect((yield* Effect.flip(write(shortTimeout))).reason).toMatchObject({
           _tag: "Unavailable",
           message: expect.stringContaining("The server's store has not responded")
         })

@@ -78,7 +78,7 @@ const remote = Collections.remote(api)
 const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
   const store = MemoryBackend.make()
   const state = { aheadMillis: 0, batches: 0, onCommit: Effect.void as Effect.Effect<void, any> }
-  const far = (isFirst: boolean): Backend["Service"] => ({
+  const distantStore = (isFirst: boolean): Backend["Service"] => ({
     capabilities: { ...store.capabilities, reach: "network" },
     changes: store.changes,
     outcome: store.outcome,
@@ -89,7 +89,7 @@ const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
       return Effect.andThen(isWrite ? state.onCommit : Effect.void, Effect.delay(store.commit(requests), 10))
     }
   })
-  const [first, second] = [yield* serveApi(api, far(true)), yield* serveApi(api, far(false))]
+  const [first, second] = [yield* serveApi(api, distantStore(true)), yield* serveApi(api, distantStore(false))]
   const link = yield* linkTo(first)
   const clock = yield* Clock.Clock
   const clientClock: Clock.Clock = Object.create(clock, {

@@ -192,8 +192,8 @@ const play = (run: typeof burst, setting?: Setting) =>
   }, setting)
 
 const oneByOne: typeof burst = (call) => Effect.all(Array.makeBy(count, (i) => outcomeOf(call(i))))
-let played: ReturnType<typeof play> | undefined
-const alone = () => (played ??= play(oneByOne))
+let cachedResults: ReturnType<typeof play> | undefined
+const unbatchedResults = () => (cachedResults ??= play(oneByOne))
 
 describe("each operation that has batches", () => {
   it("has a row in this file's table of calls", () => {
@@ -210,7 +210,7 @@ describe("each operation that has batches", () => {
   it.each<Setting>([{}, { storeMillis: 1 }])(
     "gives the same results and data in batches as in single calls, with %o",
     async (setting) => {
-      const [expected, { contents, results, sent }] = [await alone(), await play(burst, setting)]
+      const [expected, { contents, results, sent }] = [await unbatchedResults(), await play(burst, setting)]
       expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
       expect(contents).toMatchObject({ jobs: Array.range(0, 11).concat(Array.range(20, 41)) })
       expect(Object.values(expected.sent).flat()).not.toContain(batchTag)
@@ -222,7 +222,7 @@ describe("each operation that has batches", () => {
   )
 
   it.each([{ requestWrites: 12 }, { requestBytes: 700 }])("succeeds if a batch exceeds %o", async (limits) => {
-    const [expected, { contents, results, sent }] = [await alone(), await play(burst, { limits })]
+    const [expected, { contents, results, sent }] = [await unbatchedResults(), await play(burst, { limits })]
     expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
     expect(sent["map.set"]!.filter((tag) => tag === "map.set")).toHaveLength(count)
   })
@@ -255,9 +255,9 @@ describe("a call in a batch", () => {
 
   it("is encoded and decoded in the context of its caller", () =>
     withClient(function* ({ use }) {
-      const withOwn = (call: (i: number) => Work) => burst((i) => Effect.provideService(call(i), Suffix, `${i}`))
-      yield* use(withOwn((i) => remote.suffixed.set(i, new Set([""]))))
-      const found = yield* use(withOwn((i) => remote.suffixed.get(i)))
+      const withOwnSuffix = (call: (i: number) => Work) => burst((i) => Effect.provideService(call(i), Suffix, `${i}`))
+      yield* use(withOwnSuffix((i) => remote.suffixed.set(i, new Set([""]))))
+      const found = yield* use(withOwnSuffix((i) => remote.suffixed.get(i)))
       expect(found).toEqual(Array.makeBy(count, (i) => Option.some(new Set([`${i}${i}`]))))
     }))
 

@@ -158,7 +158,7 @@ it("a declaration throws if its payload is neither fields, a struct nor a class"
       expect(() => make("f", { payload })).toThrow('The payload of "f" must be')
 })
 
-const located =
+const definitionFrames =
   /at inner \(definition\) \(.*functionPayloads\.test\.ts.*at (write|read) \(definition\) \(.*functionPayloads\.test\.ts/s
 
 it.each([false, true])("a failure's stack is logged, and sent only to a trusted caller (%s)", (seesDefects) =>
@@ -175,9 +175,9 @@ it.each([false, true])("a failure's stack is logged, and sent only to a trusted 
             live
           ]) {
             const stack = yield* stackOf(call)
-            expect(log.splice(0).join("\n"), kind).toMatch(located)
+            expect(log.splice(0).join("\n"), kind).toMatch(definitionFrames)
             // Clients share the run of a live query, so none gets its defect.
-            if (seesDefects && call !== live && kind !== "hidden") expect(stack).toMatch(located)
+            if (seesDefects && call !== live && kind !== "hidden") expect(stack).toMatch(definitionFrames)
             else expect(stack).not.toMatch(/functionPayloads|inner/)
           }
         }

@@ -24,7 +24,7 @@ const local = {
 }
 
 const send = async (): Promise<void> => {}
-const sent = Effect.sync(send)
+const returnsPromise = Effect.sync(send)
 
 const dies = <R>(self: Effect.Effect<unknown, unknown, R>) =>
   Effect.map(Effect.exit(self), (exit) =>
@@ -53,13 +53,13 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
 
   test("fail the job's attempt if they return a promise, in process and in each kind of worker", function* () {
     // @ts-expect-error the result is a promise
-    const worker = jobs.worker(() => sent)
+    const worker = jobs.worker(() => returnsPromise)
     // @ts-expect-error each outcome is a promise
     const batches = jobs.batchWorker((all) => Effect.succeed(all.map(() => Exit.succeed(send()))), { size: 2 })
     // @ts-expect-error the handler is async
     const asyncWorker = jobs.worker(send)
     // @ts-expect-error the result is a promise
-    const once = jobs.process(() => sent)
+    const once = jobs.process(() => returnsPromise)
     const ways: ReadonlyArray<Effect.Effect<unknown, unknown, Store>> = [worker, batches, asyncWorker, once] as any
     for (const way of ways) {
       const id = yield* jobs.add("ada", { maxAttempts: 1 })
@@ -76,9 +76,9 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
     const subscription = yield* topic.subscribe("mail")
     yield* Effect.all([queue.offer("ada"), topic.publish("ada")])
     // @ts-expect-error the result is a promise
-    yield* dies(queue.process(() => sent))
+    yield* dies(queue.process(() => returnsPromise))
     // @ts-expect-error the result is a promise
-    yield* dies(subscription.process(() => sent))
+    yield* dies(subscription.process(() => returnsPromise))
     expect(yield* queue.process(Effect.succeed)).toBe("ada")
     expect((yield* subscription.process(Effect.succeed)).value).toBe("ada")
   })
@@ -87,7 +87,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
 it("the body of a transaction or of withLock dies if it returns a promise, and commits nothing", () =>
   Effect.gen(function* () {
     const count = DCounter.make("count")
-    const body = Effect.andThen(count.increment, sent)
+    const body = Effect.andThen(count.increment, returnsPromise)
     // As a query of Drizzle or Prisma, which is a thenable, not a Promise.
     const query: PromiseLike<void> = { then: (...next) => send().then(...next) }
     // @ts-expect-error the result is a promise
@@ -101,9 +101,9 @@ it("the body of a transaction or of withLock dies if it returns a promise, and c
     yield* dies(fn())
     expect(yield* count.get).toBe(0)
     // @ts-expect-error the result is a promise
-    yield* dies(Lock.write("/a").withLock(sent))
+    yield* dies(Lock.write("/a").withLock(returnsPromise))
     // @ts-expect-error the result is a promise
-    yield* dies(LocalLock.make("tree").write("/a").withLock(sent))
+    yield* dies(LocalLock.make("tree").write("/a").withLock(returnsPromise))
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
 it.each(["store", "connection"])("a worker logs nothing when its program closes the %s", async (what) => {

@@ -160,7 +160,7 @@ let reads = 0
  * write there.
  */
 const twoServers = Effect.gen(function* () {
-  const member = Effect.gen(function* () {
+  const startServer = Effect.gen(function* () {
     const memory = MemoryBackend.make()
     const capabilities = { ...memory.capabilities, reads: "local" } as const
     const read: typeof memory.read = (request) => {
@@ -172,14 +172,14 @@ const twoServers = Effect.gen(function* () {
     const port = yield* Effect.provideContext(serveAs(), store)
     return { port, set: (name: string, points: number) => Effect.provideContext(scores.set(name, points), store) }
   })
-  const [first, second] = [yield* member, yield* member]
+  const [first, second] = [yield* startServer, yield* startServer]
   let { port } = first
-  const between = yield* proxy(() => port)
+  const tcpProxy = yield* proxy(() => port)
   const failOver = Effect.sync(() => {
     port = second.port
-    between.cut()
+    tcpProxy.cut()
   })
-  return { first, second, failOver, client: yield* Layer.build(connect(between.port)) }
+  return { first, second, failOver, client: yield* Layer.build(connect(tcpProxy.port)) }
 })
 
 it.live("a live query resumes at another server, with monotonic results and no duplicate", () =>
@@ -190,9 +190,9 @@ it.live("a live query resumes at another server, with monotonic results and no d
     const next = yield* Effect.provideContext(nextOf(remote.above.live({ points: 0 })), client)
     assert.deepStrictEqual(yield* next, ["a", "b"])
     const waiting = yield* Effect.forkChild(next)
-    const [asked, before] = [reads, runs]
+    const [readsBefore, before] = [reads, runs]
     yield* failOver
-    yield* until(() => reads > asked + 1)
+    yield* until(() => reads > readsBefore + 1)
     yield* second.set("b", 2)
     yield* until(() => runs > before)
     yield* Effect.provideContext(remote.scores.size, client)

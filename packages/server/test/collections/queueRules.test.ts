@@ -61,7 +61,7 @@ const rateLimit = { max: 2, per: "1 second" } as const
  * Checks that no job starts between `stop` and `resume`. The second job is added while the first job runs, or waits for
  * its batch.
  */
-const stops = (stop: Effect.Effect<unknown, unknown, any>, resume: typeof stop): Rule =>
+const ruleOfStop = (stop: Effect.Effect<unknown, unknown, any>, resume: typeof stop): Rule =>
   Effect.fnUntraced(function* (work) {
     work.callMillis = 2_000
     yield* Effect.replicateEffect(Effect.andThen(add(1, { group }), Effect.sleep(500)), 2)
@@ -73,7 +73,7 @@ const stops = (stop: Effect.Effect<unknown, unknown, any>, resume: typeof stop):
     expect(work.starts).toHaveLength(2)
   })
 
-const limits = (begin: Effect.Effect<unknown, unknown, any>): Rule =>
+const ruleOfRateLimit = (begin: Effect.Effect<unknown, unknown, any>): Rule =>
   Effect.fnUntraced(function* (work) {
     work.callMillis = 2_500
     yield* Effect.andThen(begin, Effect.sleep("22 seconds"))
@@ -91,10 +91,10 @@ const startsPromptly =
     Effect.map(Effect.andThen(begin, Effect.sleep("7 seconds")), () => expect(work.starts).toHaveLength(12))
 
 const rules: Record<string, Rule> = {
-  "a pause": stops(jobs.pause, jobs.resume),
-  "a hold": stops(jobs.hold("9 seconds"), Effect.void),
-  "the pause of a group": stops(jobs.group("ada").pause, jobs.group("ada").resume),
-  "the hold of a group": stops(jobs.group("ada").hold("9 seconds"), Effect.void),
+  "a pause": ruleOfStop(jobs.pause, jobs.resume),
+  "a hold": ruleOfStop(jobs.hold("9 seconds"), Effect.void),
+  "the pause of a group": ruleOfStop(jobs.group("ada").pause, jobs.group("ada").resume),
+  "the hold of a group": ruleOfStop(jobs.group("ada").hold("9 seconds"), Effect.void),
   "a deadline": Effect.fnUntraced(function* (work) {
     work.callMillis = 6_000
     for (const _ of [1, 2]) yield* Effect.andThen(add(1, { startWithin: "2 seconds" }), Effect.sleep("2 seconds"))
@@ -102,8 +102,8 @@ const rules: Record<string, Rule> = {
     yield* Effect.sleep("10 seconds")
     expect([inTime > 0, work.starts.length, (yield* jobs.counts).dead]).toEqual([true, inTime, 2 - inTime])
   }),
-  "a rate limit": limits(Effect.andThen(jobs.setLimits({ rateLimit }), add(7))),
-  "the rate limit of a group": limits(add(7, { group: { ...group, rateLimit } })),
+  "a rate limit": ruleOfRateLimit(Effect.andThen(jobs.setLimits({ rateLimit }), add(7))),
+  "the rate limit of a group": ruleOfRateLimit(add(7, { group: { ...group, rateLimit } })),
   "the backlog of three groups": startsPromptly(Effect.forEach(["a", "b", "c"], (key) => add(4, { group: key }))),
   maxActive: startsPromptly(Effect.andThen(jobs.setLimits({ maxActive: 3 }), add(12)))
 }

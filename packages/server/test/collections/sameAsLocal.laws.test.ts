@@ -26,7 +26,7 @@ interface Kind {
 }
 
 const value = Schema.Int
-const life = { timeToLive: 1_000 }
+const expiry = { timeToLive: 1_000 }
 const range = { from: "a", limit: 2 }
 const next = (n: number) => n + 1
 
@@ -38,18 +38,18 @@ const kinds: Readonly<Record<string, Kind>> = {
     calls: [
       ["get", "a"],
       ["getMany", ["a"]],
-      ["set", "a", 3, life],
-      ["getAndSet", "a", 3, life],
-      ["setMany", [["a", 3]], life],
-      ["getOrSet", "a", () => 3, life],
-      ["getOrSet", "c", () => 3, life],
+      ["set", "a", 3, expiry],
+      ["getAndSet", "a", 3, expiry],
+      ["setMany", [["a", 3]], expiry],
+      ["getOrSet", "a", () => 3, expiry],
+      ["getOrSet", "c", () => 3, expiry],
       ["compareAndSet", "c", "empty", 3],
       ["compareAndSet", "c", 1, kept],
-      ["update", "a", next, life],
+      ["update", "a", next, expiry],
       ["update", "c", next],
-      ["modify", "a", next, life],
+      ["modify", "a", next, expiry],
       ["modify", "c", next],
-      ["modifyAt", "a", Option.map(next), life],
+      ["modifyAt", "a", Option.map(next), expiry],
       ["modifyAt", "c", Option.map(next)],
       ["remove", "a"],
       ["removeMany", ["a"]],
@@ -71,8 +71,8 @@ const kinds: Readonly<Record<string, Kind>> = {
     content: ["values"],
     calls: [
       ["has", "a"],
-      ["add", "b", life],
-      ["addMany", ["b"], life],
+      ["add", "b", expiry],
+      ["addMany", ["b"], expiry],
       ["remove", "a"],
       ["removeRange", { from: "a" }],
       ["values", range],
@@ -84,8 +84,8 @@ const kinds: Readonly<Record<string, Kind>> = {
     prepare: [["reset"]],
     content: ["get"],
     calls: [
-      ["set", 2, life],
-      ["getAndSet", 2, life],
+      ["set", 2, expiry],
+      ["getAndSet", 2, expiry],
       ["update", next],
       ["updateAndGet", next],
       ["getAndUpdate", next],
@@ -120,8 +120,8 @@ const kinds: Readonly<Record<string, Kind>> = {
     content: ["entries"],
     calls: [
       ["get", "a"],
-      ["add", "a", 1, life],
-      ["addAndGet", "b", 1, life],
+      ["add", "a", 1, expiry],
+      ["addAndGet", "b", 1, expiry],
       ["reset", "a"],
       ["entries", range]
     ]
@@ -160,7 +160,7 @@ const kinds: Readonly<Record<string, Kind>> = {
     prepare: [["clear"], ["offerAll", [1, 2, 3]]],
     content: ["values"],
     calls: [
-      ["offer", 4, { priority: 1, ...life }],
+      ["offer", 4, { priority: 1, ...expiry }],
       ["offerIfRoom", 4, { delay: 1_000 }],
       ["offerAll", [4], { priority: 1 }],
       ["takeN", 1],

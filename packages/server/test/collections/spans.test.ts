@@ -41,7 +41,7 @@ const recording = () => {
 const names = (spans: ReadonlyArray<Tracer.Span>) => spans.map(({ name }) => name)
 const attributesOf = (span: Tracer.Span | undefined) => Object.fromEntries(span!.attributes)
 
-const far = (server: Backend["Service"] = MemoryBackend.make()) =>
+const asyncStore = (server: Backend["Service"] = MemoryBackend.make()) =>
   Store.layer(layerOf(FarStore.remote(server, { there: Effect.yieldNow, back: Effect.yieldNow })))
 
 const served = <A, E>(connect: (url: string) => Layer.Layer<A, E>) =>
@@ -85,12 +85,12 @@ describe("a store", () => {
       yield* stock.get("absent")
       // Another process commits, and the cache moves past the transaction's snapshot.
       const refresh = Effect.provideService(stock.get("other"), Store, yield* Store)
-      const write = Effect.andThen(Effect.provide(stock.set("c", "new"), far(server)), refresh)
+      const write = Effect.andThen(Effect.provide(stock.set("c", "new"), asyncStore(server)), refresh)
       const between = Effect.promise(() => Effect.runPromise(write))
       reads = 0
       const found = yield* namesOf(Tx.transact(Effect.all([stock.get("new"), between, stock.get("absent")])))
       expect(found).toHaveLength(reads)
-    }).pipe(Effect.provide(far({ ...server, read })), traced, run)
+    }).pipe(Effect.provide(asyncStore({ ...server, read })), traced, run)
   })
 
   it("has a span for a take that shares the commit of another consumer", () => {
@@ -99,7 +99,7 @@ describe("a store", () => {
       yield* orders.offerAll([1, 2, 3])
       const [, , last] = yield* Effect.all([orders.take, orders.take, spansOf(orders.take)], together)
       expect(last).toMatchObject([{ name: "take", status: { _tag: "Ended" } }])
-    }).pipe(Effect.provide(far()), traced, run)
+    }).pipe(Effect.provide(asyncStore()), traced, run)
   })
 
   it("has no spans if it is in memory", () => {
@@ -124,7 +124,7 @@ describe("a store", () => {
       yield* Effect.flip(fill())
       expect(attributesOf(spans.findLast(({ name }) => name === "fill"))).toMatchObject({ "error.type": "Denied" })
       expect(text()).not.toContain("secret")
-    }).pipe(Effect.provide(far(server)), traced, run)
+    }).pipe(Effect.provide(asyncStore(server)), traced, run)
   })
 
   it("has spans in the handler of a job, but none in background work", () => {
@@ -145,7 +145,7 @@ describe("a store", () => {
       yield* Fiber.interrupt(worker)
     }).pipe(
       Effect.scoped,
-      Effect.provide(Layer.provideMerge(far(), TestClock.layer())),
+      Effect.provide(Layer.provideMerge(asyncStore(), TestClock.layer())),
       Effect.withSpan("main"),
       traced,
       run
@@ -173,7 +173,7 @@ it("a tenant that closes and wakes has only the spans of its job", () => {
     expect(names(spans)).toEqual(["process mails", ...names(childrenOf(spans[0]!))])
     expect(names(spans)).toContain("read stock")
   }).pipe(
-    Effect.provide(Shops.layer.pipe(Layer.provideMerge(far()), Layer.provideMerge(TestClock.layer()))),
+    Effect.provide(Shops.layer.pipe(Layer.provideMerge(asyncStore()), Layer.provideMerge(TestClock.layer()))),
     traced,
     run
   )

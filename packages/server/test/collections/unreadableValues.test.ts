@@ -61,11 +61,11 @@ interface Kind {
 }
 
 const first = (stream: Stream.Stream<unknown, any, any>) => Stream.runHead(stream)
-const next = (stream: Stream.Stream<unknown, any, any>, write: Run) =>
+const firstAfterWrite = (stream: Stream.Stream<unknown, any, any>, write: Run) =>
   Effect.flatMap(Changes.listen(stream), (heard) => Effect.andThen(write, first(heard)))
-const changes: Call = (h, write) => next(h.changes(), write)
+const changes: Call = (h, write) => firstAfterWrite(h.changes(), write)
 /** Runs a worker until it has a value, which must be the readable one. */
-const handled = (work: (handler: (value: any) => Run) => Run) =>
+const workerGetsReadableValue = (work: (handler: (value: any) => Run) => Run) =>
   Effect.flatMap(Deferred.make<unknown>(), (seen) => {
     const worker = work((value) => Effect.asVoid(Deferred.succeed(seen, value)))
     const value = Effect.raceFirst(Deferred.await(seen), Effect.andThen(worker, Effect.never))
@@ -113,8 +113,8 @@ const queue = (make: Kind["make"]): Kind => ({
     stream: (h) => first(h.stream)
   },
   works: {
-    process: (h) => handled((handler) => h.process(handler)),
-    takeLeased: (h) => handled((handler) => Effect.flatMap(h.takeLeased, ({ value }: any) => handler(value))),
+    process: (h) => workerGetsReadableValue((handler) => h.process(handler)),
+    takeLeased: (h) => workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased, ({ value }: any) => handler(value))),
     offer: (h) => h.offer("js"),
     offerIfRoom: (h) => h.offerIfRoom("js"),
     offerAll: (h) => h.offerAll(["js"]),
@@ -162,7 +162,7 @@ const kinds: Record<string, Kind> = {
     failsOnlyRemotely: {
       follow,
       changes: (h, write) =>
-        next(
+        firstAfterWrite(
           Stream.filter(h.changes(), ({ key }: any) => key === "a"),
           write
         )
@@ -224,7 +224,7 @@ const kinds: Record<string, Kind> = {
       modify: (h) => h.modify(() => [0, "js"])
     },
     works: { set: (h) => h.set("js"), compareAndSet: (h) => h.compareAndSet("empty", "js"), reset: (h) => h.reset },
-    failsOnlyRemotely: { changes: (h, write) => next(Stream.drop(h.changes(), 1), write) },
+    failsOnlyRemotely: { changes: (h, write) => firstAfterWrite(Stream.drop(h.changes(), 1), write) },
     others: "name"
   },
   doc: {
@@ -236,7 +236,7 @@ const kinds: Record<string, Kind> = {
       update: (h) => h.update(() => ({ target: "js" }))
     },
     works: { set: (h) => h.set({ target: "js" }) },
-    failsOnlyRemotely: { changes: (h, write) => next(Stream.drop(h.changes(), 1), write) },
+    failsOnlyRemotely: { changes: (h, write) => firstAfterWrite(Stream.drop(h.changes(), 1), write) },
     others: "name path"
   },
   list: {
@@ -304,10 +304,10 @@ const kinds: Record<string, Kind> = {
       ]),
     fails: { awaitResult: (h) => h.awaitResult("new") },
     works: {
-      process: (h) => handled((handler) => h.process((value: string) => Effect.as(handler(value), "js"))),
-      worker: (h) => handled((handler) => h.worker((value: string) => Effect.as(handler(value), "js"))),
+      process: (h) => workerGetsReadableValue((handler) => h.process((value: string) => Effect.as(handler(value), "js"))),
+      worker: (h) => workerGetsReadableValue((handler) => h.worker((value: string) => Effect.as(handler(value), "js"))),
       batchWorker: (h) =>
-        handled((handler) => h.batchWorker((all: unknown) => Effect.as(handler(all), ["js"]), { size: 1 })),
+        workerGetsReadableValue((handler) => h.batchWorker((all: unknown) => Effect.as(handler(all), ["js"]), { size: 1 })),
       cancel: (h) => h.cancel("waiting"),
       remove: (h) => h.remove("waiting"),
       retry: (h) => h.retry("new"),
@@ -349,10 +349,10 @@ const kinds: Record<string, Kind> = {
       interests: (h) => h.interests,
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters(),
-      process: (h) => handled((handler) => h.process([any], handler)),
-      takeLeased: (h) => handled((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))
+      process: (h) => workerGetsReadableValue((handler) => h.process([any], handler)),
+      takeLeased: (h) => workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))
     },
-    failsOnlyRemotely: { notify: (h, write) => next(h.notify([any]), write), deadLetters: (h) => h.deadLetters() },
+    failsOnlyRemotely: { notify: (h, write) => firstAfterWrite(h.notify([any]), write), deadLetters: (h) => h.deadLetters() },
     failsOnlyLocally: {
       count: (h) => h.count([any]),
       collect: (h) => h.collect([any], h),

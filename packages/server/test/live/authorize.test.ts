@@ -34,7 +34,7 @@ const login = Login.make({
 const edit = (user: string, isMember: boolean) =>
   Tx.transact(Effect.andThen(isMember ? members.set(user, true) : Effect.asVoid(members.remove(user)), edits.add(1)))
 
-const textOf = (exit: Exit.Exit<unknown, unknown>) => {
+const valueOrErrorTag = (exit: Exit.Exit<unknown, unknown>) => {
   if (Exit.isSuccess(exit)) return exit.value
   const error: any = Cause.squash(exit.cause)
   return error.reason?._tag ?? error._tag
@@ -70,7 +70,7 @@ const team = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     const seen: Array<unknown> = []
     client.live.onSnapshot((snapshot) => {
       const exit = snapshot.latest(query)
-      if (exit !== undefined && textOf(exit) !== seen.at(-1)) seen.push(textOf(exit))
+      if (exit !== undefined && valueOrErrorTag(exit) !== seen.at(-1)) seen.push(valueOrErrorTag(exit))
     })
     yield* client.follow(query)
     const untilBlocked = until(() => client.live.snapshot().get(query) === undefined)
@@ -187,9 +187,9 @@ it("every way to call a query authorizes its caller", () =>
             local(login.as({ user, expiresAtMillis: Infinity })(call))
           )
         ]
-        for (const call of calls) expect(textOf(yield* Effect.exit(call))).toBe(expected)
+        for (const call of calls) expect(valueOrErrorTag(yield* Effect.exit(call))).toBe(expected)
       }
-      expect(textOf(yield* Effect.exit(local(board({}))))).toBe("Unauthenticated")
+      expect(valueOrErrorTag(yield* Effect.exit(local(board({}))))).toBe("Unauthenticated")
     })
   ))
 
@@ -197,7 +197,7 @@ it("`authorize` admits only on `true`, and a ServerFunction rejects the option",
   const options = { payload: {}, success: Schema.Int, run: () => edits.get, authorize: () => members.get("ada") }
   // @ts-expect-error `Option.none()` is truthy
   const query = ServerQuery.make("careless", options)
-  expect(textOf(await Effect.runPromiseExit(Effect.provide(query({}), Store.layerMemory)))).toBe("Denied")
+  expect(valueOrErrorTag(await Effect.runPromiseExit(Effect.provide(query({}), Store.layerMemory)))).toBe("Denied")
   expect(() => ServerFunction.make("careless", options)).toThrow("has no option `authorize`")
 })
 
@@ -220,6 +220,6 @@ it("a query authorizes its callers over plain HTTP, too", () =>
       const next = yield* use(Stream.toPull(board.live({})))
       expect([yield* use(board({})), yield* next]).toEqual([1, [1]])
       yield* use(edit("ada", false))
-      expect([yield* Effect.exit(use(board({}))), yield* Effect.exit(next)].map(textOf)).toEqual(["Denied", "Denied"])
+      expect([yield* Effect.exit(use(board({}))), yield* Effect.exit(next)].map(valueOrErrorTag)).toEqual(["Denied", "Denied"])
     })
   ))

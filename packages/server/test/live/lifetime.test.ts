@@ -76,7 +76,7 @@ it("an open query runs again at the end of its lifetime", () =>
     })
   ))
 
-it.each([false, true])("an expired authorization admits no new result (the next check hangs: %s)", (isLate) =>
+it.each([false, true])("an expired authorization admits no new result (the next check hangs: %s)", (checkHangs) =>
   run(
     Effect.gen(function* () {
       const { client, holdEnds, local, remote, time } = yield* start
@@ -85,7 +85,7 @@ it.each([false, true])("an expired authorization admits no new result (the next 
       yield* follow(trial)
       const seen: Array<unknown> = []
       live.onSnapshot((snapshot) => seen.push(snapshot.latest(trial)))
-      Object.assign(time, { skipped: 10_001, isCheckStuck: isLate })
+      Object.assign(time, { skipped: 10_001, isCheckStuck: checkHangs })
       yield* Effect.andThen(local(edits.add(1)), holdEnds.open)
       yield* until(() => valueOf(trial) !== 0)
       expect(seen).not.toContainEqual(Exit.succeed(1))

@@ -63,7 +63,7 @@ const remote = Collections.remote(bank)
 const ada = remote.balance.with({ name: "ada" })
 
 /** Wraps a store so that it keeps no old versions, and each call and change has a random delay. */
-const far =
+const withRandomDelays =
   (random: Prng.Prng) =>
   (store: Backend["Service"]): Backend["Service"] => {
     const pause = Effect.suspend(() => (random.chance(0.5) ? Effect.yieldNow : Effect.sleep(random.between(1, 3))))
@@ -83,7 +83,7 @@ it.each(["in memory", "far away", ...(isFullScale ? ["behind a read cache"] : []
       Effect.gen(function* () {
         const random = Prng.make(seed)
         const { client, local } = yield* world(bank, {
-          viewOf: where === "far away" ? far(random.fork()) : undefined,
+          viewOf: where === "far away" ? withRandomDelays(random.fork()) : undefined,
           open:
             where === "behind a read cache"
               ? RemoteStore.layer({ url: `weft://127.0.0.1:${yield* serve({})}` })

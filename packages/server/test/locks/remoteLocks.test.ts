@@ -44,7 +44,7 @@ const seed = Prng.chooseSeed()
 const { desk, tools, writes } = remote
 
 /** Runs a test against a server. Its `Store` is another process of the same store. */
-const served = <A, E>(
+const withServer = <A, E>(
   test: (port: number) => Effect.Effect<A, E, Store | Backend | Scope.Scope>,
   options: StoreServer.OptionsWithCollections = {},
   lease?: number
@@ -98,7 +98,7 @@ describe("round trips", () => {
   }
 
   it.each(Object.entries(kinds))("%s is acquired in one round trip, even with a new session", (_, withLock) =>
-    served((port) =>
+    withServer((port) =>
       Effect.gen(function* () {
         const traffic = new Traffic()
         const as = yield* connect(clientOf([port], { traffic }))
@@ -111,7 +111,7 @@ describe("round trips", () => {
   )
 
   it("a release shares a round trip with the next request, and the client's later calls see the lock free", () =>
-    served((port) =>
+    withServer((port) =>
       Effect.gen(function* () {
         const traffic = new Traffic()
         const as = yield* connect(clientOf([port], { traffic }))
@@ -129,7 +129,7 @@ describe("round trips", () => {
 })
 
 it(`every request takes effect once while connections are cut (seed ${seed})`, () =>
-  served(() =>
+  withServer(() =>
     Effect.gen(function* () {
       // The client of this server reconnects immediately.
       const port = yield* serve(Collections.rpcs(locks), Collections.layerHandlers(locks))
@@ -232,7 +232,7 @@ const rawClient = (port: number, session: string, token?: Redacted.Redacted) =>
 const a = encode(["a"])
 
 it("a late duplicate of a lock request or of a downgrade has no effect", () =>
-  served((port) =>
+  withServer((port) =>
     Effect.gen(function* () {
       const as = yield* connect(clientOf([port]))
       yield* as(desk.write("/b").withLockIfFree(Effect.void))
@@ -265,7 +265,7 @@ it("a late duplicate of a lock request or of a downgrade has no effect", () =>
 
 describe("a client's session", () => {
   it("once removed, fails calls under its lock with LockLost, and is replaced by the next request", () =>
-    served((port) =>
+    withServer((port) =>
       Effect.gen(function* () {
         // The lease is so long that the client learns of the loss only from the lock check of a commit.
         const as = yield* connect(Layer.provide(clientOf([port]), longLease))
@@ -279,7 +279,7 @@ describe("a client's session", () => {
     ))
 
   it("ends by the client's clock if no server responds, and only then does a server release its locks", () =>
-    served(
+    withServer(
       (port) =>
         Effect.gen(function* () {
           let target = port
@@ -333,7 +333,7 @@ describe("a client's session", () => {
     ))
 
   it("ends in a new epoch: the holder is interrupted, and the waiter queues again", () =>
-    served((port) =>
+    withServer((port) =>
       Effect.gen(function* () {
         const as = yield* connect(Layer.provide(clientOf([port]), Layer.succeed(Sessions.Lease, 6000)))
         const first = yield* Deferred.make<number>()
@@ -353,7 +353,7 @@ describe("a client's session", () => {
     ))
 
   it("closes with its connection, and can release a lock although maxCalls is reached", () =>
-    served((port) =>
+    withServer((port) =>
       Effect.gen(function* () {
         yield* Effect.gen(function* () {
           const waiter = yield* desk
@@ -377,8 +377,8 @@ describe("a client's session", () => {
 describe("a user", () => {
   const token = Redacted.make("administrator")
   const users = { ada: Redacted.make("a"), bob: Redacted.make("b"), eve: Redacted.make("e") }
-  const withUsers = <A, E>(test: Parameters<typeof served<A, E>>[0]) =>
-    served(
+  const withUsers = <A, E>(test: Parameters<typeof withServer<A, E>>[0]) =>
+    withServer(
       (port) =>
         Effect.gen(function* () {
           const none = { read: [], write: [] }

@@ -35,11 +35,11 @@ const start = (port?: number) => weftServe(`file:${path.join(directory, "store")
 /** The running servers. The client uses the first. */
 const servers: Array<Effect.Success<ReturnType<typeof start>>> = []
 /** The port of the server that is dead. */
-let vacant: number | undefined
+let vacantPort: number | undefined
 
 const killFirst = Effect.promise(async () => {
   const { port, process } = servers.shift()!
-  vacant = port
+  vacantPort = port
   process.kill("SIGKILL")
   await once(process, "exit")
 })
@@ -78,7 +78,7 @@ const connect = (mayKill: boolean) =>
   Effect.gen(function* () {
     tests++
     isKillDue = mayKill && ++testsSinceKill >= testsPerKill
-    if (isKillDue && servers.length < 2) servers.push(yield* start(vacant))
+    if (isKillDue && servers.length < 2) servers.push(yield* start(vacantPort))
     return Layer.succeedContext(client)
   })
 
@@ -86,7 +86,7 @@ const connect = (mayKill: boolean) =>
 const quietCommits = 2
 
 /** Waits until the client is quiet, and has at least `minOpen` calls in flight. */
-const quiet = (minOpen: number) =>
+const untilQuiet = (minOpen: number) =>
   Effect.gen(function* () {
     const commit = Effect.orDie(Effect.provideContext(remote.writes.increment, client))
     // A test may use its locks all the time.
@@ -99,7 +99,7 @@ const quiet = (minOpen: number) =>
 
 /** Waits until the client is quiet. If a kill is due and a request is waiting, kills the server. */
 const settle = Effect.gen(function* () {
-  yield* quiet(0)
+  yield* untilQuiet(0)
   const waiting = [...traffic.open.values()].filter((tag) =>
     /\.(acquire|upgrade|lock|lockMode|take|arrive|lead)$/.test(tag)
   ).length
@@ -108,7 +108,7 @@ const settle = Effect.gen(function* () {
   testsSinceKill = 0
   kills++
   yield* killFirst
-  yield* quiet(waiting)
+  yield* untilQuiet(waiting)
 })
 
 const options = { settle, momentStep }

@@ -94,7 +94,7 @@ it("edits and calls take effect once across two runs of copyFrom, also those who
       const calls = Effect.forEach(users, (user) => use(remote.reward({ user })), { concurrency: "unbounded" })
       expect([yield* edit, yield* withKey]).toEqual([1, 1])
 
-      const grow = Effect.fnUntraced(function* <A, E, R>(
+      const repartition = Effect.fnUntraced(function* <A, E, R>(
         round: number,
         values: Effect.Effect<ReadonlyArray<number>, unknown>,
         stop: Effect.Effect<void>,
@@ -115,9 +115,9 @@ it("edits and calls take effect once across two runs of copyFrom, also those who
         return server
       })
       const toTwo = Effect.andThen(Two.copyFrom(file("old"), { collections }), serveAll(Two, 1))
-      const second = yield* grow(1, Effect.provide(points.values(), first.context), first.stop, toTwo)
+      const second = yield* repartition(1, Effect.provide(points.values(), first.context), first.stop, toTwo)
       const inTwo = Effect.map(Effect.provide(Two.all(points.values()), second.context), (all) => all.flat())
-      yield* grow(2, inTwo, second.stop, Effect.andThen(Three.copyFrom(Two, { collections }), serveAll(Three, 2)))
+      yield* repartition(2, inTwo, second.stop, Effect.andThen(Three.copyFrom(Two, { collections }), serveAll(Three, 2)))
     })
   ))
 

@@ -18,7 +18,7 @@ import { presentOf } from "../../src/serve/outages/presentOf.ts"
 /** These rules use only the backend of a store. */
 const storeOf = (backend: object) => ({ engine: { backend } }) as StoreShape
 
-const gone = unavailable("No connection")
+const noConnection = unavailable("No connection")
 const busy = overloaded("Too many calls", { limit: "maxCalls", max: 1 })
 const lostReply = commitUnknown("No reply", { client: "", sequence: 0 })
 
@@ -62,8 +62,8 @@ describe("PartitionWatch", () => {
   })
 
   test("starts no call or read while the store is down, and runs one probe loop", function* ({ state, watch }) {
-    state.response = gone
-    const failed = [gone, closed("Closed"), lostReply].map((error) => codeOf(watch.call(Effect.fail(error))))
+    state.response = noConnection
+    const failed = [noConnection, closed("Closed"), lostReply].map((error) => codeOf(watch.call(Effect.fail(error))))
     expect(yield* Effect.all(failed, { concurrency: 3 })).toEqual(["PartitionDown", "PartitionDown", "CommitUnknown"])
     for (const call of [watch.call(Effect.die("started")), watch.read(Effect.die("started"))])
       expect(yield* codeOf(call)).toBe("PartitionDown")
@@ -83,7 +83,7 @@ describe("PartitionWatch", () => {
   test("counts a store that refuses a probe as up, and preserves error codes", function* ({ state, watch }) {
     for (const response of [busy, denied("No")]) {
       state.response = response
-      const errors = [gone, unavailable("Later", { code: "Restoring" }), lostReply]
+      const errors = [noConnection, unavailable("Later", { code: "Restoring" }), lostReply]
       const codes = yield* Effect.forEach(errors, (error) => codeOf(watch.call(Effect.fail(error))))
       expect([codes, state.changes]).toEqual([["PartitionDown", "Restoring", "CommitUnknown"], 0])
     }
@@ -100,8 +100,8 @@ describe("PartitionWatch", () => {
   })
 
   test("probes after a read that has failed", function* ({ state, watch }) {
-    state.response = gone
-    yield* Effect.andThen(Effect.flip(watch.read(gone)), Effect.sleep(10))
+    state.response = noConnection
+    yield* Effect.andThen(Effect.flip(watch.read(noConnection)), Effect.sleep(10))
     expect(watch.isDown).toBe(true)
   })
 
@@ -109,10 +109,10 @@ describe("PartitionWatch", () => {
     const replica = storeOf({
       capabilities: { reads: "local" },
       read: () => Effect.succeed({ version: 1 }),
-      commit: () => gone
+      commit: () => noConnection
     })
     const watch = watches.of(undefined, replica)
-    yield* Effect.flip(watch.call(gone))
+    yield* Effect.flip(watch.call(noConnection))
     expect(watch.isDown).toBe(true)
   })
 
@@ -189,6 +189,6 @@ it("while its own store is down, a server admits only callers whose permissions 
         Effect.runSyncExitWith(context)(requireKnownPermissions([{ kind: "function", name: "pay" }]))
       )
     })
-  expect(mayContinue(gone)).toEqual([true, true, true, false, false, false])
+  expect(mayContinue(noConnection)).toEqual([true, true, true, false, false, false])
   expect(mayContinue(undefined)).not.toContain(false)
 })

@@ -23,7 +23,7 @@ const runs = DCounter.make("runs")
 
 type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
 
-const taking = (payload: Fields, name = "myCall") => ({
+const apiWithPayload = (payload: Fields, name = "myCall") => ({
   fn: ServerFunction.make(name, { payload, success: Int, run: () => runs.addAndGet(1) }),
   query: ServerQuery.make(name, { payload, success: Int, run: () => runs.get })
 })
@@ -42,8 +42,8 @@ it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
   run(
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
-      const own = taking(ofPage)
-      const other = yield* serve(taking(ofServer), { login })
+      const own = apiWithPayload(ofPage)
+      const other = yield* serve(apiWithPayload(ofServer), { login })
       const page = yield* openPage(own, other, { credentials: sign("ada") })
       const { fn, query } = Collections.remote(own)
       const keyed = fn(payload, { idempotencyKey: "key" })
@@ -80,8 +80,8 @@ it("a caller without permission learns nothing of the server's Schema", () =>
   run(
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
-      const own = taking({ a: Int }, "secret")
-      const page = yield* openPage(own, yield* serve(taking({ a: String }, "secret"), { login }), {
+      const own = apiWithPayload({ a: Int }, "secret")
+      const page = yield* openPage(own, yield* serve(apiWithPayload({ a: String }, "secret"), { login }), {
         credentials: sign("ada")
       })
       const { fn, query } = Collections.remote(own)
@@ -92,13 +92,13 @@ it("a caller without permission learns nothing of the server's Schema", () =>
   ))
 
 it.for([
-  ["its stored result, if the next server refuses such calls", taking({ team: String }), 1],
+  ["its stored result, if the next server refuses such calls", apiWithPayload({ team: String }), 1],
   ["CommitUnknown, if the next server has no such function", { runs }, "CommitUnknown"]
 ] as const)("a call whose response was lost ends with %s", ([, next, expected]) =>
   run(
     Effect.gen(function* () {
       const { local, serve } = yield* oneStore()
-      const [own, port] = [taking({}), yield* serve(next)]
+      const [own, port] = [apiWithPayload({}), yield* serve(next)]
       const page = yield* openPage(own, yield* serve(own))
       yield* page.says("connected")
       page.link.swallowResponses()
@@ -114,8 +114,8 @@ it("a mutation that is incompatible, or whose function is gone, blocks no later 
   run(
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
-      const own = { ...taking({ a: optionalKey(Int) }), gone: taking({}, "gone").fn }
-      const page = yield* openPage(own, yield* serve(taking({})))
+      const own = { ...apiWithPayload({ a: optionalKey(Int) }), gone: apiWithPayload({}, "gone").fn }
+      const page = yield* openPage(own, yield* serve(apiWithPayload({})))
       const { fn, gone } = Collections.remote(own)
       const calls = [gone({}), fn({ a: 1 }), fn({}), gone({}), fn({})].map((call) => outcome(page.live.mutate(call)))
       expect(yield* page.on(Effect.all(calls, { concurrency: "unbounded" }))).toEqual([
@@ -162,7 +162,7 @@ it("a take fails if its template has a field that the server lacks, and takes no
   ))
 
 it("a malformed, cyclic or oversized signature counts as incompatible", () => {
-  const member = memberOf("fn", taking({ a: NullOr(Schema.Struct({ b: Int })) }).fn)
+  const member = memberOf("fn", apiWithPayload({ a: NullOr(Schema.Struct({ b: Int })) }).fn)
   const { text } = member.signature!()
   const cyclic = JSON.parse(text)
   cyclic.payload.fields.a.shape.of[0].fields.b.shape = {
@@ -175,7 +175,7 @@ it("a malformed, cyclic or oversized signature counts as incompatible", () => {
 })
 
 const column = DRef.make("column", { value: String, initial: "todo" })
-const showing = (success: Schema.Codec<any, any>, error: Schema.Codec<any> = Schema.Never) => ({
+const apiWithResult = (success: Schema.Codec<any, any>, error: Schema.Codec<any> = Schema.Never) => ({
   query: ServerQuery.make("query", {
     payload: {},
     success,
@@ -193,8 +193,8 @@ it("an old client keeps its last result if the next result has an unknown litera
   run(
     Effect.gen(function* () {
       const { local, serve } = yield* oneStore()
-      const own = showing(Literals(["todo", "done"]))
-      const newer = yield* serve(showing(Literals(["todo", "review", "done"]), String))
+      const own = apiWithResult(Literals(["todo", "done"]))
+      const newer = yield* serve(apiWithResult(Literals(["todo", "review", "done"]), String))
       const page = yield* openPage(own, newer)
       yield* page.says("outdated")
       const { query } = Collections.remote(own)
@@ -214,7 +214,7 @@ it("an old client keeps its last result if the next result has an unknown litera
       expect(yield* outcome(pull)).toBe("Outdated")
       yield* local(column.set("done"))
       yield* shows("done", true)
-      for (const incompatible of [showing(Schema.StringFromHex), { other: own.query }, { runs }]) {
+      for (const incompatible of [apiWithResult(Schema.StringFromHex), { other: own.query }, { runs }]) {
         yield* page.moveTo(yield* serve(incompatible))
         yield* shows("done", false)
         yield* page.moveTo(newer)
@@ -231,7 +231,7 @@ it("an idle client, and a new one, learn that the server has lost its store, and
       const [memory, isUp] = [MemoryBackend.make(), Latch.makeUnsafe(true)]
       const read: Backend["Service"]["read"] = (request) => isUp.whenOpen(memory.read(request))
       const { serve } = yield* oneStore(Layer.succeed(Backend, { ...memory, read }))
-      const own = taking({})
+      const own = apiWithPayload({})
       const port = yield* serve(own)
       const idle = yield* openPage(own, port)
       yield* idle.says("connected")
@@ -247,7 +247,7 @@ it("an idle client, and a new one, learn that the server has lost its store, and
 it("a client becomes outdated if it reconnects to a server with another store", () =>
   run(
     Effect.gen(function* () {
-      const own = taking({})
+      const own = apiWithPayload({})
       const page = yield* openPage(own, yield* (yield* oneStore()).serve(own))
       yield* Effect.flatten(page.on(Stream.toPull(Collections.remote(own).query.live({}))))
       yield* page.moveTo(yield* (yield* oneStore()).serve(own))

@@ -150,7 +150,7 @@ it("an update that would drop an unknown field fails, however deeply the field i
   )
 })
 
-const withUrl = (address: Schema.Codec<any>) => {
+const apiWithAddress = (address: Schema.Codec<any>) => {
   const value = Struct({ homes: Schema.Record(String, address) })
   const initial = { homes: {} }
   return {
@@ -162,7 +162,7 @@ const withUrl = (address: Schema.Codec<any>) => {
   }
 }
 
-type Addresses = ReturnType<typeof withUrl>
+type Addresses = ReturnType<typeof apiWithAddress>
 
 /** Serves an API, and returns a function that runs effects in a client with `ours`. */
 const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses) {
@@ -192,8 +192,8 @@ const [City, CityAndZip] = [Struct({ city: String }), Struct({ city: String, zip
 it("a server that lacks a field refuses a write that has it", () =>
   run(
     Effect.gen(function* () {
-      const ours = withUrl(CityAndZip)
-      const { inClient } = yield* connect(withUrl(City), ours)
+      const ours = apiWithAddress(CityAndZip)
+      const { inClient } = yield* connect(apiWithAddress(City), ours)
       for (const write of writesOf(ours, { city: "Oslo", zip: "1" }))
         expect((yield* inClient(Effect.flip(write))).message).toMatch(/^SchemaMismatch.*main\.zip, which the server/)
       yield* inClient(Effect.all(writesOf(ours, { city: "Oslo" })))
@@ -203,8 +203,8 @@ it("a server that lacks a field refuses a write that has it", () =>
 it("an item that a client can't read is not taken", () =>
   run(
     Effect.gen(function* () {
-      const theirs = withUrl(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
-      const ours = withUrl(Struct({ city: Schema.Literals(["Oslo", "Bern"]) }))
+      const theirs = apiWithAddress(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
+      const ours = apiWithAddress(Struct({ city: Schema.Literals(["Oslo", "Bern"]) }))
       const { inClient, inOther } = yield* connect(theirs, ours)
       const value = { homes: { main: { city: "Rome" } } }
       yield* inOther(Effect.andThen(theirs.queue.offer(value), theirs.map.set("k", value)))
@@ -225,7 +225,7 @@ it("an item that a client can't read is not taken", () =>
 it("the clients of a server can't write after another process has dropped the collections", () =>
   run(
     Effect.gen(function* () {
-      const api = withUrl(City)
+      const api = apiWithAddress(City)
       const { inClient, inOther } = yield* connect(api, api)
       const writes = writesOf(api, { city: "Oslo" })
       yield* inClient(Effect.all(writes))

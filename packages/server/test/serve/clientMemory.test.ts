@@ -33,7 +33,7 @@ const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithColle
   return { port: portOf(yield* Layer.build(Layer.provide(server, Store.layer(backend)))), locally }
 })
 
-const greedily = (...args: Parameters<typeof visitGreedily>) =>
+const openGreedyConnection = (...args: Parameters<typeof visitGreedily>) =>
   Effect.acquireRelease(
     Effect.promise(() => visitGreedily(...args)),
     ({ socket }) => Effect.sync(() => socket.terminate())
@@ -46,7 +46,7 @@ it.for(Object.entries(greeds))("a visitor with %s loses its connection, and othe
     Effect.gen(function* () {
       const { port } = yield* start({ maxClientBytes: 5e6, maxLiveBytes: 1e9 })
       const page = yield* blogPage(port)
-      const visits = yield* Effect.replicateEffect(greedily(port, greed, 45), connectionsOf[name] ?? 1)
+      const visits = yield* Effect.replicateEffect(openGreedyConnection(port, greed, 45), connectionsOf[name] ?? 1)
       yield* Effect.promise(() => Promise.race(visits.map(({ closed }) => closed)))
       expect([yield* page.like, yield* (yield* blogPage(port)).like, page.wasAway]).toEqual([1, 2, false])
     })

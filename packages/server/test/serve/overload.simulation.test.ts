@@ -47,7 +47,7 @@ const makeDevice = (sim: Sim.Sim) => {
 }
 
 /** Sends calls at random times (Poisson arrivals), whatever their results. */
-const offer = Effect.fnUntraced(function* (call: Call, perSecond: number, seconds: number) {
+const sendLoad = Effect.fnUntraced(function* (call: Call, perSecond: number, seconds: number) {
   const accepted: Array<number> = []
   const millis: Array<number> = []
   const errors: Array<StoreError> = []
@@ -67,7 +67,7 @@ const offer = Effect.fnUntraced(function* (call: Call, perSecond: number, second
   return { accepted, errors, p99: millis.toSorted((a, b) => a - b)[Math.floor(millis.length * 0.99)]! }
 })
 
-const expectShed = ({ accepted, errors, p99 }: Effect.Success<ReturnType<typeof offer>>, seconds: number) => {
+const expectShed = ({ accepted, errors, p99 }: Effect.Success<ReturnType<typeof sendLoad>>, seconds: number) => {
   expect(p99).toBeLessThan(2000)
   expect(accepted.length).toBeGreaterThan(0.9 * capacity * seconds)
   expect(new Set(errors.map(({ isRetryable, reason }) => `${reason._tag} ${isRetryable}`))).toEqual(
@@ -112,7 +112,7 @@ describe("typed calls", () => {
     simulate(
       Effect.fnUntraced(function* (sim) {
         const { connect, started } = typedServer(sim)
-        const result = yield* offer(connect("flood").write, 10 * capacity, 20)
+        const result = yield* sendLoad(connect("flood").write, 10 * capacity, 20)
         expectShed(result, 20)
         expect(started).toEqual(result.accepted)
         const refusals = (yield* Metric.snapshot).find(({ id }) => id === "weft_server_refusals_total")
@@ -131,12 +131,12 @@ describe("typed calls", () => {
         const many = Array.from({ length: 20 }, () => connect("many"))
         const [ofMany, ofOne, ...modest] = yield* Effect.all(
           [
-            offer((i) => many[i % many.length]!.write(i), 8 * capacity, 10),
-            offer(connect("one").write, 2 * capacity, 10),
-            offer(connect("modest").write, 2, 10),
-            offer(connect(undefined).write, 2, 10),
-            offer(many[0]!.renew, 2, 10),
-            offer(connect("one").write, 2, 10)
+            sendLoad((i) => many[i % many.length]!.write(i), 8 * capacity, 10),
+            sendLoad(connect("one").write, 2 * capacity, 10),
+            sendLoad(connect("modest").write, 2, 10),
+            sendLoad(connect(undefined).write, 2, 10),
+            sendLoad(many[0]!.renew, 2, 10),
+            sendLoad(connect("one").write, 2, 10)
           ],
           { concurrency: "unbounded" }
         )
@@ -150,7 +150,7 @@ describe("typed calls", () => {
     simulate(
       Effect.fnUntraced(function* (sim) {
         const { write } = typedServer(sim).connect("shop")
-        yield* offer(write, 10 * capacity, 3)
+        yield* sendLoad(write, 10 * capacity, 3)
         yield* Effect.sleep("10 seconds")
         yield* all(8 * capacity, write)
         yield* all(3 * capacity, (i) => Effect.repeat(write(i), { times: 5 }))
@@ -162,7 +162,7 @@ describe("typed calls", () => {
       Effect.fnUntraced(function* (sim) {
         const { connect, device } = typedServer(sim)
         yield* Effect.forkChild(Effect.delay(device.occupy(4000), 1000))
-        expect((yield* offer(connect("shop").write, capacity / 2, 12)).errors).toEqual([])
+        expect((yield* sendLoad(connect("shop").write, capacity / 2, 12)).errors).toEqual([])
       })
     ))
 
@@ -275,7 +275,7 @@ describe("the raw store", () => {
         const holds = all(4, (i) => clients[i]!(Lock.write(`/${i}`).withLock(Effect.sleep("15 seconds"))))
         const held = yield* Effect.forkChild(holds)
         yield* Effect.sleep(500)
-        const result = yield* offer((i) => clients[i % 4]!(orders.set(i, i)), 10 * capacity, 20)
+        const result = yield* sendLoad((i) => clients[i % 4]!(orders.set(i, i)), 10 * capacity, 20)
         expectShed(result, 20)
         yield* Fiber.join(held)
         const other = yield* connect("other")
@@ -291,7 +291,7 @@ describe("the raw store", () => {
     simulate(
       Effect.fnUntraced(function* (sim) {
         const use = yield* rawServer(sim, "reads").connect("flood")
-        expectShed(yield* offer((i) => use(orders.get(i)), 10 * capacity, 20), 20)
+        expectShed(yield* sendLoad((i) => use(orders.get(i)), 10 * capacity, 20), 20)
       })
     ))
 
@@ -303,7 +303,7 @@ describe("the raw store", () => {
         yield* all(8 * capacity, (i) => use(orders.set(i, i)))
         yield* all(3 * capacity, (i) => Effect.repeat(use(orders.set(i, i)), { times: 5 }))
         yield* Effect.forkChild(Effect.delay(device.occupy(12_000), 1000))
-        expect((yield* offer((i) => use(orders.set(i, i)), capacity / 5, 20)).errors).toEqual([])
+        expect((yield* sendLoad((i) => use(orders.set(i, i)), capacity / 5, 20)).errors).toEqual([])
       })
     ))
 

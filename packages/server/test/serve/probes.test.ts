@@ -68,7 +68,7 @@ const watched = Effect.fnUntraced(function* (connections: object | undefined) {
 
 const connect = ({ addClient, untilCurrent }: StoreWatch) => Effect.suspend(() => Effect.as(untilCurrent, addClient()))
 
-const inUse = (count: number, connections: object | undefined) =>
+const storesWithClient = (count: number, connections: object | undefined) =>
   Effect.replicateEffect(Effect.tap(watched(connections), connect), count)
 
 const callsIn = Effect.fnUntraced(function* (millis: number, stores: ReadonlyArray<{ calls: number }>) {
@@ -115,7 +115,7 @@ it("the first client after an idle period learns in its handshake that the store
 it("50 stores that share connections send as many probes as a single store, and each store is probed", () =>
   simulate(
     Effect.fnUntraced(function* () {
-      const [one, many] = [yield* inUse(1, undefined), yield* inUse(50, {})]
+      const [one, many] = [yield* storesWithClient(1, undefined), yield* storesWithClient(50, {})]
       yield* Effect.sleep(silenceMillis)
       expect(yield* callsIn(30_000, many)).toBeLessThan(1.1 * (yield* callsIn(30_000, one)))
       for (const store of many) expect(store.calls).toBeGreaterThan(0)
@@ -125,7 +125,7 @@ it("50 stores that share connections send as many probes as a single store, and 
 it.for(["reads", "commits"])("if the %s of 20 stores hang, each is noticed as fast as a single store", (kind) =>
   simulate(
     Effect.fnUntraced(function* () {
-      const stores = yield* inUse(20, {})
+      const stores = yield* storesWithClient(20, {})
       yield* Effect.sleep(10_100)
       for (const store of stores) store.hangs = kind
       yield* Effect.sleep(1.5 * silenceMillis + 20)
@@ -140,7 +140,7 @@ it.for(["reads", "commits"])("if the %s of 20 stores hang, each is noticed as fa
 it("one store that hangs does not make the others count as lost, or stop their probes", () =>
   simulate(
     Effect.fnUntraced(function* () {
-      const [first, ...others] = yield* inUse(5, {})
+      const [first, ...others] = yield* storesWithClient(5, {})
       first!.hangs = "reads"
       for (let i = 0; i < 200; i++) {
         yield* Effect.sleep(50)
@@ -161,7 +161,7 @@ it("an idle browser client needs no timer, and is notified when the store is los
       yield* Effect.sleep(silenceMillis)
       expect(yield* timersIn(60_000)).toBe(0)
 
-      const [store] = yield* inUse(1, undefined)
+      const [store] = yield* storesWithClient(1, undefined)
       const { isLate, lost, onLate } = store!
       const wrap = yield* keepAlive(() => ({ isLate: isLate(), hasLostStore: lost() !== undefined }), onLate)
       const page = new PassThrough()

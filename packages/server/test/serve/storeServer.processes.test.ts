@@ -64,19 +64,19 @@ describe("clients continue while servers are killed and started again, and each 
           })
           const clients = Effect.all([increments, increments, increments, increments], { concurrency: "unbounded" })
           const work = yield* Effect.forkChild(Effect.provide(clients, Store.layer(backend)))
-          const more = Effect.suspend(() => {
+          const untilMoreCommits = Effect.suspend(() => {
             const enough = acknowledged + 50
             const done = Effect.repeat(Effect.sleep(5), { until: () => acknowledged >= enough })
             return Effect.raceFirst(done, Fiber.join(work))
           })
           for (let kill = 0; kill < (isFullScale ? 40 : 2); kill++) {
-            yield* more
+            yield* untilMoreCommits
             const i = kill % servers.length
             servers[i]!.process.kill("SIGKILL")
-            if (servers.length > 1) yield* more
+            if (servers.length > 1) yield* untilMoreCommits
             servers[i] = yield* weftServe(named[i]!, servers[i]!.port)
           }
-          yield* more
+          yield* untilMoreCommits
           isOver = true
           yield* Fiber.join(work)
           expect(yield* Effect.provide(total.get, Store.layer(backend))).toBe(acknowledged)

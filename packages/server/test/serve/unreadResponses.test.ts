@@ -17,21 +17,21 @@ it.effect.each([
   ["while the client does not read, a new write waits, and a running write keeps its result", false, [1, 2, 3]]
 ] as const)("%s", ([, isRead, expected]) =>
   Effect.gen(function* () {
-    const room = Latch.makeUnsafe(true)
+    const clientReads = Latch.makeUnsafe(true)
     const store = Latch.makeUnsafe()
     let runs = 0
     const call = Effect.suspend(() => Effect.as(store.await, ++runs))
     const start = respondWhenRead(call, isRead).pipe(
-      Effect.provideService(UntilRead, () => (room.isOpen() ? undefined : room.await)),
+      Effect.provideService(UntilRead, () => (clientReads.isOpen() ? undefined : clientReads.await)),
       Effect.forkChild({ startImmediately: true })
     )
     const first = yield* Effect.tap(Effect.andThen(store.open, Effect.flatMap(start, Fiber.join)), store.close)
     const running = yield* start
-    yield* room.close
+    yield* clientReads.close
     const late = yield* start
     yield* Effect.andThen(store.open, Effect.replicateEffect(Effect.yieldNow, 5))
     assert.deepStrictEqual([runs, running.pollUnsafe(), late.pollUnsafe()], [2, undefined, undefined])
-    yield* room.open
+    yield* clientReads.open
     const rest = yield* Fiber.joinAll([running, late])
     assert.deepStrictEqual(
       [first, ...rest].toSorted((a, b) => a - b),

@@ -128,7 +128,7 @@ const unknownPredicate = (name: string, known: ReadonlyArray<string>) =>
  * Returns an error message if a field is a Schema without `is`, or a function. Such a field would be treated as a value
  * that equals nothing, and a take would wait forever.
  */
-const whyBare = (field: unknown, i: number): string | undefined => {
+const invalidFieldMessage = (field: unknown, i: number): string | undefined => {
   if (Schema.isSchema(field)) return `field ${i} is a Schema. Write is(schema)`
   if (typeof field !== "function") return undefined
   return `field ${i} is a function, which other processes can't run. Add it to the \`predicates\` of the space, and write where("name")`
@@ -155,7 +155,7 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
     else if (Where.is(field)) checks.push(predicateAt(i, field.predicate, predicates))
     else if (i < maxIndexedFields && isIndexable(field)) mask |= 1 << i
     else {
-      const why = whyBare(field, i)
+      const why = invalidFieldMessage(field, i)
       if (why !== undefined) throw new InvalidField(why)
       checks.push(equalAt(i, field))
     }

@@ -78,9 +78,9 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     const template = this.templates.templateOf(content)
     if (template === undefined) return void this.privateTickets.set(key, cell)
     const ticket = { key, cell, content, template, stamp: stampOf(key) }
-    const classes = orAdd(this.queues, template.mask, () => new Map<Key, Map<string, WaitQueue>>())
-    const queues = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, WaitQueue>())
-    orAdd(queues, queueNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
+    const classes = getOrCreate(this.queues, template.mask, () => new Map<Key, Map<string, WaitQueue>>())
+    const queues = getOrCreate(classes, classOf(template.fields, template.mask), () => new Map<string, WaitQueue>())
+    getOrCreate(queues, queueNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
     this.tickets.set(key, ticket)
   }
 
@@ -154,7 +154,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     let first: Cursor | undefined
     for (const [mask, classes] of this.queues) {
       for (const queue of classes.get(classOf(tuple, mask))?.values() ?? []) {
-        const cursor = orAdd(cursors, queue, () => cursorIn(queue))
+        const cursor = getOrCreate(cursors, queue, () => cursorIn(queue))
         const match = matchOrFailure(queue.template, tuple)
         if (match === false) continue
         if (match !== true) {
@@ -187,7 +187,7 @@ const cursorIn = (queue: WaitQueue): Cursor => {
 const queueNameOf = ({ key, content }: FoundTicket): string =>
   content.template === undefined ? key : JSON.stringify(content.template)
 
-const orAdd = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
+const getOrCreate = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
   if (!map.has(key)) map.set(key, make())
   return map.get(key)!
 }

@@ -27,13 +27,13 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
     // that needs the index then rebuilds it.
     cells.onIncomplete = (engine, compiled) => {
       const known = this.known.get(engine)
-      if (known?.get(nameOf(compiled)) === true) known.delete(nameOf(compiled))
+      if (known?.get(indexIdOf(compiled)) === true) known.delete(indexIdOf(compiled))
     }
   }
 
   /** Returns whether this process has registered the template's mask. */
   isKnown(compiled: Compiled, { engine }: StoreShape): boolean {
-    return compiled.mask === 0 || this.known.get(engine)?.has(nameOf(compiled)) === true
+    return compiled.mask === 0 || this.known.get(engine)?.has(indexIdOf(compiled)) === true
   }
 
   /** Registers the template's mask and indexes existing tuples, in steps. Does nothing within a transaction, or for a caller that may only read. */
@@ -42,7 +42,7 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
       if (isInTransaction(context) || Context.get(context, IsYielding)) return Effect.void
       let known = this.known.get(engine)
       if (known === undefined) this.known.set(engine, (known = new Map()))
-      const name = nameOf(compiled)
+      const name = indexIdOf(compiled)
       if (known.has(name)) return Effect.void
       // Don't make others wait for the index. Until it is ready they check all tuples.
       known.set(name, false)
@@ -76,4 +76,4 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
 }
 
 /** Returns one number that stands for the number of fields and the mask. */
-const nameOf = ({ arity, mask }: Compiled): number => arity * 2 ** 31 + mask
+const indexIdOf = ({ arity, mask }: Compiled): number => arity * 2 ** 31 + mask

@@ -52,10 +52,10 @@ export class LocalBackoffs<T> {
     const backoff = isAnyWaiting ? this.first() : undefined
     if (backoff === this.timer?.backoff) return
     this.timer?.fiber.interruptUnsafe()
-    this.timer = backoff && { backoff, fiber: Effect.runForkWith(this.context)(this.ringAt(backoff.dueMillis)) }
+    this.timer = backoff && { backoff, fiber: Effect.runForkWith(this.context)(this.fireAt(backoff.dueMillis)) }
   }
 
-  private ringAt(dueMillis: number): Effect.Effect<unknown> {
+  private fireAt(dueMillis: number): Effect.Effect<unknown> {
     // A local space uses the process's clock. A sleep of 0 might end before `setTimer` has stored the fiber.
     const sleep = Effect.clockWith((clock) => Effect.sleep(Math.max(1, dueMillis - clock.currentTimeMillisUnsafe())))
     return Effect.flatMap(sleep, () => {

@@ -19,12 +19,12 @@ const letterOf = <T>(entry: Entry<T>): DeadLetter<T> => ({
 })
 
 /** Runs a function whose checks throw `StoreError`. */
-const checked = <A>(run: () => A): Effect.Effect<A, StoreError> =>
+const catchStoreError = <A>(run: () => A): Effect.Effect<A, StoreError> =>
   Effect.catchDefect(Effect.sync(run), (error) => (StoreError.is(error) ? Effect.fail(error) : Effect.die(error)))
 
 export class LocalDeadLetters<T> {
   /** By their encoded stamps, which sort by age. */
-  private readonly kept = new Map<string, Entry<T>>()
+  private readonly letters = new Map<string, Entry<T>>()
   private readonly label: string
   private readonly requeue: (entries: ReadonlyArray<Entry<T>>) => void
 
@@ -34,22 +34,22 @@ export class LocalDeadLetters<T> {
   }
 
   get size(): number {
-    return this.kept.size
+    return this.letters.size
   }
 
   add(entry: Entry<T>): void {
-    this.kept.set(encodePart(stampOf(entry)), entry)
+    this.letters.set(encodePart(stampOf(entry)), entry)
   }
 
   readonly list = (page?: DeadLetterPage) =>
-    checked(() => {
+    catchStoreError(() => {
       const { after = "", limit } = checkPage(this.label, page)
       const keys = this.oldestFirst().filter((key) => key > after)
-      return keys.slice(0, limit).map((key) => letterOf(this.kept.get(key)!))
+      return keys.slice(0, limit).map((key) => letterOf(this.letters.get(key)!))
     })
 
   readonly retry = withOptionalSelection("retryDeadLetters", (which: DeadLetterSelection) =>
-    checked(() => {
+    catchStoreError(() => {
       const entries = this.take(which)
       this.requeue(entries.map((each) => ({ ...each, history: { ...each.history, deliveries: 0, error: undefined } })))
       return entries.length
@@ -57,18 +57,18 @@ export class LocalDeadLetters<T> {
   )
 
   readonly remove = withOptionalSelection("removeDeadLetters", (which: DeadLetterSelection) =>
-    checked(() => this.take(which).length)
+    catchStoreError(() => this.take(which).length)
   )
 
   private oldestFirst(): ReadonlyArray<string> {
-    return [...this.kept.keys()].sort()
+    return [...this.letters.keys()].sort()
   }
 
   private take(which: DeadLetterSelection): ReadonlyArray<Entry<T>> {
     const selection = checkSelection(this.label, which)
     const keys = typeof selection === "number" ? this.oldestFirst().slice(0, selection) : [...selection].sort()
-    const entries = keys.flatMap((key) => this.kept.get(key) ?? [])
-    for (const key of keys) this.kept.delete(key)
+    const entries = keys.flatMap((key) => this.letters.get(key) ?? [])
+    for (const key of keys) this.letters.delete(key)
     return entries
   }
 }

@@ -32,7 +32,7 @@ const minEntries = 32
 /** The maximum number of templates to remember as contended. */
 const maxTemplates = 256
 
-type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
+type TakeEffect<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
 /** A ticket of a two-phase take. */
 interface ReservationTicket {
@@ -84,23 +84,23 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes without waiting, in two phases if other processes take, too. The caller must not be interruptible. */
-  take<A>(request: TakeRequest<T, A>): Taking<A> {
+  take<A>(request: TakeRequest<T, A>): TakeEffect<A> {
     const { base } = this.cells
     const { byRead, compiled, wanted } = request
     return Effect.withFiber((fiber) => {
       const name = keyOfPlainTemplate(compiled)
-      const onlyRead = () => this.taking(request, (tx) => byRead(tx, wanted(tx)))
+      const singlePhaseTake = () => this.runOperation(request, (tx) => byRead(tx, wanted(tx)))
       // Processes that share a file write one at a time, and a second commit would cost a second sync.
-      if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
+      if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return singlePhaseTake()
       const takers = { cells: this.cells, compiled, templates: this.templates }
       const inTwoPhases = (contention: Contention) =>
         Effect.flatMap(this.reserveAndCollect(request, takers, contention), (taken) => {
           if (taken.length === 0 || contention.uncontendedTakes >= maxUncontendedTakes) this.contended.delete(name)
-          return taken.length > 0 ? Effect.succeed(taken) : onlyRead()
+          return taken.length > 0 ? Effect.succeed(taken) : singlePhaseTake()
         })
       const known = this.contended.get(name)
       if (known !== undefined) return inTwoPhases(known)
-      const unlessContended = this.taking(request, (tx) => {
+      const unlessContended = this.runOperation(request, (tx) => {
         if (hasForeignConflict(tx)) return undefined
         const max = wanted(tx)
         const taken = byRead(tx, max)
@@ -116,7 +116,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  private taking<A, B extends ReadonlyArray<A> | undefined>(
+  private runOperation<A, B extends ReadonlyArray<A> | undefined>(
     { label, operation }: TakeRequest<T, A>,
     run: (tx: TxView) => B
   ) {
@@ -127,7 +127,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
    * Makes one two-phase take: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
    * tickets.
    */
-  private reserveAndCollect<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
+  private reserveAndCollect<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): TakeEffect<A> {
     const cells = this.cells
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
@@ -159,7 +159,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes the tuples at the positions of the tickets, and removes all tickets. */
-  private collect<A>(reservation: Reservation<T, A>, readsLeft: number): Taking<A> {
+  private collect<A>(reservation: Reservation<T, A>, readsLeft: number): TakeEffect<A> {
     const { base } = this.cells
     const { takers, contention, request, session, stamps } = reservation
     const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
@@ -168,7 +168,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
       contention.tickets = queue?.tickets.length ?? 0
       contention.uncontendedTakes = contention.tickets > stamps.length ? 0 : contention.uncontendedTakes + 1
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
-      const take = this.taking(request, (tx) => {
+      const take = this.runOperation(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
         if (tuples === "outdated" && readsLeft > 1) return undefined
         return this.settle(tx, reservation, typeof tuples === "string" ? dueTuples(tx, takers, stamps) : tuples)

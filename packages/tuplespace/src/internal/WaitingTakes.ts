@@ -59,7 +59,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   private readonly behind = new Set<Take>()
   private followed: FollowedSpace<T>
   /** Counts the commits that may have freed a tuple. */
-  private changes = 0
+  private freeingCommits = 0
 
   constructor(templates: Templates, onOffer: (nonce: string, offer: Offer) => void) {
     this.templates = templates
@@ -81,11 +81,11 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     const take = this.takes.get(nonce)!
     take.key = key
     this.followed.adoptTicket(key)
-    this.enter(take, "due")
+    this.setState(take, "due")
   }
 
   remove(nonce: string): void {
-    this.enter(this.takes.get(nonce)!, "new")
+    this.setState(this.takes.get(nonce)!, "new")
     this.takes.delete(nonce)
     this.templates.remove(nonce)
   }
@@ -102,7 +102,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   /** Schedules a lookup for all takes, because the process may have missed a tuple. */
   lookAgain(): void {
     for (const take of this.takes.values())
-      if (take.state !== "new" && take.state !== "offered") this.enter(take, "due")
+      if (take.state !== "new" && take.state !== "offered") this.setState(take, "due")
   }
 
   /**
@@ -119,8 +119,8 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     for (const tuple of added) this.followed.addTuple(tuple)
     // A commit that only adds tickets frees no tuple, because a new ticket is behind all others.
     if (changed.length === 0 && tickets.every(({ after }) => after !== undefined)) return
-    this.changes++
-    for (const take of this.behind) this.enter(take, "due")
+    this.freeingCommits++
+    for (const take of this.behind) this.setState(take, "due")
   }
 
   /** Offers each take the tuple that it should get according to the feed. */
@@ -129,7 +129,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
       const take = this.takeOf(ticket)
       if (take?.state !== "following") continue
       if (isCertain) this.offer(take, { tupleKey: tuple.key, tupleCell: tuple.cell, ticketCell: ticket.cell })
-      else if (take.lookedAt < this.changes) this.enter(take, "due")
+      else if (take.lookedAt < this.freeingCommits) this.setState(take, "due")
     }
   }
 
@@ -138,27 +138,27 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
    * `endLookup` before you begin the next one.
    */
   beginLookup(max: number): ReadonlyMap<Key, string> {
-    const look = new Map<Key, string>()
+    const lookup = new Map<Key, string>()
     for (const take of this.due) {
-      if (look.size === max) break
-      look.set(take.key, take.nonce)
-      take.lookedAt = this.changes
-      this.enter(take, "looking")
+      if (lookup.size === max) break
+      lookup.set(take.key, take.nonce)
+      take.lookedAt = this.freeingCommits
+      this.setState(take, "looking")
     }
-    return look
+    return lookup
   }
 
   /** Applies the pairs that a lookup has found. `pairs` is `undefined` if the lookup has failed. */
-  endLookup(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookupPair<T>> | undefined): void {
+  endLookup(lookup: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookupPair<T>> | undefined): void {
     for (const { offer, ticket } of pairs ?? []) {
       const take = this.takeOf(ticket)
       if (take?.state === "looking") this.offer(take, offer)
     }
-    for (const nonce of look.values()) {
+    for (const nonce of lookup.values()) {
       const take = this.takes.get(nonce)
       if (take?.state !== "looking") continue
-      if (pairs !== undefined && this.knowsMatches(take, pairs)) this.enter(take, "following")
-      else this.enter(take, pairs === undefined || take.lookedAt < this.changes ? "due" : "behind")
+      if (pairs !== undefined && this.knowsMatches(take, pairs)) this.setState(take, "following")
+      else this.setState(take, pairs === undefined || take.lookedAt < this.freeingCommits ? "due" : "behind")
     }
   }
 
@@ -186,11 +186,11 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   private offer(take: Take, offer: Offer): void {
-    this.enter(take, "offered")
+    this.setState(take, "offered")
     this.onOffer(take.nonce, offer)
   }
 
-  private enter(take: Take, state: Take["state"]): void {
+  private setState(take: Take, state: Take["state"]): void {
     take.state = state
     if (state === "due") this.due.add(take)
     else this.due.delete(take)

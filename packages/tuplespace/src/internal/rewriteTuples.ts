@@ -29,7 +29,7 @@ export const rewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray
     const removed = before.filter((entry) => !after.includes(entry))
     const added = after.filter((entry) => !before.includes(entry))
     // A leased tuple would come back under the index entries that its cleanup action lists, so these must not change.
-    if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leased(key)
+    if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leasedTupleError(key)
     return { key, next, removed, added }
   })
   for (const { added, aside, key, next, removed } of writes) {
@@ -40,7 +40,7 @@ export const rewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray
   }
 }
 
-const leased = (key: Key) =>
+const leasedTupleError = (key: Key) =>
   undecodable(
     `The tuple ${formatEntry(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
     { key: format(key) }

@@ -16,7 +16,7 @@ interface Tuple {
   readonly kind: string
 }
 
-const sceneOf = (
+const spaceReaderOf = (
   tickets: ReadonlyArray<Ticket>,
   tuples: ReadonlyArray<Tuple>
 ): matchTakers.SpaceReader<Ticket, Tuple> => ({
@@ -59,13 +59,13 @@ describe("a plan", () => {
   ]
   for (const { asked, name, tickets, tuples, want } of rows) {
     it(name, () => {
-      const scene = sceneOf(words(tickets).map(ticket), words(tuples).map(tuple))
+      const scene = spaceReaderOf(words(tickets).map(ticket), words(tuples).map(tuple))
       assert.strictEqual(shown(matchTakers.plan(scene, words(asked).map(ticket))), want)
     })
   }
 
   it("a ticket without a match does not delay the next one", () => {
-    const scene = sceneOf(["1a", "2a"].map(ticket), [tuple("3a")])
+    const scene = spaceReaderOf(["1a", "2a"].map(ticket), [tuple("3a")])
     const blind = { ...scene, matches: (asked: Ticket) => (asked.stamp === "1" ? [] : scene.matches(asked)) }
     assert.strictEqual(shown(matchTakers.plan(blind, [ticket("2a")])), "2<3")
   })
@@ -83,11 +83,11 @@ describe("a plan", () => {
         kind: kinds[random.below(3)]!
       }))
       const all = sequential(tickets, tuples)
-      const whole = matchTakers.plan(sceneOf(tickets, tuples), tickets)
+      const whole = matchTakers.plan(spaceReaderOf(tickets, tuples), tickets)
       assert.deepStrictEqual(new Set(shown(whole).split(" ").filter(Boolean)), all)
       // A plan for a subset of the tickets has only pairs that Linda's rule gives.
       const some = tickets.filter(() => random.chance(0.5))
-      for (const pair of words(shown(matchTakers.plan(sceneOf(tickets, tuples), some)))) {
+      for (const pair of words(shown(matchTakers.plan(spaceReaderOf(tickets, tuples), some)))) {
         assert.isTrue(all.has(pair), `scene ${n}: ${pair}`)
       }
     }

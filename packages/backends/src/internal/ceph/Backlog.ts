@@ -38,11 +38,11 @@ export class Backlog {
   }
 
   get isDue(): boolean {
-    return this.flushes >= 1
+    return this.sizeInFlushes >= 1
   }
 
   get isFull(): boolean {
-    return this.flushes >= 2
+    return this.sizeInFlushes >= 2
   }
 
   /**
@@ -55,11 +55,11 @@ export class Backlog {
    * large row would never be admitted.
    */
   admits(rowBytes: number): boolean {
-    return rowBytes <= smallRowBytes ? this.flushes < 3 : !this.isFull
+    return rowBytes <= smallRowBytes ? this.sizeInFlushes < 3 : !this.isFull
   }
 
   /** The size of the backlog, where 1 is the size at which a flush is due. */
-  private get flushes(): number {
+  private get sizeInFlushes(): number {
     // `writes` counts a cell once for each row that changes it. A flush covers only the rows that were there when it
     // began. So a cell that is written again while the flush runs needs another flush, and must count again.
     return Math.max(this.unflushed.bytes / flushBytes, this.unflushed.writes / this.flushCells)

@@ -73,7 +73,7 @@ export const responseTimeoutSecondsOf = ({ responseTimeout = "3 seconds" }: Sett
 const maxLogBytes = 32 * 1024 * 1024
 
 /** After a commit of another process was read, the cells in memory count as outdated for this long, in milliseconds. */
-const othersSeenMillis = 250
+const staleAfterForeignMillis = 250
 
 export class CephStore {
   readonly cluster: Cluster
@@ -88,7 +88,7 @@ export class CephStore {
   private isClosed = false
   /** `LocalState.foreignRows` at the last call of `cached`, and when that count was last seen to change. */
   private foreignRows = 0
-  private othersSeenAt = -Infinity
+  private foreignCommitSeenAt = -Infinity
 
   private constructor(cluster: Cluster, options: Options, storeLabel: string) {
     const {
@@ -153,9 +153,9 @@ export class CephStore {
     const now = performance.now()
     if (foreignRows !== this.foreignRows) {
       this.foreignRows = foreignRows
-      this.othersSeenAt = now
+      this.foreignCommitSeenAt = now
     }
-    return this.isClosed || now - this.othersSeenAt < othersSeenMillis ? -1 : version
+    return this.isClosed || now - this.foreignCommitSeenAt < staleAfterForeignMillis ? -1 : version
   }
 
   /**

@@ -44,7 +44,7 @@ export class Client {
   connecting: Promise<number> | undefined
   private readonly lib: Librados
   private readonly options: Options
-  private stores = 0
+  private storeCount = 0
   /** The pool identity (`Connection.ts`) for each name that was opened. */
   private readonly pools = new Map<string, string>()
   private listing: Promise<Listing> | undefined
@@ -63,19 +63,19 @@ export class Client {
     const id = JSON.stringify(options)
     const shared = radosClients.get(id) ?? new Client(lib, options)
     radosClients.set(id, shared)
-    shared.stores++
+    shared.storeCount++
     return shared
   }
 
   /** Disconnects if this was the last store. Waits for that at most twice the `responseTimeout`. */
   async release(): Promise<void> {
-    if (--this.stores > 0) return
+    if (--this.storeCount > 0) return
     const closed = this.runSerially(() => {
-      if (this.stores === 0) this.switchTo(undefined)
+      if (this.storeCount === 0) this.switchTo(undefined)
     }).then(() => this.retired)
-    const late = Promise.withResolvers<void>()
-    const timer = setTimeout(late.resolve, 2000 * this.options.responseTimeoutSeconds)
-    await Promise.race([closed, late.promise])
+    const timeout = Promise.withResolvers<void>()
+    const timer = setTimeout(timeout.resolve, 2000 * this.options.responseTimeoutSeconds)
+    await Promise.race([closed, timeout.promise])
     clearTimeout(timer)
   }
 
@@ -92,8 +92,8 @@ export class Client {
     // To look up an unknown name, the library waits for a monitor without a time limit. `listPools` has a time limit.
     const listing = await this.listPools()
     if (listing === codes.timedOut) throw refusal(listing)
-    const listed = find(name, listing)
-    if (known !== undefined && listed !== undefined && !isSame(known, listed))
+    const listed = findPool(name, listing)
+    if (known !== undefined && listed !== undefined && !isSamePool(known, listed))
       throw toStoreError(storeLabel, codes.poolDeleted)
     const opened = known ?? (await this.runSerially(() => this.addPool(name, listing)))
     // The monitors send no map of the cluster to a user without the capability.
@@ -107,7 +107,7 @@ export class Client {
     if (known !== undefined) return known
     let opened = await this.connection!.openPool(name)
     // An idle connection receives no new cluster maps, so it may still resolve this name to a deleted pool.
-    if (typeof opened === "string" && typeof listing !== "number" && !isSame(opened, find(name, listing)))
+    if (typeof opened === "string" && typeof listing !== "number" && !isSamePool(opened, findPool(name, listing)))
       opened = (await this.replaceConnection()) || (await this.connection!.openPool(name))
     if (typeof opened === "string") this.pools.set(name, opened)
     return opened
@@ -116,7 +116,7 @@ export class Client {
   /** Asks a monitor whether a pool is full or at its quota. Without a response, it counts as not full. */
   async isFull(name: string): Promise<boolean> {
     return (
-      find(name, await this.listPools())
+      findPool(name, await this.listPools())
         ?.flags_names.split(",")
         .includes("full") === true
     )
@@ -142,7 +142,7 @@ export class Client {
   }
 
   private async replaceConnection(): Promise<number> {
-    if (this.stores === 0) return codes.closed
+    if (this.storeCount === 0) return codes.closed
     const connection = await Connection.open(this.lib, this.options)
     if (typeof connection === "number") return connection
     for (const [name, identity] of this.pools) {
@@ -173,8 +173,8 @@ export class Client {
   }
 }
 
-const isSame = (identity: string, listed: ListedPool | undefined): boolean =>
+const isSamePool = (identity: string, listed: ListedPool | undefined): boolean =>
   listed !== undefined && identity.endsWith(`/${listed.pool_id}`)
 
-const find = (name: string, listing: Listing): ListedPool | undefined =>
+const findPool = (name: string, listing: Listing): ListedPool | undefined =>
   typeof listing === "number" ? undefined : listing.find((each) => each.pool_name === name)

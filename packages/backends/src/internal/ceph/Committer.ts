@@ -140,7 +140,7 @@ export class Committer {
         makeVisible()
         splitReplies(batches, replies).forEach((own, i) => batches[i]!.respond(own))
       } catch (error) {
-        for (const { respond, requests } of batches) respond(failure(error, requests))
+        for (const { respond, requests } of batches) respond(toCommitError(error, requests))
       }
       this.dependencies.head.revealRow()
     }
@@ -182,13 +182,13 @@ export class Committer {
    * store recognizes these by their ids, and does not apply them again. The caller keeps their earlier replies, and
    * ignores the new ones.
    */
-  private async commitInParts(requests: ReadonlyArray<CommitRequest>, known: number): Promise<Committed> {
+  private async commitInParts(requests: ReadonlyArray<CommitRequest>, decidedCount: number): Promise<Committed> {
     const last = requests.length - 1
     try {
-      return await this.commit(requests, known < last ? maxRowCells : Infinity)
+      return await this.commit(requests, decidedCount < last ? maxRowCells : Infinity)
     } catch (error) {
       if (!(error instanceof TooLarge)) throw error
-      if (known === last) {
+      if (decidedCount === last) {
         // This request alone is too large. A seal replaces it: a request that only records its id as rejected. So a
         // copy that is sent again has no effect, and later requests of its batch see that it had none.
         const sealed = sealRequest(requests[last]!.id!, requests[last]!.base)
@@ -198,8 +198,8 @@ export class Committer {
           makeVisible
         }
       }
-      const middle = Math.ceil((known + requests.length) / 2)
-      const first = await this.commitInParts(requests.slice(0, middle), known)
+      const middle = Math.ceil((decidedCount + requests.length) / 2)
+      const first = await this.commitInParts(requests.slice(0, middle), decidedCount)
       // The next part is validated against the state after the first part, so the first must be visible now. Reads that
       // have seen its row wait until `revealRow` (`Head.ts`), and would hold up that validation.
       first.makeVisible()
@@ -244,7 +244,7 @@ export class Committer {
           if (!isSafe) continue
           localState.recordOutcomes(delta.outcomes)
           this.dependencies.head.lease.endSoon()
-          return { replies: rejectForgotten(replies, unacknowledged > 0, storeLabel), makeVisible: () => {} }
+          return { replies: failIfOutcomeEvicted(replies, unacknowledged > 0, storeLabel), makeVisible: () => {} }
         }
         const body = this.writer.encode([delta])
         if (body.length > maxWriteBytes || delta.cells.size > maxCells) throw new TooLarge(body.length)
@@ -255,12 +255,12 @@ export class Committer {
         const { code, makeVisible } = await this.write(validated, body)
         const outcome = outcomeOf(code)
         if (outcome === "done")
-          return { replies: rejectForgotten(replies, unacknowledged > 0, storeLabel), makeVisible }
+          return { replies: failIfOutcomeEvicted(replies, unacknowledged > 0, storeLabel), makeVisible }
         if (outcome === "unknown") unacknowledged++
         // A full pool shows only as a missing response. The monitors may be silent, too, so ask them only after the
         // first and the last try.
-        const asks = code === codes.timedOut && (unacknowledged === 1 || unacknowledged > retries)
-        if (asks && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
+        const checksQuota = code === codes.timedOut && (unacknowledged === 1 || unacknowledged > retries)
+        if (checksQuota && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
         if (outcome === "refused" || unacknowledged > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true
@@ -358,13 +358,13 @@ class OutcomeUnknown extends Error {
 }
 
 /** Fails if a retry gets `TooOld`: the first write may have committed, and its outcome may have been evicted. */
-const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
+const failIfOutcomeEvicted = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
   if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
   const message = `${storeLabel} no longer knows a commit whose first response was lost.`
   throw unavailable(message)
 }
 
-const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError => {
+const toCommitError = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError => {
   if (StoreError.is(error)) return error
   const id = requests.find((request) => request.id !== undefined)?.id
   const cause = error instanceof OutcomeUnknown ? error.cause : error

@@ -47,7 +47,7 @@ const connectTimeoutFactor = 3
  * use that up, and stop the event loop. So both limits are effectively disabled, and each store has its own limit
  * (`Cluster.ts`).
  */
-const outOfReach = String(2 ** 50)
+const noLimit = String(2 ** 50)
 
 export class Connection {
   /** Whether the cluster has blocklisted this connection. That is permanent. */
@@ -65,7 +65,7 @@ export class Connection {
   private readonly watches = new Map<bigint, Watch>()
   private lastWatch = 0n
   /** Calls in flight, and watches that the library still has. */
-  private uses = 0
+  private refCount = 0
   private onUnused: (() => void) | undefined
   private readonly scratch = Buffer.alloc(8)
 
@@ -93,8 +93,8 @@ export class Connection {
       client_mount_timeout: connectSeconds,
       rados_mon_op_timeout: connectSeconds,
       rados_osd_op_timeout: String(options.responseTimeoutSeconds),
-      objecter_inflight_ops: outOfReach,
-      objecter_inflight_op_bytes: outOfReach,
+      objecter_inflight_ops: noLimit,
+      objecter_inflight_op_bytes: noLimit,
       log_to_stderr: "false",
       err_to_stderr: "false",
       log_file: ""
@@ -141,7 +141,7 @@ export class Connection {
     if (io === undefined) return Promise.resolve(codes.poolDeleted)
     lib.completion(null, this.callbacks[0], scratch)
     const completion = scratch.readBigUInt64LE(0)
-    this.uses++
+    this.refCount++
     return new Promise((resolve) => {
       pending.set(completion, resolve)
       const code = start(io, completion)
@@ -169,11 +169,11 @@ export class Connection {
     if (code === codes.shutDown) this.isBlocklisted = true
     if (code === codes.notPermitted || code === codes.denied) this.wasDenied = true
     resolve?.(code)
-    this.endUse()
+    this.releaseRef()
   }
 
-  private endUse(): void {
-    if (--this.uses === 0) this.onUnused?.()
+  private releaseRef(): void {
+    if (--this.refCount === 0) this.onUnused?.()
   }
 
   /**
@@ -189,7 +189,7 @@ export class Connection {
       ended.resolve()
     }
     this.watches.set(id, { ...watcher, location, end })
-    this.uses++
+    this.refCount++
     const out = lib.koffi.alloc("uint8_t", 8)
     const started = this.call(location, (io, completion) =>
       lib.watch(io, watcher.object, completion, out, callbacks[1], callbacks[2], 0, id)
@@ -201,7 +201,7 @@ export class Connection {
       if (code < 0) end()
       await ended.promise
       if (code >= 0) await this.call(location, (io, completion) => lib.unwatch(io, cookie, completion))
-      this.endUse()
+      this.releaseRef()
     })
     return { started, end }
   }
@@ -222,7 +222,7 @@ export class Connection {
   /** Ends all watches, and waits for the last call. Start no call afterwards. */
   async drain(): Promise<void> {
     for (const id of this.watches.keys()) this.onWatchLost(id)
-    if (this.uses > 0) await new Promise<void>((resolve) => (this.onUnused = resolve))
+    if (this.refCount > 0) await new Promise<void>((resolve) => (this.onUnused = resolve))
   }
 
   /** Frees the handles. No call may be in flight, so `drain` first. Blocks. */

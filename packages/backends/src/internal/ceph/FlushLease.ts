@@ -20,8 +20,8 @@ const free = new Uint8Array()
 export class FlushLease {
   private readonly cluster: Cluster
   /** The value of the lease entry that this process has last read or written, and when it first read that value. */
-  private entry: Uint8Array = free
-  private since = 0
+  private lastSeenValue: Uint8Array = free
+  private firstSeenAt = 0
 
   constructor(cluster: Cluster) {
     this.cluster = cluster
@@ -30,17 +30,17 @@ export class FlushLease {
   /** Runs `work` with the lease. Does nothing if another process has it, unless `takesOver` is set. */
   async run(work: () => Promise<void>, takesOver: boolean): Promise<void> {
     const mayTake = (await this.isFree()) || takesOver
-    if (!mayTake || !(await this.replace(randomBytes(8)))) return
+    if (!mayTake || !(await this.compareAndSwap(randomBytes(8)))) return
     let renewal: Promise<unknown> | undefined
     const timer = setInterval(() => {
-      renewal ??= this.replace(randomBytes(8)).finally(() => (renewal = undefined))
+      renewal ??= this.compareAndSwap(randomBytes(8)).finally(() => (renewal = undefined))
     }, renewMillis).unref()
     try {
       await work()
     } finally {
       clearInterval(timer)
       await renewal
-      await this.replace(free)
+      await this.compareAndSwap(free)
     }
   }
 
@@ -50,23 +50,23 @@ export class FlushLease {
     const askedAt = performance.now()
     const found = await this.cluster.read(object, [{ names: [entryName] }], locking.wait)
     if (typeof found === "number" && found !== codes.notFound) return false
-    const entry = typeof found === "number" ? free : (found[0]!.entries[0]?.[1] ?? free)
-    if (Buffer.compare(entry, this.entry) !== 0) {
-      this.entry = entry
-      this.since = performance.now()
+    const lastSeenValue = typeof found === "number" ? free : (found[0]!.entries[0]?.[1] ?? free)
+    if (Buffer.compare(lastSeenValue, this.lastSeenValue) !== 0) {
+      this.lastSeenValue = lastSeenValue
+      this.firstSeenAt = performance.now()
     }
-    return entry.length === 0 || askedAt - this.since >= leaseMillis
+    return lastSeenValue.length === 0 || askedAt - this.firstSeenAt >= leaseMillis
   }
 
   /** Returns `false` if another process has changed the entry, or the outcome is unknown. */
-  private async replace(next: Uint8Array): Promise<boolean> {
+  private async compareAndSwap(next: Uint8Array): Promise<boolean> {
     const code = await this.cluster.write(object, {
       create: true,
-      expect: [[entryName, this.entry]],
+      expect: [[entryName, this.lastSeenValue]],
       put: [[entryName, next]]
     })
     if (outcomeOf(code) !== "done") return false
-    this.entry = next
+    this.lastSeenValue = next
     return true
   }
 }

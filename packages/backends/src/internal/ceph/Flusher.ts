@@ -37,7 +37,7 @@ const overduePeriods = 4
 const shardBytes = 256 * 1024 * 1024
 
 /** Names of cells that are read together. */
-const pageNames = 1000
+const namesPerPage = 1000
 
 interface Dependencies {
   readonly backlog: Backlog
@@ -266,7 +266,7 @@ export class Flusher {
     for (let left = Math.floor(header.cells / 2); !this.isClosed;) {
       const found = await this.dependencies.cluster.read(
         object,
-        [{ after, max: Math.min(left, pageNames), onlyNames: true }],
+        [{ after, max: Math.min(left, namesPerPage), onlyNames: true }],
         locking.wait
       )
       if (typeof found === "number") return undefined
@@ -309,12 +309,12 @@ export class Flusher {
     loadCount: number
   ): Promise<"done" | "failed" | "unknown"> {
     const { committer, logReader, localState } = this.dependencies
-    let givenUp: "failed" | "unknown" = "failed"
+    let resultIfAborted: "failed" | "unknown" = "failed"
     while (!this.isClosed) {
       await logReader.catchUpSafely()
       const { head, safeSeq, shardState } = localState
       if (rangeOf(head, created.object) !== undefined) return "done"
-      if (localState.loadCount !== loadCount) return givenUp
+      if (localState.loadCount !== loadCount) return resultIfAborted
       if (safeSeq < head.seq) continue
       const range = rangeOf(head, old.object)
       // Another process has split the shard, or dropped the next one.
@@ -322,17 +322,17 @@ export class Flusher {
       const changes: ReadonlyArray<Readonly<CellChange>> = localState.unflushed
         .entries()
         .filter(({ key }) => start <= key && key < end)
-      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return givenUp
+      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return resultIfAborted
       // Gives up if the new shard is empty, for two reasons. A split that moves nothing would be repeated without end.
       // And another process can drop an empty shard without writing to it. This loop would not notice that, and would
       // commit the dropped shard a second time.
-      if (created.header.cells === 0) return givenUp
+      if (created.header.cells === 0) return resultIfAborted
       const shards = head.shards.toSpliced(range.index + 1, 0, { start, object: created.object })
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }
-      givenUp = "unknown"
+      resultIfAborted = "unknown"
       await committer.commitLayout()
     }
-    return givenUp
+    return resultIfAborted
   }
 }
 

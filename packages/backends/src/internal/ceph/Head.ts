@@ -116,7 +116,7 @@ export class HeadObject {
     const isOurLease = lease.isOurs
     const code = await this.cluster.write(HeadObject.object, {
       create: before === undefined,
-      ...checksOf(before, isOurLease ? lease.name : undefined, endsAnyLease),
+      ...preconditionsOf(before, isOurLease ? lease.name : undefined, endsAnyLease),
       nextGuard: tag,
       put: [
         [rowName(seq), encodeRow({ previous: before?.tag ?? "", tag, version, body })],
@@ -135,7 +135,7 @@ export class HeadObject {
  * the guard, which is the tag of the last row. But while a process has the writer lease, the guard is the name of that
  * process, and says nothing about the last row. The write then compares the entry with the head itself.
  */
-const checksOf = (
+const preconditionsOf = (
   before: Head | undefined,
   lease: string | undefined,
   endsAnyLease: boolean

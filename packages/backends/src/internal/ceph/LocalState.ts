@@ -45,7 +45,7 @@ export interface Options {
  * Whether two lists name the same shards. Their lengths can't tell: between two reads of the head, one shard may be
  * dropped and another one split.
  */
-const isSameShards = (a: ReadonlyArray<Shard>, b: ReadonlyArray<Shard>): boolean =>
+const areSameShards = (a: ReadonlyArray<Shard>, b: ReadonlyArray<Shard>): boolean =>
   a === b || (a.length === b.length && a.every(({ object }, i) => object === b[i]!.object))
 
 const noHead: Head = { place: "", seq: 0, version: Version.none, flushedTo: 0, first: 0, tag: "", shards: [] }
@@ -81,7 +81,7 @@ export class LocalState implements Apply.View {
    * the number of overflows at the start of a read. If the cache overflows twice during one read, it grows, so that it
    * can hold all cells of that read together (`KnownRows.addRead`).
    */
-  private readonly readers = new Set<{ readonly since: number }>()
+  private readonly activeReads = new Set<{ readonly since: number }>()
   recent: RecentCommits
   private outcomes: Outcomes
 
@@ -167,11 +167,11 @@ export class LocalState implements Apply.View {
   /** Runs `read`. The cache may grow meanwhile, until all cells that `read` needs fit into it together. */
   async whileReading<A>(read: () => Promise<A>): Promise<A> {
     const reader = { since: this.known.overflows }
-    this.readers.add(reader)
+    this.activeReads.add(reader)
     try {
       return await read()
     } finally {
-      this.readers.delete(reader)
+      this.activeReads.delete(reader)
     }
   }
 
@@ -191,7 +191,7 @@ export class LocalState implements Apply.View {
   }
 
   private addRead(start: Key, end: Key, rows: ReadonlyArray<Entry>): void {
-    const [oldest] = this.readers
+    const [oldest] = this.activeReads
     this.known.addRead({ start, end }, rows, oldest?.since ?? this.known.overflows)
   }
 
@@ -323,7 +323,7 @@ export class LocalState implements Apply.View {
       this.shardState = {}
       this.cacheFlushed(this.unflushed.removeFlushed(Math.min(head.flushedTo, this.keepUnflushedAfter)))
     }
-    if (!isSameShards(head.shards, before.shards)) this.shardState = {}
+    if (!areSameShards(head.shards, before.shards)) this.shardState = {}
   }
 
   /** Flushed cells stay in memory as if they had been read. */

@@ -20,7 +20,7 @@ interface LogEntry {
  * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because all
  * processes of a store may be too short-lived to make this many commits.
  */
-const trimPeriodBatches = 256
+const callsPerTrim = 256
 
 /** The row that begins an epoch has no commits. */
 const commitsBetween = (before: Version.Version, after: Version.Version): number =>
@@ -29,7 +29,7 @@ const commitsBetween = (before: Version.Version, after: Version.Version): number
 export class LogIndex {
   private entries: Array<LogEntry> = []
   private bytes = 0
-  private callsSinceTrim = trimPeriodBatches
+  private callsSinceTrim = callsPerTrim
   /** The first and last versions of the epochs that the rows cover, in the format of `Location.epochBounds`. */
   epochBounds: ReadonlyArray<Version.Version> = []
 
@@ -70,7 +70,7 @@ export class LogIndex {
   firstToKeep(commits: number, maxBytes: number): number | undefined {
     const { entries } = this
     const isTooLarge = this.bytes > maxBytes
-    if ((++this.callsSinceTrim < trimPeriodBatches && !isTooLarge) || entries.length === 0) return undefined
+    if ((++this.callsSinceTrim < callsPerTrim && !isTooLarge) || entries.length === 0) return undefined
     this.callsSinceTrim = 0
     const bytesToKeep = isTooLarge ? 0.9 * maxBytes : maxBytes
     let from = entries.length - 1

@@ -41,10 +41,10 @@ const pollMillis = 500
  * commit that much later.
  */
 const announceMillis = 5
-const announceAloneMillis = 50
+const announceUnwatchedMillis = 50
 
 /** A notification without a response counts as lost after this time, in milliseconds. */
-const lostMillis = 5000
+const notifyTimeoutMillis = 5000
 
 /** The maximum number of notifications that await a response. A dead watcher delays these responses. */
 const maxAnnouncements = 8
@@ -58,7 +58,7 @@ const watchAgainMillis = 100
  */
 export const notifiedObject = "news"
 
-const noCommits = new LogWriter().encode([]).slice()
+const emptyRowBody = new LogWriter().encode([]).slice()
 
 export class LogReader {
   private readonly cluster: Cluster
@@ -74,14 +74,14 @@ export class LogReader {
   private poll: NodeJS.Timeout | undefined
   private isWatching = false
   private watchTimer: NodeJS.Timeout | undefined
-  private announcements = 0
+  private announcementsInFlight = 0
   private announceTimer: NodeJS.Timeout | undefined
-  private hasNews = false
+  private hasUnannouncedCommit = false
   /** Whether another process has received the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
   /** The error of the last read, if access was denied or a different store was found under this store's name. */
-  private refusal: unknown
+  private accessError: unknown
   /**
    * Called when the head has another location name (`place`) than before, so that it may belong to another store.
    * Rejects if it does, and resolves if it is this store, restored from a backup.
@@ -120,7 +120,7 @@ export class LogReader {
   /** Waits until the store has another version than `from`, or is closed. Removes the waiter if `signal` is aborted. */
   waitForChange(from: Version.Version, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
-    if (this.refusal !== undefined) throw this.refusal
+    if (this.accessError !== undefined) throw this.accessError
     if (this.isClosed || this.localState.version !== from) return Promise.resolve()
     if (!this.isWatching) {
       this.isWatching = true
@@ -141,7 +141,7 @@ export class LogReader {
    */
   private readForWaiters(): void {
     this.quickReads.run().catch((error: unknown) => {
-      if (isDenial(error)) this.refuse(error)
+      if (isDenial(error)) this.failWaiters(error)
     })
   }
 
@@ -161,20 +161,20 @@ export class LogReader {
 
   /** Notifies other processes of a new commit. */
   announce(): void {
-    this.hasNews = true
-    if (this.announceTimer !== undefined || this.announcements >= maxAnnouncements) return
-    this.hasNews = false
-    this.announcements++
+    this.hasUnannouncedCommit = true
+    if (this.announceTimer !== undefined || this.announcementsInFlight >= maxAnnouncements) return
+    this.hasUnannouncedCommit = false
+    this.announcementsInFlight++
     this.announceTimer = setTimeout(
       () => {
         this.announceTimer = undefined
-        if (this.hasNews && !this.isClosed) this.announce()
+        if (this.hasUnannouncedCommit && !this.isClosed) this.announce()
       },
-      this.hasListeners ? announceMillis : announceAloneMillis
+      this.hasListeners ? announceMillis : announceUnwatchedMillis
     ).unref()
-    const ended = Promise.race([this.cluster.notify(notifiedObject), sleep(lostMillis, undefined, { ref: false })])
+    const ended = Promise.race([this.cluster.notify(notifiedObject), sleep(notifyTimeoutMillis, undefined, { ref: false })])
     void ended.then((listeners) => {
-      this.announcements--
+      this.announcementsInFlight--
       this.hasListeners = listeners !== 0
     })
   }
@@ -209,11 +209,11 @@ export class LogReader {
     // may have begun before this call.
     const waiting = this.waitingRead === undefined ? [this.readAfterWriters()] : []
     let isOver = false
-    await Promise.race([...waiting, this.readPastWriters(() => isOver)]).finally(() => (isOver = true))
+    await Promise.race([...waiting, this.readWithoutWaiting(() => isOver)]).finally(() => (isOver = true))
   }
 
   /** After a moment, reads the head without waiting, and again until its last row is safe. */
-  private async readPastWriters(isOver: () => boolean): Promise<void> {
+  private async readWithoutWaiting(isOver: () => boolean): Promise<void> {
     const { localState } = this
     await sleep(waitForWritersMillis)
     if (isOver()) return
@@ -243,7 +243,7 @@ export class LogReader {
       const rows = await this.head.readAfter(seq, flags)
       if (localState.loadCount === loadCount) {
         if (rows !== undefined && localState.applyRows(rows, flags === locking.wait)) {
-          this.refusal = undefined
+          this.accessError = undefined
           if (localState.version !== version) this.wake()
           return
         }
@@ -269,10 +269,10 @@ export class LogReader {
       }
       if (localState.loadCount > 0 && rows.head.place !== localState.head.place)
         await this.requireOwnStore().catch((error: unknown) => {
-          this.refuse(error)
+          this.failWaiters(error)
           throw error
         })
-      this.refusal = undefined
+      this.accessError = undefined
       localState.loadLog(rows)
       if (localState.lostVersion === undefined) return this.wake()
       await this.raiseEpoch()
@@ -280,8 +280,8 @@ export class LogReader {
   }
 
   /** Keeps an error, and wakes the callers of `waitForChange`, so that they get it. */
-  private refuse(error: unknown): void {
-    this.refusal = error
+  private failWaiters(error: unknown): void {
+    this.accessError = error
     this.wake()
   }
 
@@ -293,7 +293,7 @@ export class LogReader {
   }
 
   private async append(before: Head | undefined, head: Head): Promise<void> {
-    const code = await this.head.append(before, head, noCommits, [], before !== undefined)
+    const code = await this.head.append(before, head, emptyRowBody, [], before !== undefined)
     if (outcomeOf(code) === "refused") throw toStoreError(this.storeLabel, code)
     // The callers try again after a timeout, which in a full pool would never end.
     if (code === codes.timedOut && (await this.cluster.isFull())) throw toStoreError(this.storeLabel, codes.full)

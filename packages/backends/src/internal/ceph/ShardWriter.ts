@@ -24,13 +24,13 @@ export class ShardWriter {
   header: ShardHeader
   private readonly cluster: Cluster
   /** The encoded header, as this writer has read or written it last. The next write expects to find these bytes. */
-  private guard: Uint8Array
+  private expectedHeader: Uint8Array
 
-  private constructor(cluster: Cluster, object: string, guard: Uint8Array) {
+  private constructor(cluster: Cluster, object: string, expectedHeader: Uint8Array) {
     this.cluster = cluster
     this.object = object
-    this.guard = guard
-    this.header = decodeShardHeader(guard)
+    this.expectedHeader = expectedHeader
+    this.header = decodeShardHeader(expectedHeader)
   }
 
   /** Returns `undefined` if the shard can't be read now. */
@@ -127,12 +127,12 @@ export class ShardWriter {
     const index = indexNamesOf(put.map(([name]) => name)).map((name) => [name, new Uint8Array()] as const)
     const code = await this.cluster.write(this.object, {
       create: true,
-      expect: [[shardHeaderName, this.guard]],
+      expect: [[shardHeaderName, this.expectedHeader]],
       put: [...put, ...index, [shardHeaderName, next]],
       remove: [...remove, ...indexNamesOf(remove)]
     })
     if (code < 0) return false
-    this.guard = next
+    this.expectedHeader = next
     this.header = header
     return true
   }

@@ -206,7 +206,7 @@ export class Shards {
     }
     // The object is missing: the shard was dropped, or nothing was written to it yet. The log tells which.
     if (result === codes.notFound) await this.logReader.catchUp()
-    const [first, found] = typeof result === "number" ? [nothing, nothing] : result
+    const [first, found] = typeof result === "number" ? [emptyResult, emptyResult] : result
     const header = decodeShardHeader(first!.entries[0]?.[1])
     if (header.since > localState.seq) {
       await this.logReader.catchUp()
@@ -219,13 +219,13 @@ export class Shards {
   }
 }
 
-const nothing: QueryResult = { entries: [], hasMore: false }
+const emptyResult: QueryResult = { entries: [], hasMore: false }
 
 /** The part of [start, end) that a page of cells covers. */
 const loadedRangeOf = ({ entries, hasMore }: QueryResult, start: Key, end: Key): LoadedRange => {
   const rows = entries.map(decodeCell)
-  const past = rows.findIndex(({ key }) => key >= end)
-  if (past >= 0) return { start, end, rows: rows.slice(0, past) }
+  const firstBeyondEnd = rows.findIndex(({ key }) => key >= end)
+  if (firstBeyondEnd >= 0) return { start, end, rows: rows.slice(0, firstBeyondEnd) }
   const last = rows.at(-1)
   return hasMore && last !== undefined ? { start, end: successor(last.key), rows } : { start, end, rows }
 }

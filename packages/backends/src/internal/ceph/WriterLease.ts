@@ -23,7 +23,7 @@ const keepLeaseMillis = 5
 const firstBackoffMillis = 1
 const maxBackoffMillis = 16
 
-const none = new Uint8Array()
+const noHolder = new Uint8Array()
 
 export class WriterLease {
   private readonly cluster: Cluster
@@ -34,12 +34,12 @@ export class WriterLease {
    */
   readonly name: string
   /** `name`, encoded as the value of the lease entry. */
-  private readonly own: Uint8Array
+  private readonly nameBytes: Uint8Array
   /** The head as it was read last. */
   private head: Head | undefined
   /** The name of the process that had the lease at that read, and when this process first saw it there. */
-  private holder: Uint8Array = none
-  private since = 0
+  private holder: Uint8Array = noHolder
+  private holderSeenAt = 0
   private timer: NodeJS.Timeout | undefined
   isOurs = false
 
@@ -47,28 +47,28 @@ export class WriterLease {
     this.cluster = cluster
     this.object = object
     this.name = name
-    this.own = Buffer.from(name, "latin1")
+    this.nameBytes = Buffer.from(name, "latin1")
   }
 
   /** Records who has the lease. Call it after each read of the store's state. */
-  notice(head: Head, holder: Uint8Array = none): void {
+  notice(head: Head, holder: Uint8Array = noHolder): void {
     this.head = head
     if (Buffer.compare(holder, this.holder) === 0) return
     this.holder = holder
-    this.since = performance.now()
+    this.holderSeenAt = performance.now()
   }
 
   /** Waits while another process has the lease, and takes it. `readHead` reads the store's state. */
   async take(readHead: () => Promise<void>): Promise<void> {
     let backoff = firstBackoffMillis
     while (!this.isOurs) {
-      const { holder, since } = this
+      const { holder, holderSeenAt } = this
       // An earlier write of this process got no response, and the entry still names this process as the holder.
-      if (Buffer.compare(holder, this.own) === 0) {
+      if (Buffer.compare(holder, this.nameBytes) === 0) {
         this.isOurs = true
         return
       }
-      if (holder.length > 0 && performance.now() - since < maxLeaseMillis) {
+      if (holder.length > 0 && performance.now() - holderSeenAt < maxLeaseMillis) {
         await sleep(backoff * Math.random())
         backoff = Math.min(2 * backoff, maxBackoffMillis)
         await readHead()
@@ -77,7 +77,7 @@ export class WriterLease {
       const code = await this.cluster.write(this.object, {
         expect: [[leaseName, holder]],
         nextGuard: this.name,
-        put: [[leaseName, this.own]]
+        put: [[leaseName, this.nameBytes]]
       })
       this.isOurs = code >= 0
       await readHead()
@@ -107,7 +107,7 @@ export class WriterLease {
       // Ending the lease sets the guard back to `head.tag`. That must be the tag of the last row, so the head is
       // compared, too. With an older tag as the guard, a process that has missed the last row could write.
       expect: [
-        [leaseName, this.own],
+        [leaseName, this.nameBytes],
         [headName, encodeHead(head)]
       ],
       nextGuard: head.tag,

@@ -33,7 +33,7 @@ export type Outcome =
   /** Nothing was written, and a second try would end the same. */
   | "refused"
 
-const refusals: ReadonlySet<number> = new Set([
+const permanentErrors: ReadonlySet<number> = new Set([
   codes.notPermitted,
   codes.notFound,
   codes.denied,
@@ -46,14 +46,14 @@ const refusals: ReadonlySet<number> = new Set([
 ])
 
 export const outcomeOf = (code: number): Outcome =>
-  code >= 0 ? "done" : code === codes.canceled ? "lost" : refusals.has(code) ? "refused" : "unknown"
+  code >= 0 ? "done" : code === codes.canceled ? "lost" : permanentErrors.has(code) ? "refused" : "unknown"
 
-interface Attempt extends Readonly<Record<"client" | "monitors" | "storeLabel", string>> {
+interface ConnectAttempt extends Readonly<Record<"client" | "monitors" | "storeLabel", string>> {
   readonly key: string | undefined
 }
 
 /** Explains why no connection was made. */
-export const notConnected = ({ client, key, monitors, storeLabel }: Attempt, code: number): StoreError => {
+export const notConnected = ({ client, key, monitors, storeLabel }: ConnectAttempt, code: number): StoreError => {
   const notOpened = `so ${storeLabel} was not opened`
   const login = key === undefined ? "that a keyring in /etc/ceph has its key" : "the user name and key"
   switch (code) {

@@ -14,8 +14,8 @@ import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
 import type { Block } from "./Block.ts"
 
 /** Estimated memory of a block besides its body, and of a decoded cell besides its key and value. In bytes. */
-const blockBytes = 400
-const entryBytes = 300
+const blockOverheadBytes = 400
+const entryOverheadBytes = 300
 
 /** Reading a part of a block adds this much to its `scans`. A page of an index reads about an eighth of a block. */
 const partialScan = 1 / 8
@@ -51,12 +51,12 @@ export class BlockCache {
   at(key: Key): Block | undefined {
     const { last } = this
     if (last !== undefined && last.block.start <= key && key < last.block.end) return last.block
-    return this.use(containing(this.young, key), () => containing(this.old, key))
+    return this.promote(containing(this.young, key), () => containing(this.old, key))
   }
 
   /** The block whose range has the keys just before `end`. */
   before(end: Key): Block | undefined {
-    return this.use(preceding(this.young, end), () => preceding(this.old, end))
+    return this.promote(preceding(this.young, end), () => preceding(this.old, end))
   }
 
   /**
@@ -74,15 +74,15 @@ export class BlockCache {
       return found
     }
     const entries = (cached.entries = block.entries())
-    const bytes = entries.reduce((sum, { key }) => sum + entryBytes + key.length, block.body.length)
+    const bytes = entries.reduce((sum, { key }) => sum + entryOverheadBytes + key.length, block.body.length)
     cached.bytes += bytes
     this.youngBytes += bytes
-    this.ageIfFull()
+    this.rotateIfFull()
     return entries
   }
 
   add(block: Block): Block {
-    const bytes = blockBytes + block.body.length
+    const bytes = blockOverheadBytes + block.body.length
     if (bytes <= this.generationBytes) this.insert({ block, entries: undefined, scans: 0, bytes })
     return block
   }
@@ -108,7 +108,7 @@ export class BlockCache {
     this.last = undefined
   }
 
-  private use(young: Cached | undefined, findOld: () => Cached | undefined): Block | undefined {
+  private promote(young: Cached | undefined, findOld: () => Cached | undefined): Block | undefined {
     if (young !== undefined) return (this.last = young).block
     const old = findOld()
     if (old !== undefined) this.insert(old)
@@ -117,7 +117,7 @@ export class BlockCache {
 
   private insert(cached: Cached): void {
     const { end, start } = cached.block
-    this.ageIfFull()
+    this.rotateIfFull()
     // Removes the young blocks whose ranges overlap that of the new one.
     for (let other; (other = this.young.before(end)) !== undefined && other.block.end > start;) this.removeYoung(other)
     this.young.insert(start, cached)
@@ -130,7 +130,7 @@ export class BlockCache {
     this.youngBytes -= bytes
   }
 
-  private ageIfFull(): void {
+  private rotateIfFull(): void {
     if (this.youngBytes <= this.generationBytes) return
     this.old = this.young
     this.young = new OrderedKeys()

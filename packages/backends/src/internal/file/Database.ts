@@ -49,20 +49,20 @@ const selectBlockAndSeq = `SELECT sum, body, (SELECT max(seq) FROM batches) ${fr
 const selectBlockBefore = `SELECT sum, body ${fromBlockBefore}`
 
 /** The block of a row that begins with `sum` and `body`, if the checksum is right. */
-const soundBlock = (row: Row | undefined): Block | undefined =>
+const verifiedBlock = (row: Row | undefined): Block | undefined =>
   isUint8Array(row?.[1]) && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
 
 /**
  * Returns the block of a row, if its checksum is right and its range has `key`. The range is in the checksummed body.
  * So if a corrupted index of SQLite leads to the wrong block, the key does not just look absent.
  */
-const blockWith = (key: Key, row: Row | undefined): Block | undefined => {
-  const block = soundBlock(row)
+const blockContaining = (key: Key, row: Row | undefined): Block | undefined => {
+  const block = verifiedBlock(row)
   return block !== undefined && block.start <= key && key < block.end ? block : undefined
 }
 
 const blockUpTo = (end: Key, row: Row | undefined): Block | undefined => {
-  const block = soundBlock(row)
+  const block = verifiedBlock(row)
   return block !== undefined && block.start < end && end <= block.end ? block : undefined
 }
 
@@ -76,7 +76,7 @@ export class Database {
   private readonly walPages: number
   private readonly logCheckpoint: LogCheckpoint
   /** Estimated pages written to the write-ahead log since this process last ran a checkpoint. */
-  private loggedPages = 0
+  private pagesSinceCheckpoint = 0
   private readonly statements = new Map<string, StatementSync>()
   /** Whether the file records that it may contain unsynced commits. */
   private isUnsyncedAllowed = false
@@ -227,11 +227,11 @@ export class Database {
 
   /** Whether a checkpoint should run now. */
   get isCheckpointDue(): boolean {
-    return this.journal === "wal" && this.loggedPages >= this.walPages
+    return this.journal === "wal" && this.pagesSinceCheckpoint >= this.walPages
   }
 
   checkpoint(): void {
-    this.loggedPages = 0
+    this.pagesSinceCheckpoint = 0
     this.runSync(() => this.logCheckpoint.run())
   }
 
@@ -244,7 +244,7 @@ export class Database {
     // This is an estimate. A large row has pages of its own, and a small one shares a page. Each new page also changes
     // up to three others: a page of SQLite's tree, its map of pages, and the header of the file.
     const pages = body.length / this.pageBytes
-    this.loggedPages += pages + 1 + Math.min(3, 3 * pages)
+    this.pagesSinceCheckpoint += pages + 1 + Math.min(3, 3 * pages)
   }
 
   appendLog(row: LogRow): void {
@@ -277,12 +277,12 @@ export class Database {
 
   /** The block whose range has `key`. */
   blockAt(key: Key): Block {
-    return this.blockIfSound(key) ?? this.refuseBlock(key)
+    return this.blockIfSound(key) ?? this.throwCorruptBlock(key)
   }
 
   /** Like `blockAt`, but returns `undefined` if the block is corrupted or missing. */
   blockIfSound(key: Key): Block | undefined {
-    return blockWith(key, this.firstRow(selectBlockAt, keyBytes(key)))
+    return blockContaining(key, this.firstRow(selectBlockAt, keyBytes(key)))
   }
 
   /**
@@ -292,7 +292,7 @@ export class Database {
   blockIfLast(seq: number, key: Key): Block | undefined {
     try {
       const row = this.firstRow(selectBlockAndSeq, keyBytes(key))
-      return row?.[2] === seq ? blockWith(key, row) : undefined
+      return row?.[2] === seq ? blockContaining(key, row) : undefined
     } catch {
       // The next read of the store reports the error.
       return undefined
@@ -301,7 +301,7 @@ export class Database {
 
   /** The block whose range has the keys just before `end`. */
   blockBefore(end: Key): Block {
-    return blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end))) ?? this.refuseBlock(end)
+    return blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end))) ?? this.throwCorruptBlock(end)
   }
 
   /**
@@ -317,7 +317,7 @@ export class Database {
   blockInRow(rowid: number): Block {
     const row = this.firstRow("SELECT sum, body, start FROM blocks WHERE rowid = ?", rowid)
     const start = isUint8Array(row?.[2]) ? asBuffer(row[2]).toString("latin1") : ""
-    return soundBlock(row) ?? this.refuseBlock(start)
+    return verifiedBlock(row) ?? this.throwCorruptBlock(start)
   }
 
   /** The start of the first block that starts after `key`. */
@@ -328,7 +328,7 @@ export class Database {
 
   /** Adds a block, or replaces the one with the same start. */
   putBlock(start: Key, body: Uint8Array): void {
-    this.loggedPages += Math.max(1, body.length / this.pageBytes)
+    this.pagesSinceCheckpoint += Math.max(1, body.length / this.pageBytes)
     this.prepare(
       "INSERT INTO blocks (start, sum, body) VALUES (?, ?, ?) ON CONFLICT (start) DO UPDATE SET sum = excluded.sum, body = excluded.body"
     ).run(keyBytes(start), crc32(body), body)
@@ -343,12 +343,12 @@ export class Database {
     const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
     // If the block of `key` is missing altogether, the query finds the block before it. That block is intact, and is
     // left alone.
-    if (row === undefined || (soundBlock(row)?.end ?? afterAllKeys) <= key) return
+    if (row === undefined || (verifiedBlock(row)?.end ?? afterAllKeys) <= key) return
     this.prepare("UPDATE blocks SET sum = -1 WHERE rowid = ?").run(Number(row[2]))
   }
 
   deleteBlock(start: Key): void {
-    this.loggedPages++
+    this.pagesSinceCheckpoint++
     this.prepare("DELETE FROM blocks WHERE start = ?").run(keyBytes(start))
   }
 
@@ -392,7 +392,7 @@ export class Database {
     return this.hasFailed || (this.journal === "wal" && SyncFailure.isReported(this.path))
   }
 
-  private refuseBlock(near: Key): never {
+  private throwCorruptBlock(near: Key): never {
     const key = KeyDecode.format(near)
     const message = `The block of cells at ${key} in ${this.path} is corrupted: it is missing, or its checksum is wrong. None of its values was returned. Run an integrity check to see what else is corrupted, or restore a backup.`
     throw corrupt(message, { key })

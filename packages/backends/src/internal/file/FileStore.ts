@@ -233,7 +233,7 @@ export class FileStore implements Apply.View {
       return replies
     } catch (error) {
       undo.run()
-      this.restartAt(version)
+      this.resetCachesAt(version)
       throw error
     }
   }
@@ -289,14 +289,14 @@ export class FileStore implements Apply.View {
     if (first !== undefined) this.database.trimLog(first)
     const oldest = first === undefined ? undefined : this.database.logPositionFrom(first)
     return () => {
-      this.noticeFlush(row)
-      this.noticeRow(row)
+      this.recordFlush(row)
+      this.recordLogRow(row)
       if (oldest !== undefined) this.log.first = oldest
     }
   }
 
   /** Removes from `unflushed` the cells that the batch of this row has written to the table. */
-  private noticeFlush({ body, endOfStep, flushedTo, seq }: LogRow): void {
+  private recordFlush({ body, endOfStep, flushedTo, seq }: LogRow): void {
     this.unflushed.addLogBytes(body.length)
     if (flushedTo === seq) this.unflushed.clear()
     else if (endOfStep !== undefined) this.unflushed.endStep(seq, endOfStep)
@@ -370,7 +370,7 @@ export class FileStore implements Apply.View {
     const { seq, version } = database.logRow(Math.min((log.newest(isOld) ?? log.first).seq, last.flushedTo))
     this.lastUnread = { seq, version }
     this.seq = seq
-    this.restartAt(version)
+    this.resetCachesAt(version)
     this.outcomes = new Outcomes(this.limits, version)
     // Of the rows that are flushed already, only the keys are decoded. The table has their cells, and the read cache is
     // empty, so there is no cached cell to update.
@@ -437,8 +437,8 @@ export class FileStore implements Apply.View {
     // Throws if the format is unknown. The read cache must not skip such a row.
     const batch = decodeBatch(row.body, isFlush ? "keys" : detail)
     if (isFlush) this.table.noticeWrites(this.unflushed.entries())
-    this.noticeRow(row)
-    if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.restartAt(row.version)
+    this.recordLogRow(row)
+    if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.resetCachesAt(row.version)
     for (const { atMillis, changes, id, version } of batch.commits) {
       this.version = version
       if (detail === "views") {
@@ -453,7 +453,7 @@ export class FileStore implements Apply.View {
     this.outcomes.trim(this.version)
     if (detail !== "views") return
     if (row.endOfStep !== undefined) this.table.noticeWrites(this.unflushed.entriesOfStep(row.endOfStep))
-    this.noticeFlush(row)
+    this.recordFlush(row)
   }
 
   private recentAfter(version: Version.Version): RecentCommits {
@@ -462,7 +462,7 @@ export class FileStore implements Apply.View {
   }
 
   /** Evicts cached cells and recent commits, which are invalid in a new epoch. Outcomes stay valid. */
-  private restartAt(version: Version.Version): void {
+  private resetCachesAt(version: Version.Version): void {
     this.table.clear()
     this.recent = this.recentAfter(version)
     this.version = version
@@ -493,7 +493,7 @@ export class FileStore implements Apply.View {
     this.recent.trim()
   }
 
-  private noticeRow(row: LogRow): void {
+  private recordLogRow(row: LogRow): void {
     this.seq = row.seq
     this.log.push(row)
   }

@@ -13,27 +13,27 @@ import { shrinkLog } from "./dirtyFlag.ts"
 const longLogFactor = 16
 
 /** Longest wait for readers, in milliseconds. It blocks the event loop. */
-const readersMillis = 100
+const maxReaderWaitMillis = 100
 
 export class LogCheckpoint {
   private readonly db: DatabaseSync
   private readonly longLogPages: number
   /** From this many pages on, the next checkpoint waits for readers. */
-  private pagesToWait: number
+  private waitThresholdPages: number
 
   constructor(db: DatabaseSync, walPages: number) {
     this.db = db
-    this.longLogPages = this.pagesToWait = longLogFactor * walPages
+    this.longLogPages = this.waitThresholdPages = longLogFactor * walPages
   }
 
   run(): void {
     const pages = Number(this.db.prepare("PRAGMA main.wal_checkpoint(PASSIVE)").get()?.["log"])
-    if (pages < this.pagesToWait) return
-    this.db.exec(`PRAGMA busy_timeout = ${readersMillis}`)
+    if (pages < this.waitThresholdPages) return
+    this.db.exec(`PRAGMA busy_timeout = ${maxReaderWaitMillis}`)
     try {
       // One read may last for minutes, such as that of a backup. If the wait has failed, the next one therefore comes
       // only when the log has doubled.
-      this.pagesToWait = shrinkLog(this.db) ? this.longLogPages : 2 * pages
+      this.waitThresholdPages = shrinkLog(this.db) ? this.longLogPages : 2 * pages
     } finally {
       this.db.exec("PRAGMA busy_timeout = 0")
     }

@@ -16,21 +16,21 @@ import { decodeBatch } from "../shared/logCodec.ts"
  * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because all
  * processes of a store may be too short-lived to make this many commits.
  */
-const trimPeriodBatches = 256
+const callsPerTrim = 256
 
-const nowhere: LogPosition = { seq: 0, version: Version.none, commits: 0, bytesBefore: 0 }
+const noPosition: LogPosition = { seq: 0, version: Version.none, commits: 0, bytesBefore: 0 }
 
 export class LogEnds {
   private readonly database: Database
   /** The oldest row. The log has all commits after it. */
-  first: LogPosition = nowhere
+  first: LogPosition = noPosition
   /** The newest row that this process has read or written. */
-  last: LogPosition = nowhere
+  last: LogPosition = noPosition
   /** The `bytesBefore` of the next row. */
-  private end = 0
-  private callsSinceTrim = trimPeriodBatches
+  private totalBytes = 0
+  private callsSinceTrim = callsPerTrim
   /** The time of the commit that `firstByAge` has last checked. No search is needed until that commit is old. */
-  private marginMillis = -Infinity
+  private checkedCommitMillis = -Infinity
   /**
    * The versions at which epochs have begun and ended, in the format of `Location.epochBounds`. It has only the bounds
    * that the rows of the log still show.
@@ -64,14 +64,14 @@ export class LogEnds {
 
   /** The position of the next row, which reaches `version`. A row that begins an epoch has no commits. */
   next(version: Version.Version): LogPosition {
-    const { end, last } = this
+    const { totalBytes, last } = this
     const commits = last.commits + (this.isOfLastEpoch(version) ? version - last.version : 0)
-    return { seq: last.seq + 1, version, commits, bytesBefore: end }
+    return { seq: last.seq + 1, version, commits, bytesBefore: totalBytes }
   }
 
   /** The size of a row and of all later ones, in bytes. */
   bytesFrom({ bytesBefore }: LogPosition): number {
-    return this.end - bytesBefore
+    return this.totalBytes - bytesBefore
   }
 
   /**
@@ -97,7 +97,7 @@ export class LogEnds {
    */
   firstToKeep(commits: number, maxBytes: number): number | undefined {
     const isTooLarge = this.bytesFrom(this.first) > maxBytes
-    if (++this.callsSinceTrim < trimPeriodBatches && !isTooLarge) return undefined
+    if (++this.callsSinceTrim < callsPerTrim && !isTooLarge) return undefined
     this.callsSinceTrim = 0
     const seq = Math.max(
       this.newest((row) => this.last.commits - row.commits > commits)?.seq ?? 0,
@@ -108,14 +108,14 @@ export class LogEnds {
 
   /** Like `firstToKeep`, for the limit `recentMillis`. */
   firstByAge(nowMillis: number, recentMillis: number): number | undefined {
-    if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.marginMillis, nowMillis, recentMillis)) return undefined
+    if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.checkedCommitMillis, nowMillis, recentMillis)) return undefined
     // The log is truncated in steps. The rows before `step.end` may go once the later row `step.marginEnd` is older
     // than `recentMillis`.
     const step = LogAge.nextStep<LogPosition>(this)
     if (step === undefined) return undefined
-    this.marginMillis =
+    this.checkedCommitMillis =
       decodeBatch(this.database.logRow(step.marginEnd.seq).body, "ids").commits.at(-1)?.atMillis ?? nowMillis
-    return LogAge.isOld(this.marginMillis, nowMillis, recentMillis) ? step.end.seq : undefined
+    return LogAge.isOld(this.checkedCommitMillis, nowMillis, recentMillis) ? step.end.seq : undefined
   }
 
   // Returns the first row whose running total of commits is at least `commits`. `LogAge.nextStep` calls it.
@@ -134,7 +134,7 @@ export class LogEnds {
 
   private setLast({ body, bytesBefore, commits, seq, version }: LogRow): void {
     this.last = { seq, version, commits, bytesBefore }
-    this.end = bytesBefore + body.length
+    this.totalBytes = bytesBefore + body.length
   }
 
   /** Searches the log for the last row of each past epoch, from the newest epoch back. */

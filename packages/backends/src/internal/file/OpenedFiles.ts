@@ -10,7 +10,7 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 
 /** Two changes of a directory within this time may get the same timestamp. In milliseconds. */
-const timestampStepMillis = 1000
+const timestampGranularityMillis = 1000
 
 const inodeOf = (file: string): number | undefined => fs.statSync(file, { throwIfNoEntry: false })?.ino
 
@@ -35,7 +35,7 @@ export class OpenedFiles {
     if (ino === this.seenInode && ctimeMs === this.seenMillis) return true
     const areThere = this.inodes.every(([file, inode]) => inodeOf(file) === inode)
     // Another change so soon might not show in the timestamp.
-    if (areThere && Date.now() - ctimeMs > timestampStepMillis) {
+    if (areThere && Date.now() - ctimeMs > timestampGranularityMillis) {
       this.seenInode = ino
       this.seenMillis = ctimeMs
     }

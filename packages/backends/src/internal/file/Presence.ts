@@ -29,9 +29,9 @@ const touchMillis = 5000
 /** A process of another container counts as dead if it did not update its file for this long, in milliseconds. */
 const deadAfterMillis = 30_000
 
-const orUndefined = <A>(look: () => A): A | undefined => {
+const orUndefined = <A>(read: () => A): A | undefined => {
   try {
-    return look()
+    return read()
   } catch {
     return undefined
   }
@@ -71,26 +71,26 @@ export class Presence {
   /** Records that this process has the store open. Call it before SQLite opens the file. */
   constructor(file: string, journal: Journal, updateMillis = touchMillis) {
     this.directory = directoryOf(file, journal)
-    this.enter()
+    this.register()
     if (fs.existsSync(file)) tryCopyPermissions(this.directory, file)
     this.timer = setInterval(() => orUndefined(() => this.touch()), updateMillis)
     this.timer.unref()
   }
 
-  private enter(tries = 100): void {
+  private register(tries = 100): void {
     fs.mkdirSync(this.directory, { recursive: true })
     try {
       fs.writeFileSync(path.join(this.directory, this.name), "")
     } catch (error) {
       // Another process has just removed the directory as it closed the store.
       if (tries === 0 || Object(error).code !== "ENOENT") throw error
-      this.enter(tries - 1)
+      this.register(tries - 1)
     }
   }
 
   private touch(): void {
     // If this process was paused for long, another one has taken it for dead and deleted its file.
-    if (fs.existsSync(path.dirname(this.directory))) this.enter()
+    if (fs.existsSync(path.dirname(this.directory))) this.register()
     const now = new Date()
     fs.utimesSync(path.join(this.directory, this.name), now, now)
   }

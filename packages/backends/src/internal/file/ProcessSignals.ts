@@ -20,7 +20,7 @@ export const defaultPollMillis = 250
  * A process stops watching `-wake` after this many of its own commits during which none of its callers has waited for a
  * change. Each of these commits causes a file event, which costs as much as a few commits.
  */
-const maxIdleSignals = 32
+const maxIdleCommits = 32
 
 /**
  * Position of the writer queue in `-wake`, and the size of an entry, in bytes. The flag for a failed sync comes before
@@ -43,9 +43,9 @@ export class ProcessSignals implements SharedList {
   private readonly leaseFile: number
   private watcher: fs.FSWatcher | undefined
   private leaseWatcher: fs.FSWatcher | undefined
-  private isAwaited = false
+  private hasWaiters = false
   /** Own commits in a row while nothing here waited. */
-  private idleSignals = 0
+  private idleCommits = 0
   private readonly timer: NodeJS.Timeout
   private readonly byte = Buffer.alloc(1)
   /**
@@ -68,8 +68,8 @@ export class ProcessSignals implements SharedList {
    * exit (code 13). Returns true if the watch is new. The caller must then check for changes that came before it.
    */
   awaitChange(): boolean {
-    this.isAwaited = true
-    this.idleSignals = 0
+    this.hasWaiters = true
+    this.idleCommits = 0
     this.timer.ref()
     if (this.watcher !== undefined) return false
     this.watcher = watch(`${this.path}-wake`, this.listeners.changed)
@@ -78,17 +78,17 @@ export class ProcessSignals implements SharedList {
 
   /** Call it when nothing waits for a change any more. */
   stopAwaiting(): void {
-    this.isAwaited = false
+    this.hasWaiters = false
     this.timer.unref()
   }
 
   /** Wakes the other processes after a commit. Writes one byte to the page cache and never syncs. */
   signalCommit(): void {
-    if (!this.isAwaited && this.watcher !== undefined && ++this.idleSignals > maxIdleSignals) {
+    if (!this.hasWaiters && this.watcher !== undefined && ++this.idleCommits > maxIdleCommits) {
       this.watcher.close()
       this.watcher = undefined
     }
-    writeQuietly(this.wakeFile, this.byte, 0)
+    writeIgnoringErrors(this.wakeFile, this.byte, 0)
   }
 
   /** Whether any process had reported a failed sync at the last `readList` or `refresh`. */
@@ -102,7 +102,7 @@ export class ProcessSignals implements SharedList {
   }
 
   wakeWaiting(): void {
-    writeQuietly(this.leaseFile, this.byte, 0)
+    writeIgnoringErrors(this.leaseFile, this.byte, 0)
   }
 
   readList(words: Uint32Array): void {
@@ -120,7 +120,7 @@ export class ProcessSignals implements SharedList {
   }
 
   writeEntry(words: Uint32Array, entry: number): void {
-    writeQuietly(this.wakeFile, words.subarray(2 * entry, 2 * entry + 2), listOffset + entry * entryBytes)
+    writeIgnoringErrors(this.wakeFile, words.subarray(2 * entry, 2 * entry + 2), listOffset + entry * entryBytes)
   }
 
   close(): void {
@@ -139,7 +139,7 @@ const openSignalFile = (store: string, end: string, bytes: number): number => {
   return fd
 }
 
-const writeQuietly = (file: number, bytes: Uint8Array | Uint32Array, at: number): void => {
+const writeIgnoringErrors = (file: number, bytes: Uint8Array | Uint32Array, at: number): void => {
   try {
     // Always overwrite the same bytes. If the file grew, the next sync would also have to write its new size.
     fs.writeSync(file, bytes, 0, bytes.byteLength, at)

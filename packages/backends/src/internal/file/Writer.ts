@@ -26,7 +26,7 @@ export const lockRetryMillis = 1
 export const lockWarnMillis = 1000
 
 /** Another process counts as active for this long after it was last noticed, in milliseconds. */
-const othersSeenMillis = 250
+const foreignActiveMillis = 250
 
 /**
  * The lease is given up after this many iterations of the event loop without a commit. A retried transaction needs
@@ -56,7 +56,7 @@ export class Writer {
   private readonly signals: ProcessSignals
   private queue: Array<QueuedBatch> = []
   /** Set from one write to the next iteration of the event loop, so that other work can run in between. */
-  private pause: NodeJS.Immediate | undefined
+  private yieldHandle: NodeJS.Immediate | undefined
   private isScheduled = false
   private timer: NodeJS.Timeout | undefined
   private readonly waiters = new WaitingStreams()
@@ -67,7 +67,7 @@ export class Writer {
   private idleIterations = 0
   /** When another process was last noticed, by its commit or its lock, and `FileStore.foreignBatches` at that time. */
   private othersSeenAt = -Infinity
-  private foreignNoticed = 0
+  private foreignBatchesSeen = 0
 
   /** When this process first found the file locked, or 0, and whether it has logged a warning. */
   private lockedSince = 0
@@ -93,7 +93,7 @@ export class Writer {
    */
   get isCurrent(): boolean {
     return (
-      this.stopReason === undefined && (this.writers.hasLockedFile || this.now() - this.othersSeenAt > othersSeenMillis)
+      this.stopReason === undefined && (this.writers.hasLockedFile || this.now() - this.othersSeenAt > foreignActiveMillis)
     )
   }
 
@@ -132,12 +132,12 @@ export class Writer {
       if (this.waiters.size === 1 && this.signals.awaitChange()) this.catchUp()
       return Effect.sync(() => {
         remove()
-        this.stopIfUnawaited()
+        this.stopWaitingIfIdle()
       })
     })
   }
 
-  private stopIfUnawaited(): void {
+  private stopWaitingIfIdle(): void {
     if (this.waiters.size === 0) this.signals.stopAwaiting()
   }
 
@@ -149,18 +149,18 @@ export class Writer {
   /** Writes the queued commits, then closes the file. */
   async close(): Promise<void> {
     while (this.queue.length > 0 && this.stopReason === undefined) await new Promise((go) => setImmediate(go))
-    const isSound = this.stopReason === undefined
+    const isHealthy = this.stopReason === undefined
     this.stop(SqliteError.stoppedError(this.store.database.path, "it was closed"))
     this.writers.close()
     this.signals.close()
-    if (isSound) this.store.close()
+    if (isHealthy) this.store.close()
     else this.store.database.close()
   }
 
   /** Writes the queued commits when the running code has ended, or in the next iteration of the event loop after a write. */
   private schedule(): void {
     // While this process waits for the lease, the timer will also write the new commits.
-    if (this.timer !== undefined || this.pause !== undefined || this.isScheduled) return
+    if (this.timer !== undefined || this.yieldHandle !== undefined || this.isScheduled) return
     this.isScheduled = true
     queueMicrotask(() => {
       this.isScheduled = false
@@ -168,9 +168,9 @@ export class Writer {
     })
   }
 
-  private startPause(): void {
-    this.pause ??= setImmediate(() => {
-      this.pause = undefined
+  private yieldToEventLoop(): void {
+    this.yieldHandle ??= setImmediate(() => {
+      this.yieldHandle = undefined
       if (this.timer === undefined) this.writeNext()
     })
   }
@@ -188,14 +188,14 @@ export class Writer {
    */
   private writeNext(): void {
     if (this.stopReason !== undefined) return
-    if (this.queue.length > 0 || this.store.database.isCheckpointDue) this.startPause()
+    if (this.queue.length > 0 || this.store.database.isCheckpointDue) this.yieldToEventLoop()
     if (this.store.database.isCheckpointDue) {
       this.checkpoint()
       return this.scheduleNext()
     }
     if (this.queue.length === 0) return
     const before = this.now()
-    const millis = this.writers.millisToWait(before, before - this.othersSeenAt < othersSeenMillis)
+    const millis = this.writers.millisToWait(before, before - this.othersSeenAt < foreignActiveMillis)
     if (this.signals.hasSyncFailed) return this.stop(syncFailedElsewhere(this.store.database.path))
     if (millis > 0) {
       this.signals.awaitLease()
@@ -349,8 +349,8 @@ export class Writer {
   }
 
   private noticeOthers(now: number): void {
-    if (this.store.foreignBatches === this.foreignNoticed) return
-    this.foreignNoticed = this.store.foreignBatches
+    if (this.store.foreignBatches === this.foreignBatchesSeen) return
+    this.foreignBatchesSeen = this.store.foreignBatches
     this.othersSeenAt = now
   }
 
@@ -385,7 +385,7 @@ export class Writer {
     this.wokenAt = this.store.version
     if (this.stopReason === undefined) this.waiters.notify(this.store.recent)
     else this.waiters.wakeAll()
-    this.stopIfUnawaited()
+    this.stopWaitingIfIdle()
   }
 }
 

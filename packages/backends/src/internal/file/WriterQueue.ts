@@ -86,7 +86,7 @@ export class WriterQueue {
    */
   millisToWait(now: number, othersSeen: boolean): number {
     this.list.readList(this.words)
-    const wasMine = this.hasLockedFile
+    const hadLease = this.hasLockedFile
     if (this.hasLease && !this.keepLease(now)) this.hasLockedFile = this.hasLease = false
     if (this.hasLease) return 0
     const holder = this.words[0]!
@@ -104,25 +104,25 @@ export class WriterQueue {
       }
       // This process begins to wait. If it has just had a time slice, or has written without the lease so far, it takes
       // the next count as its arrival. That puts it behind the processes that wait already.
-      this.arrival = (count + (wasMine || holder === 0 ? 1 : 0)) >>> 0
+      this.arrival = (count + (hadLease || holder === 0 ? 1 : 0)) >>> 0
       // The lease is free, but others are waiting for it. Wake them, so that the first one takes it.
-      if (!wasMine && holder === 0) {
+      if (!hadLease && holder === 0) {
         this.seenAt = now
         this.list.wakeWaiting()
       }
     }
-    const waits = slicesBetween(this.arrival, count)
+    const slicesWaited = slicesBetween(this.arrival, count)
     // If `slicesWaited` is implausible, the count has jumped because the list was corrupted. The other processes would
     // then ignore this one's entry (`isStale`), so it corrects its arrival.
-    if (waits < -1) this.arrival = count
-    else if (waits > maxWaitSlices) this.arrival = (count - maxWaitSlices) >>> 0
-    this.queueUp()
+    if (slicesWaited < -1) this.arrival = count
+    else if (slicesWaited > maxWaitSlices) this.arrival = (count - maxWaitSlices) >>> 0
+    this.enqueue()
     // This process takes the lease once entry 0 has been unchanged for this long. The holder and those ahead have then
     // had their chance, and may be dead.
     const timeoutMillis = (holder === 0 ? 0 : holderTimeoutMillis) + this.countAhead(this.entry) * waiterTimeoutMillis
     const left = timeoutMillis - (now - this.seenAt)
     if (left > 0) return left
-    this.skipAbsent()
+    this.evictTimedOutWaiters()
     this.takeLease()
     return 0
   }
@@ -147,7 +147,7 @@ export class WriterQueue {
    */
   recordLockBusy(): void {
     if (this.entry === 0) this.arrival = this.words[1]!
-    this.queueUp()
+    this.enqueue()
   }
 
   /** Call it when there is nothing to write. Ends the time slice early. */
@@ -192,7 +192,7 @@ export class WriterQueue {
   }
 
   /** Writes this process into a free entry of the list, unless it is still there. Does nothing if the list is full. */
-  private queueUp(): void {
+  private enqueue(): void {
     const at = 2 * this.entry
     if (this.entry !== 0 && this.words[at] === this.id && this.words[at + 1] === this.arrival) return
     this.entry = 0
@@ -219,29 +219,29 @@ export class WriterQueue {
    * Whether an entry counts as free, because its process has waited implausibly long or has an arrival in the future.
    */
   private isStale(entry: number): boolean {
-    const waits = slicesBetween(this.words[2 * entry + 1]!, this.words[1]!)
-    return waits > maxWaitSlices || waits < -1
+    const slicesWaited = slicesBetween(this.words[2 * entry + 1]!, this.words[1]!)
+    return slicesWaited > maxWaitSlices || slicesWaited < -1
   }
 
   /** Counts the processes ahead of `ownEntry`, or all waiting processes if it is `Infinity`. */
-  private countAhead(mine: number): number {
+  private countAhead(ownEntry: number): number {
     let ahead = 0
-    for (let entry = 1; entry < queueEntries; entry++) if (this.isAhead(entry, mine)) ahead++
+    for (let entry = 1; entry < queueEntries; entry++) if (this.isAhead(entry, ownEntry)) ahead++
     return ahead
   }
 
-  private isAhead(entry: number, mine: number): boolean {
+  private isAhead(entry: number, ownEntry: number): boolean {
     const id = this.words[2 * entry]!
     if (id === 0 || id === this.id || this.isStale(entry)) return false
     const after = slicesBetween(this.arrival, this.words[2 * entry + 1]!)
-    return mine === Infinity || after < 0 || (after === 0 && entry < mine)
+    return ownEntry === Infinity || after < 0 || (after === 0 && entry < ownEntry)
   }
 
   /**
    * Removes the processes that did not take a free lease in time. If one of them is alive, it queues again with its old
    * arrival.
    */
-  private skipAbsent(): void {
+  private evictTimedOutWaiters(): void {
     for (let entry = 1; entry < queueEntries; entry++) {
       if (!this.isAhead(entry, this.entry)) continue
       this.words[2 * entry] = 0

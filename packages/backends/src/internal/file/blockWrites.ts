@@ -50,9 +50,9 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
     }
     let to = from + 1
     while (to < writes.length && writes[to]!.key < block.end) to++
-    const own = writes.slice(from, to)
-    const spliced = splice(block, own, database.pageBytes)
-    if (spliced === undefined) rewrite(database, block, own)
+    const blockWrites = writes.slice(from, to)
+    const spliced = splice(block, blockWrites, database.pageBytes)
+    if (spliced === undefined) rewrite(database, block, blockWrites)
     else database.putBlock(block.start, spliced)
     from = to
   }
@@ -65,7 +65,7 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
  */
 const writeBesideCorruption = (database: Database, write: CellWrite): void => {
   database.markBlockCorrupted(write.key)
-  put(database, { start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
+  put(database, { start: write.key, end: successor(write.key), entries: mergeWrites([], [write]) })
 }
 
 /**
@@ -108,7 +108,7 @@ const splice = (block: Block, writes: ReadonlyArray<CellWrite>, pageBytes: numbe
 const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWrite>): void => {
   const { pageBytes } = database
   const old = block.entries()
-  let span: Span = { start: block.start, end: block.end, entries: withWrites(old, writes) }
+  let span: Span = { start: block.start, end: block.end, entries: mergeWrites(old, writes) }
   // A block is joined with its neighbours only by the write that makes it small or empty. If each write to a small
   // block tried that, a short queue would read the neighbouring blocks for each item.
   const hasShrunk = isSmall(span.entries, pageBytes) && !isSmall(old, pageBytes)
@@ -122,7 +122,7 @@ const isSmall = (entries: ReadonlyArray<Entry>, pageBytes: number): boolean => {
   return entries.every(({ cell }) => (left -= cellOverheadBytes + cell.value.size) >= 0)
 }
 
-const withWrites = (old: ReadonlyArray<Entry>, writes: ReadonlyArray<CellWrite>): Array<Entry> => {
+const mergeWrites = (old: ReadonlyArray<Entry>, writes: ReadonlyArray<CellWrite>): Array<Entry> => {
   const entries: Array<Entry> = []
   let i = 0
   for (const { cell, key } of writes) {

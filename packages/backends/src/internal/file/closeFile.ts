@@ -23,7 +23,7 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
   if (isInUse(file)) return
   try {
     db.exec("PRAGMA busy_timeout = 0; PRAGMA main.wal_checkpoint(RESTART)")
-    if (!isAlone(db, file)) return
+    if (!lockIfLast(db, file)) return
     const mode = db.prepare("PRAGMA journal_mode = DELETE").get()
     if (mode === undefined || Object.values(mode)[0] !== "delete") return
     db.exec("BEGIN EXCLUSIVE")
@@ -43,7 +43,7 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
  * Returns whether this process is the last one. It then has the file locked exclusively, and has removed the dirty flag
  * (`dirtyFlag.ts`). Otherwise the flag and the write-ahead log are kept.
  */
-const isAlone = (db: DatabaseSync, file: string): boolean => {
+const lockIfLast = (db: DatabaseSync, file: string): boolean => {
   const wasDirty = DirtyFlag.flagOf(db) !== undefined
   try {
     DirtyFlag.lockAndClear(db)

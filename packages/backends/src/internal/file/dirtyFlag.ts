@@ -38,7 +38,7 @@ export const connectWithoutLog = (file: string): DatabaseSync =>
   connect(`${uriOf(file)}?immutable=1`, { readOnly: true })
 
 /** The flag in the file itself. `undefined` if the file is unreadable without its log, as during a checkpoint. */
-const readFileAlone = (file: string): { readonly flag: string | undefined } | undefined => {
+const readFlagWithoutLog = (file: string): { readonly flag: string | undefined } | undefined => {
   const db = connectWithoutLog(file)
   try {
     return { flag: flagOf(db) }
@@ -63,21 +63,21 @@ export const isLogMissing = (file: string): boolean => {
   if (hasLog(file) || !fs.existsSync(file)) return false
   // Other processes may open and close the store meanwhile, which adds and removes both the flag and the log. So the
   // log counts as missing only if the file has the same flag before and after a second check for the log.
-  const flag = readFileAlone(file)?.flag
-  return flag !== undefined && !hasLog(file) && readFileAlone(file)?.flag === flag
+  const flag = readFlagWithoutLog(file)?.flag
+  return flag !== undefined && !hasLog(file) && readFlagWithoutLog(file)?.flag === flag
 }
 
 /**
  * The marker file that an operator creates to allow opening a store whose log is lost. It is used once. An option would
  * stay in the settings, and silently accept each later loss, too.
  */
-const acceptanceOf = (file: string): string => `${file}-accept`
+const acceptMarkerOf = (file: string): string => `${file}-accept`
 
 /** Throws if the log is missing, unless an operator has accepted that. Changes nothing. */
 export const refuseMissingLog = (file: string): void => {
-  if (fs.existsSync(acceptanceOf(file)) || !isLogMissing(file)) return
+  if (fs.existsSync(acceptMarkerOf(file)) || !isLogMissing(file)) return
   throw invalidInput(
-    `The store in ${file} was not closed, and its log ${file}-wal is missing or empty. So it may lack acknowledged commits. Nothing was opened. Put the log back, and always move or mount the whole folder. If the log is lost, or another SQLite program has merged it into the file, accept the file as it is: create the empty file ${acceptanceOf(file)}`
+    `The store in ${file} was not closed, and its log ${file}-wal is missing or empty. So it may lack acknowledged commits. Nothing was opened. Put the log back, and always move or mount the whole folder. If the log is lost, or another SQLite program has merged it into the file, accept the file as it is: create the empty file ${acceptMarkerOf(file)}`
   )
 }
 
@@ -85,13 +85,13 @@ export const refuseMissingLog = (file: string): void => {
  * If the operator's marker file exists, deletes it, and makes the store begin a new epoch, so that no version is used
  * twice.
  */
-export const useAcceptance = (db: DatabaseSync, file: string): void => {
-  if (!fs.existsSync(acceptanceOf(file))) return
+export const consumeAcceptMarker = (db: DatabaseSync, file: string): void => {
+  if (!fs.existsSync(acceptMarkerOf(file))) return
   db.exec("BEGIN IMMEDIATE")
   UnsyncedCommits.allowUnsynced(db)
   UnsyncedCommits.markLost(db)
   db.exec("COMMIT")
-  fs.rmSync(acceptanceOf(file), { force: true })
+  fs.rmSync(acceptMarkerOf(file), { force: true })
 }
 
 /**
@@ -109,13 +109,13 @@ export const addFlag = (db: DatabaseSync): void =>
  * Sets the dirty flag, and checkpoints it into the main file. Call it after `keepLog`. Throws SQLITE_BUSY if other
  * processes prevent that for `lockMillis`.
  */
-export const flagFile = (db: DatabaseSync, file: string, lockMillis: number): void => {
+export const setDirtyFlag = (db: DatabaseSync, file: string, lockMillis: number): void => {
   // This read makes the handle of `keepLog` open the log. If the log was created after that handle, the handle would
   // not have it open until its next read.
   db.exec("SELECT count(*) FROM keeper.sqlite_schema")
   if (flagOf(db) === undefined) addFlag(db)
   // The flag is only in the log so far. A checkpoint copies it into the file itself.
-  const lacksFlag = (found = readFileAlone(file)) => found !== undefined && found.flag === undefined
+  const lacksFlag = (found = readFlagWithoutLog(file)) => found !== undefined && found.flag === undefined
   const deadline = performance.now() + lockMillis
   while (lacksFlag() && db.prepare("PRAGMA main.wal_checkpoint(FULL)").get()?.["busy"] !== 0)
     if (performance.now() >= deadline) throw SqliteError.busy()

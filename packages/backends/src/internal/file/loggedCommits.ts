@@ -43,7 +43,7 @@ interface Source {
  */
 export const commitsAfter = (source: Source, seq: number, from: Version, request: ChangesRequest): Step => {
   const { records, to } = readStep(source.database, seq, from, request)
-  return { records: withNewValues(source, seq, records), to }
+  return { records: fillOmittedValues(source, seq, records), to }
 }
 
 const readStep = (database: Database, seq: number, from: Version, request: ChangesRequest): Step => {
@@ -79,18 +79,18 @@ const bytesOf = ({ after, before, omittedBytes = 0 }: LoggedChange): number =>
 const isOmitted = ({ omittedBytes }: LoggedChange): boolean => omittedBytes !== undefined
 
 /** A change whose new cell may still be missing. */
-interface Completed extends KeyChange {
+interface ChangeToFill extends KeyChange {
   after: Cell | undefined
 }
 
 /** Changes whose new value was overwritten since, by their key and version. */
-type Overwritten = Map<Key, Map<Version, Completed>>
+type Overwritten = Map<Key, Map<Version, ChangeToFill>>
 
 /** Fills in the new values that the rows of bulk loads omit: from the current cells, or else from later rows. */
-const withNewValues = (source: Source, seq: number, records: Step["records"]): Step["records"] => {
+const fillOmittedValues = (source: Source, seq: number, records: Step["records"]): Step["records"] => {
   const overwritten: Overwritten = new Map()
   const complete = ({ before, key }: KeyChange, version: Version): KeyChange => {
-    const change: Completed = { key, before, after: source.cell(key) }
+    const change: ChangeToFill = { key, before, after: source.cell(key) }
     if (change.after?.version !== version)
       overwritten.set(key, (overwritten.get(key) ?? new Map()).set(version, change))
     return change

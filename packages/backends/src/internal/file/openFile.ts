@@ -93,12 +93,12 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
     createPrivate(file, options.mode)
     presence = new Presence(file, options.journal)
     const other = options.journal === "wal" ? "rollback" : "wal"
-    if (isInUse(file, other)) throw otherJournal(file, other)
+    if (isInUse(file, other)) throw journalMismatchError(file, other)
     db = connect(file, { timeout: options.lockMillis ?? 0 })
     if (options.journal === "wal") DirtyFlag.keepLog(db, file)
     prepareFile(db, options)
-    if (options.journal === "wal") DirtyFlag.flagFile(db, file, options.lockMillis ?? 0)
-    DirtyFlag.useAcceptance(db, file)
+    if (options.journal === "wal") DirtyFlag.setDirtyFlag(db, file, options.lockMillis ?? 0)
+    DirtyFlag.consumeAcceptMarker(db, file)
     return { db, presence }
   } catch (error) {
     presence?.leave()
@@ -110,7 +110,7 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
 
 /** Throws if the path cannot be that of a store, before anything is opened or created. */
 export const refuseBadPath = (file: string, { isOnlyRead = false, mustExist = false } = {}): void => {
-  const why = badPath(file, mustExist)
+  const why = pathProblem(file, mustExist)
   if (why === undefined) {
     // Throws if this user has no permission for it.
     if (fs.existsSync(file)) fs.accessSync(file, fs.constants.R_OK | (isOnlyRead ? 0 : fs.constants.W_OK))
@@ -142,7 +142,7 @@ const refuseEmptiedFile = (file: string): void => {
   throw corrupt(message)
 }
 
-const badPath = (file: string, mustExist: boolean): string | undefined => {
+const pathProblem = (file: string, mustExist: boolean): string | undefined => {
   if (file === "") return "the path is empty. Use the path of a file, or Store.layerMemory for a store in memory"
   if (file.includes("\0")) return "the path contains a NUL character. Remove it"
   if (file === ":memory:" || /^file:.*(:memory:|mode=memory)/.test(file)) {
@@ -161,7 +161,7 @@ const badPath = (file: string, mustExist: boolean): string | undefined => {
 }
 
 /** SQLite's code SQLITE_NOTADB. */
-const noDatabase = 26
+const notADatabaseCode = 26
 
 /**
  * SQLITE_IOERR_SHMLOCK and SQLITE_IOERR_SHMMAP: the file system has no shared memory. SQLITE_IOERR_SHMOPEN is not one of
@@ -178,7 +178,7 @@ const openingError = (file: string, error: unknown): unknown => {
     const message = `The file system of ${file} can't share memory between processes, which a write-ahead log needs (SQLite code ${SqliteError.codeOf(error)}). It may be a network drive. Nothing was opened. Use a local disk, or journal: "rollback".`
     return invalidInput(message)
   }
-  if (SqliteError.codeOf(error) !== noDatabase) return error
+  if (SqliteError.codeOf(error) !== notADatabaseCode) return error
   const message = `The file ${file} is not a Weft store, or its header is corrupted. It was not changed. Use another path, or restore a backup.`
   return corrupt(message)
 }
@@ -196,7 +196,7 @@ const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   }
   db.exec(`PRAGMA page_size = ${options.pageBytes}; PRAGMA auto_vacuum = INCREMENTAL`)
   const mode = String(pragma(db, `main.journal_mode = ${options.journal === "wal" ? "WAL" : "TRUNCATE"}`))
-  if (mode !== (options.journal === "wal" ? "wal" : "truncate")) throw otherJournal(options.path, mode)
+  if (mode !== (options.journal === "wal" ? "wal" : "truncate")) throw journalMismatchError(options.path, mode)
   db.exec(
     "PRAGMA synchronous = FULL; PRAGMA cache_size = -16384; PRAGMA foreign_keys = OFF; PRAGMA cell_size_check = ON; PRAGMA wal_autocheckpoint = 0"
   )
@@ -211,7 +211,7 @@ const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   }
 }
 
-const otherJournal = (file: string, mode: string): StoreError =>
+const journalMismatchError = (file: string, mode: string): StoreError =>
   invalidInput(
     `Another process has the store in ${file} open with the journal "${mode}". Nothing was opened. Use the same \`journal\` in all processes.`
   )
@@ -234,7 +234,7 @@ const recoverLog = (file: string): void => {
   if (!fs.existsSync(file)) return SyncFailure.clear(file)
   if (!hasLog && !hasFailed) return
   if (isInUse(file)) {
-    if (hasFailed) throw stillOpen(SqliteError.busy())
+    if (hasFailed) throw withStillOpenMessage(SqliteError.busy())
     return
   }
   const db = connect(file, { timeout: 0 })
@@ -251,7 +251,7 @@ const recoverLog = (file: string): void => {
     SyncFailure.clear(file)
   } catch (error) {
     if (SqliteError.isBusy(error)) {
-      if (hasFailed) throw stillOpen(error)
+      if (hasFailed) throw withStillOpenMessage(error)
       return
     }
     // A full disk is no reason to fail if all commits were synced. The store then opens with the log as it is.
@@ -262,7 +262,7 @@ const recoverLog = (file: string): void => {
 }
 
 /** Adds the reason to a SQLITE_BUSY error. */
-const stillOpen = (error: unknown): unknown =>
+const withStillOpenMessage = (error: unknown): unknown =>
   error instanceof Error
     ? Object.assign(error, {
         message: "a sync failed, so all processes that have the file open must close it first"

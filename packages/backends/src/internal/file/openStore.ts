@@ -47,7 +47,7 @@ export const open = (options: Options, limits: Limits): Effect.Effect<FileStore,
         throw error
       }
     },
-    catch: (error) => new Thrown(error)
+    catch: (error) => new RawError(error)
   })
   const openWithRetries = (left: number): Effect.Effect<FileStore, StoreError.StoreError> =>
     Effect.catch(attempt, ({ error }) =>
@@ -64,7 +64,7 @@ export const retryWhileBusy = <A>(
   doing: string,
   work: () => A
 ): Effect.Effect<A, StoreError.StoreError> =>
-  Effect.retry(Effect.try({ try: work, catch: (error) => new Thrown(error) }), {
+  Effect.retry(Effect.try({ try: work, catch: (error) => new RawError(error) }), {
     while: ({ error }) => SqliteError.isBusy(error),
     schedule: Schedule.spaced("2 millis").pipe(Schedule.upTo({ times: openRetries }))
   }).pipe(Effect.mapError(({ error }) => SqliteError.toStoreError(path, doing, error)))
@@ -78,7 +78,7 @@ const databaseOptions = (options: Pick<Options, "path" | "journal" | "mode" | "p
 })
 
 /** An error of SQLite or the file system, before it becomes a `StoreError`. */
-class Thrown {
+class RawError {
   readonly error: unknown
   constructor(error: unknown) {
     this.error = error

@@ -20,8 +20,8 @@ export const createPrivate = (file: string, mode = 0o600): void => {
 export const copyPermissions = (file: string, original: string): void => {
   const { gid, mode, uid } = fs.statSync(original, { throwIfNoEntry: false }) ?? fs.statSync(file)
   // Whoever may read a directory must also be able to enter it.
-  const enter = fs.statSync(file).isDirectory() ? (mode & 0o444) >> 2 : 0
-  fs.chmodSync(file, (mode & 0o777) | enter)
+  const executeBits = fs.statSync(file).isDirectory() ? (mode & 0o444) >> 2 : 0
+  fs.chmodSync(file, (mode & 0o777) | executeBits)
   if (process.getuid?.() === 0) fs.chownSync(file, uid, gid)
 }
 

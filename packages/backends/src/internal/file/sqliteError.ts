@@ -54,13 +54,13 @@ export const severityOf = (error: unknown): Severity => {
   return isFull(error) || StoreError.StoreError.is(error) ? "refused" : "fatal"
 }
 
-const text = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /** Explains an error of a call that wrote nothing. `doing` completes the sentence "The store could not ...". */
 export const toStoreError = (path: string, doing: string, error: unknown): StoreError.StoreError => {
   if (StoreError.StoreError.is(error)) return error
   const code = codeOf(error)
-  const detail = `${text(error)}${code === 0 ? "" : `, SQLite code ${code}`}`
+  const detail = `${messageOf(error)}${code === 0 ? "" : `, SQLite code ${code}`}`
   const what = `The store in ${path} could not ${doing}`
   switch (isDeniedByFileSystem(error) ? 3 : primaryCode(code)) {
     case 3:

@@ -43,10 +43,10 @@ const announceMillis = 5
  * The maximum number of notifications in one statement. The server compares each with all earlier ones, so many would
  * be slow.
  */
-const maxAnnounced = 1000
+const maxPerStatement = 1000
 
 /** A batch with more writes gets no statement behind it. It is announced after its response, which names its keys. */
-const maxWritesAhead = 256
+const maxPipelinedWrites = 256
 
 const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
 
@@ -57,7 +57,7 @@ from unnest(${quoted(schema)}.read_versions(array[$1::text])) v(version), unnest
 where version is not null`
 
 /** Returns keys that stand for the channels that a write probably changes. Only the server knows the exact keys. */
-const keysOf = (write: Write): ReadonlyArray<Key> => {
+const likelyKeysOf = (write: Write): ReadonlyArray<Key> => {
   if ("key" in write) return [write.key]
   if (write._tag === "Append") return [write.prefix + write.suffix]
   if (write._tag === "DeleteRange") return [write.start]
@@ -105,9 +105,9 @@ class Outbox implements Announcer {
     const { isAcknowledged, pending, schema } = this
     if (pending.size > 0 || performance.now() - this.lastSentMillis < announceMillis) return undefined
     const count = requests.reduce((sum, { writes }) => sum + writes.length, 0)
-    if (count === 0 || count > maxWritesAhead) return undefined
+    if (count === 0 || count > maxPipelinedWrites) return undefined
     this.lastSentMillis = performance.now()
-    const channels = [...new Set(requests.flatMap(({ writes }) => writes.flatMap(keysOf)).flatMap(channelsOf))]
+    const channels = [...new Set(requests.flatMap(({ writes }) => writes.flatMap(likelyKeysOf)).flatMap(channelsOf))]
     const tags = channels.map((channel) => channelTagOf(namespace, channel))
     const names = tags.map((tag) => listenNameOf(schema, tag))
     const ids = new Set(channels.map((channel) => idOf(namespace, channel)))
@@ -128,7 +128,7 @@ class Outbox implements Announcer {
    */
   readonly sendPending: Effect.Effect<void> = Effect.suspend(() => {
     const { hasPending, pending, schema } = this
-    const announced = [...pending].slice(0, maxAnnounced)
+    const announced = [...pending].slice(0, maxPerStatement)
     if (announced.length === 0) {
       hasPending.closeUnsafe()
       return Effect.void

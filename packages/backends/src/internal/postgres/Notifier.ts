@@ -108,7 +108,7 @@ const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void
 }
 
 /** Watchers by their names for `LISTEN`. */
-class ByName<A> {
+class WatchersByName<A> {
   readonly all = new Map<string, Set<A>>()
   /** Opens when a name is added to `all`, or removed. */
   readonly hasChanged = Latch.makeUnsafe()
@@ -131,8 +131,8 @@ class Watchers {
   readonly stores = new Set<Watcher>()
   /** By the tags of their stores, and by those of their channels. Notifications carry these hashes (`tags.ts`). */
   private readonly byTag = new Map<string, Set<Watcher>>()
-  readonly channels = new ByName<Watcher>()
-  readonly inboxes = new ByName<InboxWatcher>()
+  readonly channels = new WatchersByName<Watcher>()
+  readonly inboxes = new WatchersByName<InboxWatcher>()
   isListening = false
   /**
    * Whether the listening connection ends at the server itself. A pooler may accept `LISTEN`, and forward no
@@ -180,13 +180,13 @@ const listenToChannels = (
 ): Effect.Effect<never, SqlError> => {
   const listened = new Set<string>()
   /** When to `UNLISTEN` the unused names, in the time of `performance.now()`. */
-  let leaveAtMillis: number | undefined
+  let unlistenAtMillis: number | undefined
   const update = Effect.gen(function* () {
     channels.hasChanged.closeUnsafe()
     const added = [...channels.all.keys()].filter((name) => !listened.has(name))
     const unused = [...listened].filter((name) => !channels.all.has(name))
-    const removed = performance.now() >= (leaveAtMillis ?? Infinity) ? unused : []
-    leaveAtMillis = unused.length > removed.length ? (leaveAtMillis ?? performance.now() + lingerMillis) : undefined
+    const removed = performance.now() >= (unlistenAtMillis ?? Infinity) ? unused : []
+    unlistenAtMillis = unused.length > removed.length ? (unlistenAtMillis ?? performance.now() + lingerMillis) : undefined
     if (added.length + removed.length > 0) yield* change(added, removed)
     for (const name of removed) listened.delete(name)
     for (const name of added) {
@@ -195,7 +195,7 @@ const listenToChannels = (
       for (const watcher of channels.get(name)) watcher.wake()
     }
     const changed = channels.hasChanged.await
-    yield* leaveAtMillis === undefined ? changed : Effect.timeoutOption(changed, leaveAtMillis - performance.now())
+    yield* unlistenAtMillis === undefined ? changed : Effect.timeoutOption(changed, unlistenAtMillis - performance.now())
   })
   return Effect.forever(update)
 }

@@ -15,9 +15,9 @@ import { asBuffer } from "../shared/bytes.ts"
  * that test, because the global `Uint8Array` is of another realm.
  */
 export const asParam = (bytes: Uint8Array): Uint8Array =>
-  isBufferKnown ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+  isBufferUint8Array ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 
-const isBufferKnown = Buffer.alloc(0) instanceof Uint8Array
+const isBufferUint8Array = Buffer.alloc(0) instanceof Uint8Array
 
 export const bytesOf = (key: Key): Uint8Array => asParam(Buffer.from(key, "latin1"))
 

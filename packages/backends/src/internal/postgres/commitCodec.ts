@@ -161,7 +161,7 @@ export const field = <Name extends string>(array: string, start: string, names: 
  * Replaces a version that is not a whole number by -1, which matches no version. Otherwise the server could not parse
  * the argument, and the other requests of the batch would fail, too.
  */
-const whole = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
+const safeVersion = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
 
 type Operands =
   | readonly [key: number, value: number]
@@ -171,7 +171,7 @@ class BatchWriter {
   readonly keyIndexes = new Map<Key, number>()
   readonly blobs: Array<Uint8Array> = []
   readonly program: Array<number> = []
-  private readonly texts = new Map<string, number>()
+  private readonly blobIndexes = new Map<string, number>()
   private readonly batch: ReadonlyArray<CommitRequest>
   private readonly frontOf: (start: Key) => Front
   private readonly large: LargeValues
@@ -186,13 +186,13 @@ class BatchWriter {
     const { program } = this
     const start = program.length
     program.push(0, id === undefined ? 0 : this.text(id.client), id?.sequence ?? 0)
-    program.push(whole(resolvedBelow), whole(base))
+    program.push(safeVersion(resolvedBelow), safeVersion(base))
     // A seal has only `isSeal` set, and no reads, ranges or writes.
     if (seal === true) program.push(1, 0, 0, 0, 0)
     else {
       program.push(0, turn === undefined ? 0 : 1, reads.length, ranges.length, writes.length)
       for (const { after, key, version } of reads) {
-        if (after === undefined) program.push(this.keyIndex(key), whole(version), 0)
+        if (after === undefined) program.push(this.keyIndex(key), safeVersion(version), 0)
         else program.push(this.keyIndex(key), existsAfter(this.batch[after]!, key), after + 1)
       }
       for (const range of ranges) this.range(range)
@@ -204,8 +204,8 @@ class BatchWriter {
   private range({ after = -1, end, entries, start, version }: RangeCheck): void {
     const writers: Array<number> = []
     for (let i = 0; i <= after; i++) if (Writes.mayWriteIn(this.batch[i]!, start, end)) writers.push(i + 1)
-    this.program.push(this.text(start), this.text(end), whole(version), after + 1)
-    this.program.push(entries === undefined ? 0 : this.blobs.push(joinEntries(entries)), entries?.length ?? 0)
+    this.program.push(this.text(start), this.text(end), safeVersion(version), after + 1)
+    this.program.push(entries === undefined ? 0 : this.blobs.push(encodeEntries(entries)), entries?.length ?? 0)
     this.program.push(writers.length, ...writers)
   }
 
@@ -245,14 +245,14 @@ class BatchWriter {
   }
 
   private text(text: string): number {
-    let index = this.texts.get(text)
-    if (index === undefined) this.texts.set(text, (index = this.blobs.push(bytesOf(text))))
+    let index = this.blobIndexes.get(text)
+    if (index === undefined) this.blobIndexes.set(text, (index = this.blobs.push(bytesOf(text))))
     return index
   }
 }
 
 /** For each entry: the length of its key (u32), the key, and the version (float64). */
-const joinEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array => {
+const encodeEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array => {
   const bytes = Buffer.allocUnsafe(entries.reduce((sum, { key }) => sum + 12 + key.length, 0))
   let at = 0
   for (const { key, version } of entries) {
@@ -300,7 +300,7 @@ export const decodeReplies = (
   limits: Limits.Limits
 ): ReadonlyArray<Reply> => {
   const { replies, store_version: version } = row
-  const taken = takenOf(row)
+  const taken = takenIndexesOf(row)
   const committed = (i: number, at: number) => readCommitted(row, batch[i]!, taken?.get(i + 1), at)
   let at = 0
   const next = (): number => replies![at++]!
@@ -318,7 +318,7 @@ export const decodeReplies = (
 }
 
 /** By the number of a request: where the `taken` arrays have its cells. */
-const takenOf = ({ taken_requests: requests }: RepliesRow): ReadonlyMap<number, ReadonlyArray<number>> | null =>
+const takenIndexesOf = ({ taken_requests: requests }: RepliesRow): ReadonlyMap<number, ReadonlyArray<number>> | null =>
   requests && Map.groupBy(requests.keys(), (i) => requests[i]!)
 
 const readCommitted = (
@@ -354,7 +354,7 @@ const readConflict = (next: () => number, request: CommitRequest): Conflict => {
 }
 
 /** A value that is not a counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
-const noCounter = new Value(new Uint8Array(3))
+const nonCounterValue = new Value(new Uint8Array(3))
 
 const readRefusal = (kind: number, write: Write, next: () => number, row: RepliesRow, limits: Limits.Limits): Reply => {
   const amount = next()
@@ -368,7 +368,7 @@ const readRefusal = (kind: number, write: Write, next: () => number, row: Replie
     case "Take":
       return Limits.exceeded("keyBytes", limits, amount, keyOf(row.taken_keys![next() - 1]!))
     default: {
-      const [value, delta] = kind === replyKinds.noCounter ? [noCounter, 0] : [fromCounter(amount), next()]
+      const [value, delta] = kind === replyKinds.noCounter ? [nonCounterValue, 0] : [fromCounter(amount), next()]
       // The server has found that this addition fails.
       return Writes.add(value, delta, write.key) as Refused
     }

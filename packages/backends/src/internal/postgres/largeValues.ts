@@ -73,9 +73,9 @@ const lowestReference = `'\\x${referenceTag.toString(16)}'::bytea`
  * Returns SQL for the number under which `cells` has the large values of a store. The two lowest bits of a store's id
  * are always 1, so this number is never the id of another store.
  */
-export const largeStoreOf = (id: string): string => `${id} - 1`
+export const largeValuesIdOf = (id: string): string => `${id} - 1`
 
-const ownRow = (reference: string): string => `store = ${largeStoreOf("head.id")} and key = ${reference}`
+const largeRowCondition = (reference: string): string => `store = ${largeValuesIdOf("head.id")} and key = ${reference}`
 
 /** Returns SQL for the size of a value, in bytes. `stored` is what a cell or the log has: the value or a reference. */
 export const sizeOf = (stored: string): string => `case when ${stored} >= ${lowestReference}
@@ -86,7 +86,7 @@ export const sizeOf = (stored: string): string => `case when ${stored} >= ${lowe
  * `c.value`. `otherwise` are expressions to try if the reference has no row.
  */
 export const valueOf = (schema: string, stored: string, ...otherwise: ReadonlyArray<string>): string => {
-  const sources = [`(select value from ${schema}.cells where ${ownRow(stored)})`, ...otherwise]
+  const sources = [`(select value from ${schema}.cells where ${largeRowCondition(stored)})`, ...otherwise]
   return `case when ${stored} >= ${lowestReference}
       then coalesce(${sources.join(", ")}, ${schema}.lost_value(${stored})) else ${stored} end`
 }
@@ -117,7 +117,7 @@ export const resolveTakenValues = (schema: string): string => `
 export const saveLargeValues = (schema: string, remaining: string): string => `
     if large_references is not null then
       insert into ${schema}.cells
-      select ${largeStoreOf("head.id")}, l.reference, current_version, l.value
+      select ${largeValuesIdOf("head.id")}, l.reference, current_version, l.value
       from (select unnest(large_references) as reference, unnest(large_values) as value) l
       where (l.reference in (select unnest(new_values))) is true
       on conflict do nothing;
@@ -130,12 +130,12 @@ export const saveLargeValues = (schema: string, remaining: string): string => `
 /** A statement that deletes the values whose references a query returns. */
 export const deleteLargeValues = (schema: string, references: string): string =>
   `delete from ${schema}.cells where ctid = any (array(
-        select (select ctid from ${schema}.cells where ${ownRow("r.reference")}) from (${references}) r(reference)
+        select (select ctid from ${schema}.cells where ${largeRowCondition("r.reference")}) from (${references}) r(reference)
       ))`
 
 /** A query for the references that no cell has. It reads the whole store. */
 export const unusedReferences = (schema: string): string =>
-  `select key from ${schema}.cells where store = ${largeStoreOf("head.id")}
+  `select key from ${schema}.cells where store = ${largeValuesIdOf("head.id")}
         except select value from ${schema}.cells where store = head.id and value >= ${lowestReference}`
 
 export const lostValueSql = (schema: string): string => `

@@ -16,7 +16,7 @@ import { sqlStates } from "./sql/openSql.ts"
  * - `missing`, `restoring`, `incomplete`: respectively, tables are missing, their primary keys are missing, or some
  *   tables were emptied
  */
-type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "corrupt"
+type Kind = keyof typeof unavailableMessages | keyof typeof deniedMessages | "tooLarge" | "corrupt"
 
 /** One attempt of a call has failed. */
 export class CallFailed extends Data.TaggedError("CallFailed")<{
@@ -29,13 +29,13 @@ export class CallFailed extends Data.TaggedError("CallFailed")<{
 }> {}
 
 /** A script that empties the tables one by one leaves them incomplete for about this long, in milliseconds. */
-const incompleteMillis = 2000
+const incompleteRetryMillis = 2000
 
 /**
  * A switchover makes the old primary read-only for a moment, and a full disk for hours. Reads of a process may wait behind
  * its writes, so writes fail after this time, in milliseconds.
  */
-const readOnlyMillis = 5000
+const readOnlyRetryMillis = 5000
 
 /**
  * Returns for how long a call is retried after this failure, in milliseconds. A failover, a restore or a reset takes
@@ -45,8 +45,8 @@ const readOnlyMillis = 5000
 export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): number => {
   if (["unreachable", "lost", "busy"].includes(kind)) return Infinity
   if (["standby", "subscriber", "noDatabase", "missing", "restoring"].includes(kind)) return isOpening ? 0 : Infinity
-  if (kind === "readOnly") return isOpening ? 0 : readOnlyMillis
-  return kind === "incomplete" ? incompleteMillis : 0
+  if (kind === "readOnly") return isOpening ? 0 : readOnlyRetryMillis
+  return kind === "incomplete" ? incompleteRetryMillis : 0
 }
 
 const missingStates = /^(3F000|42883|42P01|42704)/
@@ -88,17 +88,17 @@ const statesOfLastCommit = ["55P03", "54000"]
  * What a pooler or Node's TLS says if a user or a certificate is not accepted. These errors have no SQLSTATE of their
  * own.
  */
-const refusal =
+const authFailurePattern =
   /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
 
 /**
  * Error messages that mean that the connection uses TLS but must not, or the reverse. They come from a server without
  * TLS, `pg_hba.conf`, PgBouncer, Neon and Node.
  */
-const otherTls = /does not support TLS|(SSL|no) encryption|SSL required|insecure|certificate/i
+const tlsMismatchPattern = /does not support TLS|(SSL|no) encryption|SSL required|insecure|certificate/i
 
 /** Whether a server may accept a connection with TLS that it has refused without, or the other way round. PostgreSQL has no code for that. */
-export const wantsOtherTls = ({ reason }: SqlError): boolean => otherTls.test(Object(reason.cause).message)
+export const wantsOtherTls = ({ reason }: SqlError): boolean => tlsMismatchPattern.test(Object(reason.cause).message)
 
 /** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
 export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
@@ -113,7 +113,7 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
     new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" || mayFollowCommit })
   if (!isSent) {
     // The driver has no code for a refusal of TLS.
-    const isRefused = _tag === "AuthenticationError" || refusal.test(message)
+    const isRefused = _tag === "AuthenticationError" || authFailurePattern.test(message)
     return failed(isRefused ? "denied" : (known ?? "unreachable"))
   }
   // Only the severity ERROR, from the server itself, proves that nothing was written. A FATAL error can come after the
@@ -138,7 +138,7 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
     case "noDatabase":
     case "standby":
     case "subscriber": {
-      const [what, advice] = refusals[kind]
+      const [what, advice] = deniedMessages[kind]
       return denied(text(what, said.includes("permission denied") ? migrationAdvice : advice))
     }
     case "corrupt":
@@ -149,7 +149,7 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
       return limitExceeded(message, limit)
     }
     default: {
-      const [what, advice] = outages[kind]
+      const [what, advice] = unavailableMessages[kind]
       const isGone = missingStates.test(Object(cause).code)
       return unavailable(text(what, advice), isGone ? { cause, code: "StoreMissing" } : { cause })
     }
@@ -157,7 +157,7 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
 }
 
 /** The kinds that become `Denied`, each with the beginning of its message and the advice. */
-const refusals = {
+const deniedMessages = {
   denied: ["PostgreSQL denies access to", "Check the URL, password and certificates."],
   noDatabase: ["PostgreSQL has no database for", "Check the URL."],
   standby: ["PostgreSQL does not accept writes for", "Point the URL at the primary."],
@@ -168,7 +168,7 @@ const refusals = {
 } as const
 
 /** The same for the kinds that become `Unavailable`. */
-const outages = {
+const unavailableMessages = {
   unreachable: ["There is no connection to", "Check the URL, and that the server is running."],
   lost: ["No response came from", "Check the server and the network."],
   busy: [

@@ -160,10 +160,10 @@ export class StoreMachine implements StateMachine, Recent {
   private create(settings: Settings): void {
     if (this.isCreated) return
     this.settings = settings
-    this.use(new Machine(settings))
+    this.setMachine(new Machine(settings))
   }
 
-  private use(machine: Machine): void {
+  private setMachine(machine: Machine): void {
     this.machine = machine
     this.log = new StreamLog(machine)
     machine.watch((record) => this.log.add(record))
@@ -191,7 +191,7 @@ export class StoreMachine implements StateMachine, Recent {
 
   restoreChunks(): ChunkRestore {
     return new SnapshotRestore((restored) => {
-      this.use(restored.machine)
+      this.setMachine(restored.machine)
       this.settings = restored.settings
       this.notifyListeners()
     })

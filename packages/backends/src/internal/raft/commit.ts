@@ -47,12 +47,12 @@ export const commit = (
       )
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
     const sent = requests.map((request, i) =>
-      refused[i] === undefined ? withoutEntries(machine, request) : withoutEffect(request)
+      refused[i] === undefined ? stripRangeEntries(machine, request) : placeholderFor(request)
     )
     const batch = machine.addBatch(sent)
     if (batch.command.length > maxCommandBytes) {
       machine.removeBatch(batch)
-      return Effect.fail(tooLong(batch.command.length, maxCommandBytes))
+      return Effect.fail(commandTooLargeError(batch.command.length, maxCommandBytes))
     }
     // If waiting for all voters fails, the outcome counts as unknown. The caller then sends the batch again, and so
     // waits for the missing voter again.
@@ -76,7 +76,7 @@ const writesNothing = ({ id, seal, writes }: CommitRequest): boolean =>
  * request. A replica checks such a range against its recent commits. It needs the entries only if it has truncated some
  * of the commits since the read.
  */
-const withoutEntries = ({ machine }: StoreMachine, request: CommitRequest): CommitRequest => {
+const stripRangeEntries = ({ machine }: StoreMachine, request: CommitRequest): CommitRequest => {
   if (request.ranges.length === 0) return request
   const isRecent = (version: number): boolean =>
     machine.remembers(version) && machine.version - version < machine.limits.recentCommits / 2
@@ -91,7 +91,7 @@ const noValue = new Value(new Uint8Array(0))
  * depend on the refused one, so the stand-in still shows which keys it would have written. It has no values, which may
  * be too large to send. It has no effect: every replica refuses it, because it has no id.
  */
-const withoutEffect = (request: CommitRequest): CommitRequest => ({
+const placeholderFor = (request: CommitRequest): CommitRequest => ({
   ...request,
   id: undefined,
   seal: true,
@@ -99,7 +99,7 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
 })
 
 /** The error for a batch that does not fit into one command. A caller with several commits then sends each alone. */
-const tooLong = (bytes: number, maxCommandBytes: number): StoreError.StoreError =>
+const commandTooLargeError = (bytes: number, maxCommandBytes: number): StoreError.StoreError =>
   limitExceeded(
     `The commits of this batch have ${bytes} bytes together, more than maxCommandBytes (${maxCommandBytes}). Nothing was written. Commit less at once, or raise the limit on all nodes`,
     { limit: "maxCommandBytes", max: maxCommandBytes, actual: bytes }
@@ -116,11 +116,11 @@ const propose = (
   const attempt = Effect.catch(Effect.asVoid(node.propose(batch.command)), (error) => {
     // This node may have applied the command although the response was lost.
     if (batch.replies !== undefined) return Effect.void
-    isResent ||= isUnknown(error)
+    isResent ||= isOutcomeUnknown(error)
     return Effect.fail(error)
   })
   const schedule = Schedule.spaced(resendMillis).pipe(Schedule.upTo({ duration: maxResendMillis }))
-  return Effect.matchEffect(Effect.retry(attempt, { while: isUnknown, schedule }), {
+  return Effect.matchEffect(Effect.retry(attempt, { while: isOutcomeUnknown, schedule }), {
     onFailure: (error) => Effect.fail(isResent ? unknownCommit(requests, error) : fromRaftError(error)),
     onSuccess: (): CommitEffect => {
       const replies = batch.replies!
@@ -133,7 +133,7 @@ const propose = (
   })
 }
 
-const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUnknown"
+const isOutcomeUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUnknown"
 
 /** Whether the node will never serve a request again. */
 const isFinal = ({ reason }: RaftError): boolean =>

@@ -20,7 +20,7 @@ import { LogStorageFactory } from "@weft/raft/unstable"
 import { IsCommand, MayCreate, noStore } from "../shared/creation.ts"
 import { fromRaftError } from "./commit.ts"
 
-const useServer =
+const useServerAdvice =
   "Name the cluster's servers instead: weft://HOST,HOST. If the nodes run inside your application, add `StoreServer.layer()` to it."
 
 /** Whether the node that is being opened will stop while its store is still needed. */
@@ -32,7 +32,7 @@ const refuseCluster = (why: string): Effect.Effect<never, StoreError> =>
       invalidInput(
         isTenant
           ? `A tenant's store can't have several Raft nodes, because each process stops its node when the tenant is idle. ${why}. Nothing was opened. Use a single node or another kind of store, or run the cluster with \`weft serve\` and name its servers: weft://HOST,HOST.`
-          : `A command can't be a node of a Raft cluster, which would miss its vote afterwards. ${why}. Nothing was opened. ${useServer}`
+          : `A command can't be a node of a Raft cluster, which would miss its vote afterwards. ${why}. Nothing was opened. ${useServerAdvice}`
       )
     )
   )
@@ -40,7 +40,7 @@ const refuseCluster = (why: string): Effect.Effect<never, StoreError> =>
 /** Adds advice to the error for a log that a running node has locked. */
 const openError = (cause: LogStorageError, isCommand: boolean): StoreError =>
   isCommand && cause.reason._tag === "AlreadyOpen"
-    ? unavailable(`A running node has the log ${cause.storage} open. Nothing was opened. ${useServer}`, { cause })
+    ? unavailable(`A running node has the log ${cause.storage} open. Nothing was opened. ${useServerAdvice}`, { cause })
     : fromRaftError(cause)
 
 /**
@@ -57,7 +57,7 @@ export const openSingleLog = Effect.fnUntraced(function* (
   const [isCommand, mayCreate] = [yield* IsCommand, yield* MayCreate]
   if (isCommand && path === undefined)
     return yield* invalidInput(
-      `Raft node "${id}" has no \`path\`, so the command would get an empty store of its own. Nothing was opened. Add the path of the node's log. ${useServer}`
+      `Raft node "${id}" has no \`path\`, so the command would get an empty store of its own. Nothing was opened. Add the path of the node's log. ${useServerAdvice}`
     )
   const missing = noStore(`the log of Raft node "${id}"${path === undefined ? "" : ` at ${path}`}`)
   if (!mayCreate && (path === undefined || !existsSync(path))) return yield* missing

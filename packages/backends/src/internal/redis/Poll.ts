@@ -41,7 +41,7 @@ export interface Polled {
 
 type Response = readonly [serverId: string, clockMillis: number, versions: ReadonlyArray<Version | null>]
 
-const ask = async (primary: Primary, stores: ReadonlyArray<Polled>): Promise<void> => {
+const pollPrimary = async (primary: Primary, stores: ReadonlyArray<Polled>): Promise<void> => {
   const sentMillis = performance.now()
   const asked = primary.ask(["EVAL", versionsScriptText, "0", ...stores.map(({ key }) => key)]) as Promise<Response>
   // If the poll fails, the empty result wakes all stores. Each then reads by itself, and reports the error.
@@ -56,7 +56,7 @@ export class Poll {
 
   /** Returns the function that removes the store again. */
   add(store: Polled): () => void {
-    if (this.stores.size === 0) this.timer = setInterval(() => this.askAll(), pollMillis)
+    if (this.stores.size === 0) this.timer = setInterval(() => this.pollAll(), pollMillis)
     this.stores.add(store)
     return () => {
       this.stores.delete(store)
@@ -64,8 +64,8 @@ export class Poll {
     }
   }
 
-  private askAll(): void {
+  private pollAll(): void {
     for (const [primary, stores] of Map.groupBy(this.stores, (store) => store.primary()))
-      for (let i = 0; i < stores.length; i += maxStoresPerCall) void ask(primary, stores.slice(i, i + maxStoresPerCall))
+      for (let i = 0; i < stores.length; i += maxStoresPerCall) void pollPrimary(primary, stores.slice(i, i + maxStoresPerCall))
   }
 }

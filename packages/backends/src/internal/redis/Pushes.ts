@@ -26,7 +26,7 @@ import type { Server } from "./Server.ts"
 const retryMillis = 100
 
 /** How often blocking reads check whether the follower has its first version, in milliseconds. */
-const startMillis = 5
+const startPollMillis = 5
 
 /** Limits of a blocking read: the number of batches, and about their size in bytes. */
 const maxBatches = 64
@@ -36,7 +36,7 @@ const readBytes = 1024 * 1024
  * The names of a store's channels in Redis differ only in their suffixes. This is the suffix of the common channel, to
  * which every process with a stream subscribes.
  */
-const common = ""
+const commonSuffix = ""
 
 /** The suffix of the Redis channel for an interest. */
 export const nameOf = ({ channel, detail }: Interest): string =>
@@ -64,10 +64,10 @@ export class Pushes {
    * subscription that is given up before its confirmation ends only after that confirmation, and a new one for the same
    * name may have begun by then.
    */
-  private readonly names = new Map<string, number>()
-  private leaveCommon: Promise<() => void> | undefined
+  private readonly subscriptionCounts = new Map<string, number>()
+  private unsubscribeCommon: Promise<() => void> | undefined
   /** The incomplete batch, whose further messages are still expected. */
-  private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
+  private partialBatch: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
   /**
    * Whether a subscription has failed, or blocking reads are in use. Pushes are ignored then. They would lack the
    * changes of some channel, and the follower takes each push as complete.
@@ -93,7 +93,7 @@ export class Pushes {
 
   close(): void {
     this.isClosed = true
-    void this.leaveCommon?.then((leave) => leave())
+    void this.unsubscribeCommon?.then((unsubscribe) => unsubscribe())
   }
 
   /**
@@ -102,23 +102,23 @@ export class Pushes {
   async subscribe(interest: Interest): Promise<() => void> {
     if (!this.connection.hasChannels) void this.followByBlocking()
     if (this.ignoresPushes) return () => {}
-    const [, leave] = await Promise.all([(this.leaveCommon ??= this.join(common)), this.join(nameOf(interest))])
-    return leave
+    const [, unsubscribe] = await Promise.all([(this.unsubscribeCommon ??= this.subscribeTo(commonSuffix)), this.subscribeTo(nameOf(interest))])
+    return unsubscribe
   }
 
-  private async join(name: string): Promise<() => void> {
-    const leave = await this.connection
+  private async subscribeTo(name: string): Promise<() => void> {
+    const unsubscribe = await this.connection
       .subscribe(name, this.onMessage, () => this.listener.lose())
       .catch(this.onFailure)
-    const { names } = this
-    names.set(name, (names.get(name) ?? 0) + 1)
+    const { subscriptionCounts } = this
+    subscriptionCounts.set(name, (subscriptionCounts.get(name) ?? 0) + 1)
     return () => {
-      const others = names.get(name)! - 1
-      if (others > 0) names.set(name, others)
-      else names.delete(name)
-      leave()
+      const others = subscriptionCounts.get(name)! - 1
+      if (others > 0) subscriptionCounts.set(name, others)
+      else subscriptionCounts.delete(name)
+      unsubscribe()
       // The rest of the batch may have been on this channel.
-      this.miss(this.open?.version)
+      this.reportMissed(this.partialBatch?.version)
     }
   }
 
@@ -143,14 +143,14 @@ export class Pushes {
     const [history, unpublished, version, expiring] = [from.text(), from.number(), from.number(), from.number()]
     const later = Array.from({ length: from.array() }, () => from.text())
     // A message of another batch means that the rest of the incomplete batch will not come.
-    if (this.open?.version !== version) this.miss(this.open?.version)
+    if (this.partialBatch?.version !== version) this.reportMissed(this.partialBatch?.version)
     // A batch that is too large comes without its commits. A batch with another `history` (the id of an epoch) can't be
     // used.
-    if (from.isAtEnd || history !== this.server.history) return this.miss(version)
-    const { parts } = (this.open ??= { version, parts: [] })
+    if (from.isAtEnd || history !== this.server.history) return this.reportMissed(version)
+    const { parts } = (this.partialBatch ??= { version, parts: [] })
     parts.push(readBatch(from).records)
-    if (later.some((name) => this.names.has(name))) return
-    this.open = undefined
+    if (later.some((name) => this.subscriptionCounts.has(name))) return
+    this.partialBatch = undefined
     this.listener.push(
       unpublished,
       version,
@@ -163,8 +163,8 @@ export class Pushes {
    * Drops an incomplete batch, and reports `version` without any commits. The follower then sees that it has missed
    * something, and reads the commits up to that version from the log.
    */
-  private miss(version: Version | undefined): void {
-    this.open = undefined
+  private reportMissed(version: Version | undefined): void {
+    this.partialBatch = undefined
     if (version !== undefined) this.listener.push(version, version, [])
   }
 
@@ -190,7 +190,7 @@ export class Pushes {
       } catch (error) {
         if (failureOf(error) === "denied") return this.onRefusal(error)
       }
-      await sleep(before < 0 ? startMillis : retryMillis, undefined, { ref: false })
+      await sleep(before < 0 ? startPollMillis : retryMillis, undefined, { ref: false })
     }
   }
 }

@@ -41,9 +41,9 @@ export interface Options {
 export class TurnReader {
   private readonly options: Options
   /** The suffix of the channel's name. */
-  private readonly name = `:t${randomBytes(9).toString("hex")}`
+  private readonly channelSuffix = `:t${randomBytes(9).toString("hex")}`
   private subscription: Promise<unknown> | undefined = undefined
-  private tickets = 0
+  private lastTicketNumber = 0
   /** By the number of their ticket: the reads that wait for a push. */
   private readonly waiting = new Map<number, Deferred.Deferred<Reader>>()
 
@@ -53,7 +53,7 @@ export class TurnReader {
 
   read(request: ReadRequest, turn: TurnRequest, asked: CacheRequest): Response {
     return Effect.suspend(() => {
-      const number = ++this.tickets
+      const number = ++this.lastTicketNumber
       const pushed = Deferred.makeUnsafe<Reader>()
       this.waiting.set(number, pushed)
       const received = Effect.flatMap(Deferred.await(pushed), (message) => {
@@ -61,7 +61,7 @@ export class TurnReader {
         if (response === undefined) return this.readAfterWait(request, asked, true)
         return Effect.succeed({ ...readReply(response, request), hasTurn: true })
       })
-      return Effect.raceFirst(received, this.queue(request, turn, asked, number)).pipe(
+      return Effect.raceFirst(received, this.joinAndPoll(request, turn, asked, number)).pipe(
         Effect.ensuring(Effect.sync(() => this.waiting.delete(number)))
       )
     })
@@ -71,7 +71,7 @@ export class TurnReader {
    * Joins the turn queue, and checks the ticket now and then. Normally the pushed response arrives first, and
    * interrupts this. It reads by itself only if the ticket is gone, or if it has the turn but no push has come.
    */
-  private queue(
+  private joinAndPoll(
     request: ReadRequest,
     { client, keys, turnNumber = 0 }: TurnRequest,
     asked: CacheRequest,
@@ -84,7 +84,7 @@ export class TurnReader {
       writeRead(to, request)
       to.text(client).number(number).boolean(true)
       to.text(connection.isCluster ? "SPUBLISH" : "PUBLISH")
-        .text(connection.channelOf(this.name))
+        .text(connection.channelOf(this.channelSuffix))
         .number(turnNumber)
       beginList(to, keys.length)
       for (const key of keys) to.text(key)
@@ -116,7 +116,7 @@ export class TurnReader {
    */
   private readonly listen: Effect.Effect<unknown> = Effect.promise(() => {
     const lose = () => void (this.subscription = undefined)
-    return (this.subscription ??= this.options.connection.subscribe(this.name, this.onMessage, lose).catch(lose))
+    return (this.subscription ??= this.options.connection.subscribe(this.channelSuffix, this.onMessage, lose).catch(lose))
   })
 
   private readonly onMessage = (bytes: Buffer): void => {

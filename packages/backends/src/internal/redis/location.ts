@@ -7,7 +7,7 @@ import type * as Redacted from "effect/Redacted"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { decodeUrl, reveal, withoutPassword } from "../shared/urlSecrets.ts"
-import { kindOfOwn, settingsOfOwn } from "./connections/clients.ts"
+import { userClientKind, userClientSettings } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
 import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfUrl } from "./settings.ts"
 
@@ -80,7 +80,7 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
     return "The option tls or serverName was given, but redis:// does not encrypt. Use rediss://."
   // With an empty `ca`, Node would trust all public authorities.
   if (location.tls?.ca === "") return "The option tls.ca is empty."
-  if (client !== undefined && kindOfOwn(client) === undefined)
+  if (client !== undefined && userClientKind(client) === undefined)
     return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."
   if (client !== undefined && (sentinel ?? location.tls ?? location.serverName) !== undefined)
     return "The options sentinel, tls and serverName go with url. A client has its own settings."
@@ -98,13 +98,13 @@ export const locate = Effect.fnUntraced(function* (location: Location) {
   const { client, namespace = "default", sentinel } = location
   const url = reveal(location.url)
   const { sentinelPassword, sentinelTls, sentinelUsername, serverName, tls } = location
-  const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
+  const keyPrefix = location.keyPrefix ?? String((client && userClientSettings(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)
   if (problem !== undefined) return yield* Effect.fail(invalid(problem))
   const server = url === undefined ? "the given client" : withoutPassword(url)
   const urls = nodeUrls(url ?? "") ?? []
   return {
-    database: client === undefined ? Number(new URL(urls[0]!).pathname.slice(1)) : settingsOfOwn(client).database,
+    database: client === undefined ? Number(new URL(urls[0]!).pathname.slice(1)) : userClientSettings(client).database,
     storeLabel: `namespace "${namespace}" on ${server}${sentinel === undefined ? "" : `?sentinel=${sentinel}`}`,
     keys: keysOf(namespace, keyPrefix),
     target: {

@@ -109,9 +109,9 @@ interface Cursor {
   hasStarted: boolean
 }
 
-const nameOf = ({ channel, detail }: Interest): string => `${details.indexOf(detail)}${channel}`
+const encodeInterest = ({ channel, detail }: Interest): string => `${details.indexOf(detail)}${channel}`
 
-const interestOf = (name: string): Interest => ({ channel: name.slice(1), detail: details[Number(name[0])]! })
+const decodeInterest = (name: string): Interest => ({ channel: name.slice(1), detail: details[Number(name[0])]! })
 
 const interestsOf = ({ progress, ranges = [], values }: ChangesRequest): ReadonlyArray<Interest> => {
   const detail = values === "before" ? values : values ? "values" : "keys"
@@ -122,12 +122,12 @@ const interestsOf = ({ progress, ranges = [], values }: ChangesRequest): Readonl
 }
 
 /** Whether the log has the commits after a version. */
-const continues = ({ logStart, version }: LogPage, from: Version): boolean => from >= logStart && from <= version
+const hasCommitsAfter = ({ logStart, version }: LogPage, from: Version): boolean => from >= logStart && from <= version
 
 /** Returns what a stream wants of a page. */
 const changesOf = (page: LogPage, { from, request }: Cursor): ReadonlyArray<Change> => {
   const { records, upTo, version: to } = page
-  if (!continues(page, from))
+  if (!hasCommitsAfter(page, from))
     return [{ _tag: "Gap", from, to, reason: from > to || epochOf(from) !== epochOf(to) ? "epoch" : "trimmed" }]
   const found = records.flatMap((record) => (record.version > from ? (select(record, request) ?? []) : []))
   return withProgress(found, { from, values: request.values }, upTo, page)
@@ -198,8 +198,8 @@ class Follower implements Listener {
       const { from, request } = cursor
       if (this.isLost) return this.error === undefined ? Effect.succeed([]) : Effect.fail(this.error)
       // The stream can be served from memory if `log` has the commits after `from`, or will reach `from` soon.
-      const isKnown = log !== undefined && (log.remembers(from) || (from > log.version && from <= this.storeVersion))
-      if (!isKnown || own.some(({ since }) => from < since)) {
+      const isInMemory = log !== undefined && (log.remembers(from) || (from > log.version && from <= this.storeVersion))
+      if (!isInMemory || own.some(({ since }) => from < since)) {
         return Effect.flatMap(this.readForStream(from, own), (page) => {
           this.begin(own, page)
           cursor.hasStarted = true
@@ -246,16 +246,16 @@ class Follower implements Listener {
     const { version: from } = log
     if (this.wantedVersion <= from) return Effect.void
     this.wantedVersion = -1
-    const asked = new Set(this.subscriptions)
-    return Effect.match(this.source.readLog(from, [...asked]), {
+    const requestedSubscriptions = new Set(this.subscriptions)
+    return Effect.match(this.source.readLog(from, [...requestedSubscriptions]), {
       // Each stream then reads by itself, and reports the error.
       onFailure: () => this.lose(),
       onSuccess: (page) => {
-        if (!continues(page, from)) return this.lose()
+        if (!hasCommitsAfter(page, from)) return this.lose()
         // Subscriptions that were made during this read are not in the page, so the follower lacks their commits up to
         // `upTo`. Their streams may be waiting already, and would miss these commits. So they are woken, and read that
         // part of the log by themselves.
-        const lateSubscriptions = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
+        const lateSubscriptions = [...this.subscriptions].filter((each) => !requestedSubscriptions.has(each) && each.since < page.upTo)
         for (const each of lateSubscriptions) each.since = page.upTo
         if (lateSubscriptions.length > 0) this.waiting.wakeAll()
         this.add(log, page)
@@ -274,7 +274,7 @@ class Follower implements Listener {
 }
 
 /** Starts a follower, with a map that subscribes to an interest while any stream needs it. */
-const start = Effect.fnUntraced(function* (source: ChangeSource, onLost: () => void) {
+const startFollower = Effect.fnUntraced(function* (source: ChangeSource, onLost: () => void) {
   const follower = new Follower(source, onLost)
   yield* Effect.addFinalizer(() => Effect.sync(() => follower.lose()))
   const subscribe = yield* source.listen(follower)
@@ -282,7 +282,7 @@ const start = Effect.fnUntraced(function* (source: ChangeSource, onLost: () => v
   const subscriptions = yield* RcMap.make({
     idleTimeToLive: lingerMillis,
     lookup: Effect.fnUntraced(function* (name: string) {
-      const subscription: Subscription = { ...interestOf(name), since: Infinity }
+      const subscription: Subscription = { ...decodeInterest(name), since: Infinity }
       yield* subscribe(subscription)
       yield* Effect.addFinalizer(() => Effect.sync(() => follower.subscriptions.delete(subscription)))
       follower.subscriptions.add(subscription)
@@ -302,14 +302,14 @@ export const make = Effect.fnUntraced(function* (
   let generation = 0
   const followers = yield* RcMap.make({
     idleTimeToLive: lingerMillis,
-    lookup: (own: number) => start(source, () => void (generation = Math.max(generation, own + 1)))
+    lookup: (own: number) => startFollower(source, () => void (generation = Math.max(generation, own + 1)))
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
 
-  const join = Effect.fnUntraced(function* (cursor: Cursor) {
+  const joinFollower = Effect.fnUntraced(function* (cursor: Cursor) {
     if (isClosed) return yield* Effect.fail(closedError())
     const { follower, subscriptions } = yield* RcMap.get(followers, generation)
-    const own = yield* Effect.forEach(interestsOf(cursor.request), (each) => RcMap.get(subscriptions, nameOf(each)), {
+    const own = yield* Effect.forEach(interestsOf(cursor.request), (each) => RcMap.get(subscriptions, encodeInterest(each)), {
       concurrency: "unbounded"
     })
     return Effect.flatMap(follower.next(cursor, own), ([first, ...rest]) => {
@@ -324,7 +324,7 @@ export const make = Effect.fnUntraced(function* (
     Stream.suspend(() => {
       const cursor: Cursor = { request, from: request.from, hasStarted: false }
       // Closing the store interrupts a stream that is subscribing.
-      const joined = Effect.catchCause(join(cursor), (cause) =>
+      const joined = Effect.catchCause(joinFollower(cursor), (cause) =>
         isClosed ? Effect.fail(closedError()) : Effect.failCause(cause)
       )
       // When its follower ends, or after a transient error, the stream joins the next follower, and continues at

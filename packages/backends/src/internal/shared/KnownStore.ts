@@ -55,7 +55,7 @@ export interface Opened extends StoreIdentity.Found {
  * The limit applies only to a server that lacks commits. A Redis Cluster may move a slot back and forth, and loses
  * nothing by that.
  */
-const maxDepartures = 2
+const maxSwitchesAway = 2
 
 /** Minimum time between two new connections to an address that leads to a wrong server, in milliseconds. */
 const reconnectMillis = 1000
@@ -73,7 +73,7 @@ export class KnownStore {
    */
   private readonly identities = new Set<string>()
   /** How often this process has left each server for another one. */
-  private readonly departures = new Map<string, number>()
+  private readonly switchesAway = new Map<string, number>()
   private reconnectedMillis = -Infinity
   private readonly label: string
   private readonly reconnect: () => void
@@ -105,44 +105,44 @@ export class KnownStore {
   }
 
   /** Returns the next step, or `undefined` once the store is open, or the error if the process must not use it. */
-  next(asked: Opening, found: Opened): Opening | StoreError | undefined {
+  next(request: Opening, found: Opened): Opening | StoreError | undefined {
     const { name, epochBounds } = found.location
     // If the server and the last epoch bound are unchanged, compare with what the process had seen when it sent this
     // step. Otherwise compare with all that it has seen by now.
     const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.location.epochBounds?.at(-1)
-    const seen = isSameHistory ? asked.seen : this.seen
+    const seen = isSameHistory ? request.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
-    const isAsked = name === asked.location
+    const isExpectedLocation = name === request.location
     // The location may have another name than before. If the store that was found was created after the process last
     // saw the known store, it may be a replacement, as after a reset. If it is older, it is a different store.
-    const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
-    const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
+    const isSuccessor = isExpectedLocation || found.isNew || found.createdMillis >= seen.atMillis
+    const verdict = this.isEarlierStoreBack(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)
     const hasDiverged = found.hasMadeSeen === true && found.server !== this.server
     const kind = verdict === "same" && hasDiverged ? "wentBack" : verdict
-    const loss = kind === "same" ? asked.loss : { kind }
-    if (loss !== undefined && found.server !== this.server && this.departuresFrom(found.server) >= maxDepartures)
+    const loss = kind === "same" ? request.loss : { kind }
+    if (loss !== undefined && found.server !== this.server && this.switchesAwayFrom(found.server) >= maxSwitchesAway)
       return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
     // The store is open if the server has the expected location, and needs no new epoch. Otherwise one more step names
     // the location that was found, and asks for that epoch if it is needed.
-    if (isAsked && !needsEpoch) return this.accept(found, loss)
-    return { location: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
+    if (isExpectedLocation && !needsEpoch) return this.accept(found, loss)
+    return { location: name, above: Math.max(request.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
   /** Whether the process has continued in an emptied store, and an operator has since put the earlier one back. */
-  private hasReturned(found: Opened): boolean {
+  private isEarlierStoreBack(found: Opened): boolean {
     const identity = StoreIdentity.identityOf(found)
     return found.location.name !== this.location.name && identity !== this.identity && this.identities.has(identity)
   }
 
-  private departuresFrom(server: string): number {
-    return this.departures.get(server) ?? 0
+  private switchesAwayFrom(server: string): number {
+    return this.switchesAway.get(server) ?? 0
   }
 
   private accept(found: Opened, loss: StoreIdentity.LostCommits | undefined): undefined {
-    if (found.server !== this.server) this.departures.set(this.server, this.departuresFrom(this.server) + 1)
+    if (found.server !== this.server) this.switchesAway.set(this.server, this.switchesAwayFrom(this.server) + 1)
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)
     this.identities.add(this.identity)

@@ -36,7 +36,7 @@ export class Prober {
   }
 
   isWorkingFor(tag: string | undefined): Promise<boolean> {
-    return this.use((probe) => probe.isWorkingFor(tag))
+    return this.withProbe((probe) => probe.isWorkingFor(tag))
   }
 
   /**
@@ -47,7 +47,7 @@ export class Prober {
     // A tunnel could compress zeros.
     const padding = crypto.getRandomValues(Buffer.alloc(Math.min(maxBytes, maxPaddingBytes)))
     const startMillis = performance.now()
-    await this.use((probe) => probe.send(padding))
+    await this.withProbe((probe) => probe.send(padding))
     const millis = performance.now() - startMillis
     // The suspect call may share a slow link with the probe. The pause leaves most of the link to that call.
     if (padding.length < maxBytes && millis > slowPaddingMillis)
@@ -65,7 +65,7 @@ export class Prober {
     this.closeProbe()
   }
 
-  private async use<A>(call: (probe: Probe) => Promise<A>): Promise<A> {
+  private async withProbe<A>(call: (probe: Probe) => Promise<A>): Promise<A> {
     if (this.isClosed) throw new Error("the store is closed")
     const current = (this.current ??= {
       probe: this.open(),

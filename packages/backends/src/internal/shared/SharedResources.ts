@@ -15,7 +15,7 @@ interface Entry<A, E> {
 }
 
 /** A number for each object that has been part of a key. */
-const objects = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({ ids: new WeakMap<object, number>(), count: 0 }))
+const objectIds = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({ ids: new WeakMap<object, number>(), count: 0 }))
 
 const isData = (value: object): boolean => Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
 
@@ -26,8 +26,8 @@ const isData = (value: object): boolean => Array.isArray(value) || Object.getPro
 function byIdentity(this: Readonly<Record<string, unknown>>, name: string): unknown {
   const value = this[name]
   if (typeof value === "function" || (typeof value === "object" && value !== null && !isData(value))) {
-    if (!objects.ids.has(value)) objects.ids.set(value, objects.count++)
-    return { object: objects.ids.get(value) }
+    if (!objectIds.ids.has(value)) objectIds.ids.set(value, objectIds.count++)
+    return { object: objectIds.ids.get(value) }
   }
   return value
 }
@@ -43,7 +43,7 @@ export class SharedResources<A, E> {
    */
   use<R>(key: ReadonlyArray<unknown>, open: Effect.Effect<A, E, R>): Effect.Effect<A, E, R | Scope.Scope> {
     const id = JSON.stringify(key, byIdentity)
-    const enter = Effect.flatMap(Effect.context<R>(), (context) =>
+    const acquire = Effect.flatMap(Effect.context<R>(), (context) =>
       Effect.sync(() => {
         const entry = this.entries.get(id) ?? this.start(id, Effect.runForkWith(context), open)
         entry.users++
@@ -51,8 +51,8 @@ export class SharedResources<A, E> {
       })
     )
     return Effect.flatMap(
-      Effect.acquireRelease(enter, (entry) => this.leave(id, entry)),
-      (entry) => Effect.onError(Fiber.join(entry.opening), () => Effect.sync(() => this.forgetFailed(id, entry)))
+      Effect.acquireRelease(acquire, (entry) => this.release(id, entry)),
+      (entry) => Effect.onError(Fiber.join(entry.opening), () => Effect.sync(() => this.evictIfFailed(id, entry)))
     )
   }
 
@@ -69,11 +69,11 @@ export class SharedResources<A, E> {
     return entry
   }
 
-  private forgetFailed(id: string, entry: Entry<A, E>): void {
+  private evictIfFailed(id: string, entry: Entry<A, E>): void {
     if (entry.opening.pollUnsafe()?._tag === "Failure" && this.entries.get(id) === entry) this.entries.delete(id)
   }
 
-  private leave(id: string, entry: Entry<A, E>): Effect.Effect<void> {
+  private release(id: string, entry: Entry<A, E>): Effect.Effect<void> {
     if (--entry.users > 0) return Effect.void
     if (this.entries.get(id) === entry) this.entries.delete(id)
     return Effect.andThen(Fiber.interrupt(entry.opening), Scope.close(entry.scope, Exit.void))

@@ -20,7 +20,7 @@ const bytesOf = ({ changes }: CommitRecord): number =>
     0
   )
 
-const skipped: CommitRecord = { _tag: "Commit", version: -1, id: { client: "", sequence: 0 }, atMillis: 0, changes: [] }
+const emptyCommit: CommitRecord = { _tag: "Commit", version: -1, id: { client: "", sequence: 0 }, atMillis: 0, changes: [] }
 
 export class SparseLog {
   /** The log is complete after `start`, up to `version`. */
@@ -45,7 +45,7 @@ export class SparseLog {
   }
 
   record(version: Version): CommitRecord {
-    return this.records.get(version) ?? skipped
+    return this.records.get(version) ?? emptyCommit
   }
 
   keysOf(version: Version): ReadonlyArray<Key> {

@@ -207,7 +207,7 @@ export class Watch {
     const nextAt = silence.checks + checksPerSilence
     silence.probeAt = Infinity
     // A probe that fails proves nothing about the connection. But the whole server may be down.
-    const isOvertaken = await this.overtakes(silence).catch(() => {
+    const isOvertaken = await this.isCallLost(silence).catch(() => {
       const { label, options } = this.watchdog
       for (const log of options.logs ?? []) log.suspect(`No response from ${label}.`)
       return false
@@ -220,7 +220,7 @@ export class Watch {
    * Whether the server has responded to the probe, has received as many bytes from it as the call has, and still does
    * not work on the call. The call is then probably lost.
    */
-  private async overtakes(silence: Silence): Promise<boolean> {
+  private async isCallLost(silence: Silence): Promise<boolean> {
     const { prober } = this.watchdog
     const { tag } = this.connection
     // The probe needs a connection that is newer than this one. An older one has long finished its handshake, so the

@@ -118,7 +118,7 @@ export class ByteWriter {
  * The last key that any reader has read. The next key is stored as its difference from this one. All readers share the
  * buffer, so two of them must not interleave their reads of keys.
  */
-let lastKey = Buffer.allocUnsafeSlow(256)
+let lastKeyBuffer = Buffer.allocUnsafeSlow(256)
 
 /** Reads bytes whose checksum was verified. */
 export class ByteReader {
@@ -162,7 +162,7 @@ export class ByteReader {
   /** Reads a key that was written after the last one that this method has read. */
   key(): Key {
     const length = this.passKey()
-    return lastKey.toString("latin1", 0, length)
+    return lastKeyBuffer.toString("latin1", 0, length)
   }
 
   /**
@@ -172,8 +172,8 @@ export class ByteReader {
   passKey(): number {
     const shared = this.varint()
     const length = shared + this.varint()
-    if (length > lastKey.length) lastKey = Buffer.concat([lastKey], 2 * length)
-    for (let i = shared; i < length; i++) lastKey[i] = this.bytes[this.at++]!
+    if (length > lastKeyBuffer.length) lastKeyBuffer = Buffer.concat([lastKeyBuffer], 2 * length)
+    for (let i = shared; i < length; i++) lastKeyBuffer[i] = this.bytes[this.at++]!
     return length
   }
 

@@ -15,18 +15,18 @@ type Append = Extract<Write, { readonly _tag: "Append" }>
  * A later request may read each key that a request writes, so the split of a request into appends and other writes is
  * cached.
  */
-const known = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
+const splitCache = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
 
 /**
  * Whether a key exists after a request: 1, 0, or -v if it exists only if the request takes effect at version v (an
  * append).
  */
 export const existsAfter = (request: CommitRequest, key: Key): number => {
-  if (!known.has(request)) {
+  if (!splitCache.has(request)) {
     const writes = request.writes.filter(({ _tag }) => _tag !== "Append")
-    known.set(request, [request.writes.filter((write) => write._tag === "Append"), { ...request, writes }])
+    splitCache.set(request, [request.writes.filter((write) => write._tag === "Append"), { ...request, writes }])
   }
-  const [appends, others] = known.get(request)!
+  const [appends, others] = splitCache.get(request)!
   if (Writes.leavesPresent(others, 0, key)) return 1
   for (const write of appends) {
     const at = write.prefix.length

@@ -11,7 +11,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import { splitUrl, withoutPassword } from "./urlSecrets.ts"
 
 /** The settings that say which store of a server a URL means. */
-const locating = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
+const locationSetting = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
 
 const isNamespace = (setting: string): boolean => setting.startsWith("namespace=")
 
@@ -23,7 +23,7 @@ const partsOf = (url: string) => ({
     .replace(/^postgresql:/, "postgres:")
     // The mover and the processes may work in different folders.
     .replace(/(?<=^file:).+/s, (path) => resolve(path)),
-  settings: settingsOf(url).filter((setting) => locating.test(setting))
+  settings: settingsOf(url).filter((setting) => locationSetting.test(setting))
 })
 
 const withSettings = (url: string, settings: ReadonlyArray<string>): string =>
@@ -35,9 +35,9 @@ export const locationName = (url: string): string => {
   return withSettings(server, settings.toSorted())
 }
 
-const variable = (name: string) => Effect.orDie(Config.withDefault(Config.String(name), ""))
+const envVariable = (name: string) => Effect.orDie(Config.withDefault(Config.String(name), ""))
 
-const contentsOf = (path: string) =>
+const readNextStoreFile = (path: string) =>
   Effect.tryPromise({
     try: () => readFile(path, "utf8"),
     // The variable may have an address by mistake, so the message leaves out the path.
@@ -46,12 +46,12 @@ const contentsOf = (path: string) =>
   })
 
 /** The file is read again each time, so a running process learns of a new URL. */
-const configured = Effect.gen(function* () {
-  const path = yield* variable("WEFT_NEXT_STORE_FILE")
+const configuredUrls = Effect.gen(function* () {
+  const path = yield* envVariable("WEFT_NEXT_STORE_FILE")
   const lists = [
-    path === "" ? "" : yield* contentsOf(path),
-    yield* variable("WEFT_NEXT_STORE"),
-    yield* variable("WEFT_STORE")
+    path === "" ? "" : yield* readNextStoreFile(path),
+    yield* envVariable("WEFT_NEXT_STORE"),
+    yield* envVariable("WEFT_STORE")
   ]
   // The path of a file store may have spaces.
   return lists.flatMap((list) => list.trim().split(/\s+(?=\w+:)/)).filter((url) => url !== "")
@@ -59,7 +59,7 @@ const configured = Effect.gen(function* () {
 
 /** Returns the configured URL of a location, or `undefined`. A URL without a namespace serves every namespace. */
 export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
-  const urls = yield* configured
+  const urls = yield* configuredUrls
   const namespace = partsOf(name).settings.filter(isNamespace)
   return [...urls, ...urls.map((url) => withSettings(url, namespace))].find(
     (url) => locationName(url) === locationName(name)
@@ -72,7 +72,7 @@ export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
  */
 export const completeUrl = Effect.fnUntraced(function* (url: string) {
   const user = url.startsWith("file:") ? undefined : splitUrl(url).credentials
-  if (user?.includes(":") || !settingsOf(url).every((setting) => locating.test(setting))) return url
+  if (user?.includes(":") || !settingsOf(url).every((setting) => locationSetting.test(setting))) return url
   const found = (yield* urlOfLocation(url)) ?? url
   return user === undefined || splitUrl(found).credentials?.startsWith(`${user}:`) ? found : url
 })

@@ -173,8 +173,8 @@ const readValue = (from: ByteReader): Value => new Value(from.view(from.varint()
  */
 export const detached = (cell: Cell): Cell => {
   const { bytes } = cell.value
-  const isSmall = bytes.buffer.byteLength > Math.max(maxSharedBytes, 2 * bytes.length)
-  return isSmall ? { version: cell.version, value: new Value(bytes.slice()) } : cell
+  const wouldRetainRow = bytes.buffer.byteLength > Math.max(maxSharedBytes, 2 * bytes.length)
+  return wouldRetainRow ? { version: cell.version, value: new Value(bytes.slice()) } : cell
 }
 
 export const detachedChange = ({ after, before, key, omittedBytes }: LoggedChange): LoggedChange =>

@@ -10,7 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 
 type ReadLog<Interest, Page> = (from: Version, interests: ReadonlyArray<Interest>) => Effect.Effect<Page, StoreError>
 
-interface Planned<Interest, Page> {
+interface PendingRead<Interest, Page> {
   readonly interests: Set<Interest>
   readonly page: Deferred.Deferred<Page, StoreError>
 }
@@ -21,7 +21,7 @@ interface Planned<Interest, Page> {
  * may be older than the caller's subscriptions.
  */
 export const sharedLogReads = <Interest, Page>(readLog: ReadLog<Interest, Page>): ReadLog<Interest, Page> => {
-  const unsent = new Map<Version, Planned<Interest, Page>>()
+  const unsent = new Map<Version, PendingRead<Interest, Page>>()
   const read: ReadLog<Interest, Page> = (from, interests) =>
     Effect.uninterruptibleMask((restore) => {
       const other = unsent.get(from)
@@ -32,7 +32,7 @@ export const sharedLogReads = <Interest, Page>(readLog: ReadLog<Interest, Page>)
           Effect.catchCauseIf(Deferred.await(other.page), Cause.hasInterrupts, () => read(from, interests))
         )
       }
-      const own: Planned<Interest, Page> = { interests: new Set(interests), page: Deferred.makeUnsafe() }
+      const own: PendingRead<Interest, Page> = { interests: new Set(interests), page: Deferred.makeUnsafe() }
       unsent.set(from, own)
       return Effect.flatMap(Effect.yieldNow, () => {
         unsent.delete(from)

@@ -34,9 +34,9 @@ describeUnless(withoutStrace(), "a leftover write-ahead log", () => {
         const run = spawnSync("strace", [...trace, ...workerArguments(left, "wal", 0)], { encoding: "utf8" })
         assert.strictEqual(run.status, 0, run.stderr)
         const calls = fs.readFileSync(log, "utf8").split("\n")
-        const brought = calls.findIndex((call) => call.includes(`pwrite64(`) && call.includes(`${left}>`))
-        assert.isAbove(brought, 0, "the log was not checkpointed")
-        const before = calls.slice(0, brought).filter((call) => call.includes(`${left}-wal>`))
+        const checkpointAt = calls.findIndex((call) => call.includes(`pwrite64(`) && call.includes(`${left}>`))
+        assert.isAbove(checkpointAt, 0, "the log was not checkpointed")
+        const before = calls.slice(0, checkpointAt).filter((call) => call.includes(`${left}-wal>`))
         const written = before.filter((call) => call.includes("pwrite64("))
         // The removal of the dirty flag comes first, and makes the log longer.
         const [, length] = /, 0\) += (\d+)$/.exec(written.at(-1)!) ?? []

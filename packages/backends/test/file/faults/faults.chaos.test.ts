@@ -29,11 +29,11 @@ const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prn
     for (const error of ["EIO", "ENOSPC"]) {
       // A fault hits one call, or all calls from there on ("+"). The default run uses each mode for half of the errors.
       const short = [(calls.indexOf(call) + (error === "EIO" ? 0 : 1)) % 2 === 0 ? "" : "+"]
-      for (const forEver of isFullScale ? ["", "+"] : short) {
+      for (const suffix of isFullScale ? ["", "+"] : short) {
         const points = new Set<number>()
         const wanted = Math.min(pointsPerKind, counts[call])
         while (points.size < wanted) points.add(prng.between(1, counts[call]))
-        for (const point of points) faults.push({ call, injection: `error=${error}`, when: `${point}${forEver}` })
+        for (const point of points) faults.push({ call, injection: `error=${error}`, when: `${point}${suffix}` })
       }
     }
   }
@@ -46,13 +46,13 @@ const tryFault = (journal: Journal, fault: Fault) =>
   Effect.scoped(
     Effect.gen(function* () {
       const file = path.join(yield* memoryDirectory, "desk.weft")
-      const told = yield* Effect.promise(() => runUnderFault({ file, journal, commits, fault }))
-      const verdict = yield* validate(file, journal, told)
+      const output = yield* Effect.promise(() => runUnderFault({ file, journal, commits, fault }))
+      const verdict = yield* validate(file, journal, output)
       if (verdict.wrong.length > 0) {
-        const lines = told.lines.slice(-6).map((line) => line.slice(0, 300))
+        const lines = output.lines.slice(-6).map((line) => line.slice(0, 300))
         throw new Error([`${nameOf(fault)}; ${replay}`, ...verdict.wrong.slice(0, 8), "told:", ...lines].join("\n  "))
       }
-      return { ...verdict, injected: told.injected }
+      return { ...verdict, injected: output.injected }
     })
   )
 
@@ -65,21 +65,21 @@ describeUnless(withoutStrace(), "a failing disk", () => {
       `failed writes, syncs and truncations lose no acknowledged commit: ${journal}`,
       () =>
         Effect.gen(function* () {
-          const quiet = yield* Effect.scoped(
+          const baseline = yield* Effect.scoped(
             Effect.flatMap(memoryDirectory, (dir) =>
               Effect.promise(() => runUnderFault({ file: path.join(dir, "desk.weft"), journal, commits }))
             )
           )
-          assert.strictEqual(quiet.lines.at(-1), "done", quiet.stderr.slice(-2000))
-          const counts = countCalls(quiet)
+          assert.strictEqual(baseline.lines.at(-1), "done", baseline.stderr.slice(-2000))
+          const counts = countCalls(baseline)
           const faults = faultsFor(counts, new Prng(seed))
           const verdicts = yield* Effect.forEach(faults, (fault) => tryFault(journal, fault), { concurrency: 2 })
-          const met = verdicts.filter(({ injected }) => injected > 0).length
+          const triggered = verdicts.filter(({ injected }) => injected > 0).length
           const counted = calls.map((call) => `${call} ${counts[call]}`).join(", ")
           console.log(
-            `${journal}: ${faults.length} runs (calls of a quiet run: ${counted}), ${met} met their fault, ${sum(verdicts, (v) => v.acknowledged)} acknowledged, ${sum(verdicts, (v) => v.refused)} refused, ${sum(verdicts, (v) => v.unknown)} unknown of which ${sum(verdicts, (v) => v.kept)} stand, ${sum(verdicts, (v) => (v.opened ? 0 : 1))} not opened`
+            `${journal}: ${faults.length} runs (calls of a quiet run: ${counted}), ${triggered} met their fault, ${sum(verdicts, (v) => v.acknowledged)} acknowledged, ${sum(verdicts, (v) => v.refused)} refused, ${sum(verdicts, (v) => v.unknown)} unknown of which ${sum(verdicts, (v) => v.kept)} stand, ${sum(verdicts, (v) => (v.opened ? 0 : 1))} not opened`
           )
-          assert.isAbove(met, faults.length * 0.7)
+          assert.isAbove(triggered, faults.length * 0.7)
           assert.isAbove(
             sum(verdicts, (v) => v.unknown + v.refused),
             0
@@ -118,13 +118,13 @@ describeUnless(withoutStrace(), "a failing disk", () => {
           body: () => Effect.flatMap(own.set("mine", `${++written}`), () => Effect.sleep(5)),
           step: () => {}
         })
-        const look = Effect.whileLoop({
+        const readLoop = Effect.whileLoop({
           while: () => !hanging.isOver,
           body: () => Effect.flatMap(backend.read({ keys: ["mine", "a0"], ranges: [] }), () => Effect.sleep(5)),
           // If reads waited for the commits, or the event loop was blocked, this would never happen.
           step: () => (warnings.length > 0 && ++read > 50 ? Effect.runSync(resume) : undefined)
         })
-        yield* Effect.all([write, look], { concurrency: "unbounded" })
+        yield* Effect.all([write, readLoop], { concurrency: "unbounded" })
         yield* Effect.promise(() => running)
         assert.strictEqual(hanging.acks, commits)
         assert.match(warnings.join("\n"), /have waited 1000 ms for another process that holds the file's lock/)

@@ -87,8 +87,8 @@ export const runUnderFault = (
 }
 
 /** How often a run without faults makes each call. */
-export const countCalls = (told: WorkerOutput): Readonly<Record<Call, number>> => {
-  const count = (call: Call) => told.stderr.split("\n").filter((line) => line.includes(`${call}(`)).length
+export const countCalls = (output: WorkerOutput): Readonly<Record<Call, number>> => {
+  const count = (call: Call) => output.stderr.split("\n").filter((line) => line.includes(`${call}(`)).length
   return {
     pwrite64: count("pwrite64"),
     fdatasync: count("fdatasync"),
@@ -114,15 +114,15 @@ export interface Verdict {
  * Opens the file on a working disk. Acknowledged commits must be complete and there once, rejected ones must be absent,
  * and unknown ones must match `outcome`.
  */
-export const validate = (file: string, journal: Journal, told: WorkerOutput) =>
+export const validate = (file: string, journal: Journal, output: WorkerOutput) =>
   Effect.gen(function* () {
     const wrong: Array<string> = []
-    const acknowledged = numbers(told.lines, "ack")
-    const refused = numbers(told.lines, "refused")
-    const unknown = numbers(told.lines, "unknown")
-    const openFailed = told.lines.find((line) => line.startsWith("open "))
-    if (told.code !== 0) wrong.push(`the process ended with ${told.code}: ${told.stderr.slice(-1500)}`)
-    const last = told.lines.at(-1) ?? ""
+    const acknowledged = numbers(output.lines, "ack")
+    const refused = numbers(output.lines, "refused")
+    const unknown = numbers(output.lines, "unknown")
+    const openFailed = output.lines.find((line) => line.startsWith("open "))
+    if (output.code !== 0) wrong.push(`the process ended with ${output.code}: ${output.stderr.slice(-1500)}`)
+    const last = output.lines.at(-1) ?? ""
     if (!/^(done|ended (Unavailable|Closed|Denied|Corrupt)|open (Unavailable|Closed|Denied|Corrupt)) ?/.test(last))
       wrong.push(`the last line is no typed end: ${last}`)
     if (openFailed !== undefined && acknowledged.length > 0) wrong.push("acknowledged by a store that was not opened")

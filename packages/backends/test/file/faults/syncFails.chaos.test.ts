@@ -49,15 +49,15 @@ const countSyncs = (file: string) =>
   })
 
 /** Runs the worker so that the sync of its last commit fails. */
-const fail = (file: string, end: "die" | "close", { at, call }: { readonly call: string; readonly at: number }) =>
+const runWithFailedSync = (file: string, end: "die" | "close", { at, call }: { readonly call: string; readonly at: number }) =>
   Effect.gen(function* () {
-    const told = yield* trace(file, end, ["-e", `inject=${call}:error=EIO:when=${at}`])
-    assert.strictEqual(told.lines.at(-1), "last CommitUnknown", told.stderr)
-    assert.strictEqual(told.injected, 1)
-    return { synced: numberOf(told.lines, "synced"), version: numberOf(told.lines, "told") }
+    const output = yield* trace(file, end, ["-e", `inject=${call}:error=EIO:when=${at}`])
+    assert.strictEqual(output.lines.at(-1), "last CommitUnknown", output.stderr)
+    assert.strictEqual(output.injected, 1)
+    return { synced: numberOf(output.lines, "synced"), version: numberOf(output.lines, "told") }
   })
 
-const law = (name: string, body: (directory: string, file: string) => Effect.Effect<void, unknown>) =>
+const syncTest = (name: string, body: (directory: string, file: string) => Effect.Effect<void, unknown>) =>
   it.live(
     name,
     () =>
@@ -66,12 +66,12 @@ const law = (name: string, body: (directory: string, file: string) => Effect.Eff
   )
 
 describeUnless(withoutStrace(), "a failed sync", () => {
-  law("may lose relaxed commits, but never reuses their versions", (directory) =>
+  syncTest("may lose relaxed commits, but never reuses their versions", (directory) =>
     Effect.gen(function* () {
       const last = yield* countSyncs(path.join(directory, "quiet.weft"))
       for (const end of ["die", "close"] as const) {
         const file = path.join(directory, `${end}.weft`)
-        const { synced, version } = yield* fail(file, end, last)
+        const { synced, version } = yield* runWithFailedSync(file, end, last)
         const length = fs.statSync(`${file}-wal`).size
         assert.isAbove(length, synced, "the log was changed")
         // Simulates that the system has dropped the pages that it could not write.
@@ -86,11 +86,11 @@ describeUnless(withoutStrace(), "a failed sync", () => {
     })
   )
 
-  law("stops the store in all processes, and none can open it until all have closed it", (directory, file) =>
+  syncTest("stops the store in all processes, and none can open it until all have closed it", (directory, file) =>
     Effect.gen(function* () {
       const version = yield* Effect.scoped(
         Effect.gen(function* () {
-          const written = (path: string) =>
+          const openAndWrite = (path: string) =>
             Effect.gen(function* () {
               const backend = yield* FileBackend.make({ path })
               const { commit } = client(backend)
@@ -99,10 +99,10 @@ describeUnless(withoutStrace(), "a failed sync", () => {
               return { backend, write }
             })
           const quiet = path.join(directory, "quiet.weft")
-          yield* written(quiet)
+          yield* openAndWrite(quiet)
           const last = yield* countSyncs(quiet)
-          const { backend, write } = yield* written(file)
-          const { version } = yield* fail(file, "close", last)
+          const { backend, write } = yield* openAndWrite(file)
+          const { version } = yield* runWithFailedSync(file, "close", last)
           const refused = yield* Effect.flip(write("2"))
           assert.match(refused.message, /sync of the file failed in another process/)
           const read = yield* Effect.exit(backend.read({ keys: ["d"], ranges: [] }))

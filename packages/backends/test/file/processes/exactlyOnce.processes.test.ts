@@ -24,7 +24,7 @@ const workerFile = path.join(import.meta.dirname, "onceWorker.ts")
 
 /** Restarts one caller until it has committed its items. */
 const runCaller = async (args: ReadonlyArray<string>): Promise<number> => {
-  for (let lives = 1; ; lives++) {
+  for (let runs = 1; ; runs++) {
     const child = fork(workerFile, args, { stdio: ["ignore", "ignore", "pipe", "ipc"] })
     let stderr = ""
     child.stderr!.on("data", (data) => (stderr += String(data)))
@@ -35,7 +35,7 @@ const runCaller = async (args: ReadonlyArray<string>): Promise<number> => {
           : fail(new Error(`a caller ended with ${code ?? signal}: ${stderr.slice(-2000)}; ${replay}`))
       )
     )
-    if (signal === null) return lives
+    if (signal === null) return runs
   }
 }
 
@@ -64,7 +64,7 @@ describe("exactly once on one file", () => {
             const file = path.join(dir, "desk.weft")
             const each = items / callers
             const diaries = Array.from({ length: callers }, (_, c) => path.join(dir, `diary-${c}`))
-            const lives = yield* Effect.promise(() =>
+            const runs = yield* Effect.promise(() =>
               Promise.all(
                 diaries.map((diary, c) =>
                   runCaller([file, journal, c * each, (c + 1) * each, seed * 100 + c, diary].map(String))
@@ -75,8 +75,8 @@ describe("exactly once on one file", () => {
               Effect.all({ log: Cells.log("log"), count: Cells.counter("count") }),
               Store.layer(FileBackend.layer({ path: file, journal }))
             )
-            const told = diaryOf(diaries)
-            console.log(`${journal}: ${items} commits in ${lives.join(" and ")} lives: ${JSON.stringify(told)}`)
+            const counts = diaryOf(diaries)
+            console.log(`${journal}: ${items} commits in ${runs.join(" and ")} lives: ${JSON.stringify(counts)}`)
             const times = new Map<number, number>()
             for (const item of log as ReadonlyArray<number>) times.set(item, (times.get(item) ?? 0) + 1)
             const wrong = Array.from({ length: items }, (_, item) => [item, times.get(item) ?? 0] as const)
@@ -88,9 +88,9 @@ describe("exactly once on one file", () => {
             assert.strictEqual(count, items)
             assert.strictEqual(log.length, items)
             // Responses must have been lost on both sides of the commit, or this showed nothing.
-            assert.isAbove(told.killedAfter, 1)
-            assert.isAbove(told.committed, told.killedAfter)
-            assert.strictEqual(told.heard + told.committed, items)
+            assert.isAbove(counts.killedAfter, 1)
+            assert.isAbove(counts.committed, counts.killedAfter)
+            assert.strictEqual(counts.heard + counts.committed, items)
           })
         ),
       3_600_000

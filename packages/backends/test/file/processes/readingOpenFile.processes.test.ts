@@ -26,7 +26,7 @@ beforeAll(async () => {
 })
 afterAll(() => visitors.forEach((child) => child.kill("SIGKILL")))
 
-const tell = (visitor: number, order: Order) =>
+const sendOrder = (visitor: number, order: Order) =>
   Effect.promise(() => {
     const told = nextMessage(visitors[visitor]!)
     visitors[visitor]!.send(order)
@@ -64,7 +64,7 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         fs.mkdirSync(directory)
         const file = path.join(directory, "desk.weft")
         const visit = (visitor: number, todo: Order["todo"], name = "") =>
-          Effect.map(tell(visitor, { todo, path: file, journal, key: name }), (said) =>
+          Effect.map(sendOrder(visitor, { todo, path: file, journal, key: name }), (said) =>
             // No process was presumed dead, so this is still the first epoch.
             assert.strictEqual(said, todo === "go" ? "gone" : 0)
           )

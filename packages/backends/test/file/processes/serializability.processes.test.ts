@@ -113,12 +113,12 @@ describe("transactions of several processes on one file", () => {
               const verdict = Serializability.check(history)
               if (!verdict.ok) throw new Error(`${Serializability.format(history, verdict)}\n${replay}`)
               const ok = history.filter(({ status }) => status === "ok").length
-              const met = overlaps(history)
+              const overlapping = overlaps(history)
               console.log(
-                `${journal} ${workload}: ${history.length} transactions, ${ok} committed, ${met} overlapped others; ${verdict.edges} edges`
+                `${journal} ${workload}: ${history.length} transactions, ${ok} committed, ${overlapping} overlapped others; ${verdict.edges} edges`
               )
               // Processes that ran one after the other would show nothing.
-              assert.isAbove(met, history.length / 10)
+              assert.isAbove(overlapping, history.length / 10)
               assert.isAbove(ok, history.length * 0.8)
               validated += history.length
             }

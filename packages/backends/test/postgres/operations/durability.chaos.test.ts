@@ -64,7 +64,7 @@ begin
 end $$;
 create trigger die before insert on weft.cells for each row when (new.store & 3 = 1) execute function die()`
 
-const survive = Effect.fnUntraced(function* (isPooled: boolean) {
+const runWithCrashes = Effect.fnUntraced(function* (isPooled: boolean) {
   let primary = yield* startServer({ synchronous_commit: isPooled ? "local" : "off" }, syncMillis)
   const [network, history] = [yield* networkTo(primary), new History()]
   const { url } = isPooled ? yield* scoped(() => startPgBouncer(network)) : network
@@ -102,6 +102,6 @@ const survive = Effect.fnUntraced(function* (isPooled: boolean) {
 
 describeUnless(withoutPgBouncer() ?? withoutSlowDisk(), "PostgreSQL with a slow disk", () => {
   const name = `${crashes} crashes and ${promotions} promotions lose nothing that was seen (replay: WEFT_SEED=${seed})`
-  it.live(`directly, ${name}`, () => survive(false), 900_000)
-  it.live(`behind PgBouncer, ${name}`, () => survive(true), 900_000)
+  it.live(`directly, ${name}`, () => runWithCrashes(false), 900_000)
+  it.live(`behind PgBouncer, ${name}`, () => runWithCrashes(true), 900_000)
 })

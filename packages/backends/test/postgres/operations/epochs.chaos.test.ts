@@ -45,7 +45,7 @@ const replaceBy = (network: Network, next: PostgresServer) =>
 /**
  * A new process opens the store first. It must find a new epoch, and the old process must not trust what it has read.
  */
-const beginsEpoch = Effect.fnUntraced(function* (url: string, client: Client, lost: number, options = {}) {
+const assertNewEpoch = Effect.fnUntraced(function* (url: string, client: Client, lost: number, options = {}) {
   const newcomer = yield* open(url, options)
   assert.isAbove(yield* epoch(newcomer), epochOf(lost))
   assert.deepStrictEqual([yield* newcomer.get("kept"), yield* newcomer.get("lost")], ["1", undefined])
@@ -83,14 +83,14 @@ const restarts = (): void => {
   it.live("a hosted database that empties unlogged tables whenever it sleeps does not use up the epochs", () =>
     Effect.gen(function* () {
       const server = yield* startServer()
-      const [usual, told] = [yield* open(server.url), yield* open(server.url, { ...noRestarts, namespace: "told" })]
+      const [usual, noBudget] = [yield* open(server.url), yield* open(server.url, { ...noRestarts, namespace: "told" })]
       const admin = yield* sessionOf(server.superuserUrl)
       const sleep = Effect.fnUntraced(function* (times: number) {
         for (let i = 0; i < times; i++) {
           yield* admin("delete from weft.crash_sentinels")
-          for (const client of [usual, told]) assert.strictEqual((yield* client.set("a", `${i}`))._tag, "Committed")
+          for (const client of [usual, noBudget]) assert.strictEqual((yield* client.set("a", `${i}`))._tag, "Committed")
         }
-        return [yield* epoch(usual), yield* epoch(told)] as const
+        return [yield* epoch(usual), yield* epoch(noBudget)] as const
       })
       const [spent, none] = yield* sleep(3 * defaults.restartEpochs)
       assert.strictEqual(none, 0)
@@ -114,7 +114,7 @@ const losses = (): void => {
       const lost = yield* commitToLose(client)
       yield* replaceBy(network, standby)
       yield* Effect.promise(() => standby.promote())
-      yield* beginsEpoch(network.url, client, lost, noRestarts)
+      yield* assertNewEpoch(network.url, client, lost, noRestarts)
     })
   )
 
@@ -124,7 +124,7 @@ const losses = (): void => {
       const backup = yield* scoped(() => server.backup())
       const lost = yield* commitToLose(client)
       yield* replaceBy(network, backup)
-      yield* beginsEpoch(network.url, client, lost)
+      yield* assertNewEpoch(network.url, client, lost)
     })
   )
 
@@ -156,7 +156,7 @@ const losses = (): void => {
       yield* Effect.promise(() =>
         runProgram("pg_restore", ["--clean", "--if-exists", "--single-transaction", "-d", server.url, dump])
       )
-      yield* beginsEpoch(server.url, client, lost, noRestarts)
+      yield* assertNewEpoch(server.url, client, lost, noRestarts)
     })
   )
 
@@ -174,7 +174,7 @@ const losses = (): void => {
       yield* replaceBy(network, copy)
 
       yield* client.version
-      yield* beginsEpoch(network.url, client, lost)
+      yield* assertNewEpoch(network.url, client, lost)
 
       // The store has reached the version of the lost commit again before the idle process sends anything.
       const newcomer = yield* open(network.url, { namespace: "overtaken" })
@@ -186,7 +186,7 @@ const losses = (): void => {
       const operator = yield* open(network.url, { namespace: "other" })
       assert.strictEqual(yield* operator.version, otherLost - 1)
       yield* operator.store.raiseEpoch!(yield* operator.version)
-      yield* beginsEpoch(network.url, other, otherLost, { namespace: "other" })
+      yield* assertNewEpoch(network.url, other, otherLost, { namespace: "other" })
     })
   )
 }

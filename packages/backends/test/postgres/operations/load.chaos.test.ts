@@ -21,7 +21,7 @@ const accountCount = 256
 
 const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 /** How often each transfer has taken effect. */
-const receipts = DMap.make("receipts", { key: Schema.Int, value: Schema.Int })
+const timesApplied = DMap.make("receipts", { key: Schema.Int, value: Schema.Int })
 
 const add = (map: typeof accounts, key: number, amount: number) =>
   Effect.flatMap(map.get(key), (found) => map.set(key, Option.getOrElse(found, () => 0) + amount))
@@ -31,7 +31,7 @@ const transfer = (id: number) =>
     Effect.all([
       add(accounts, id % accountCount, -1),
       add(accounts, (id * 3 + 1) % accountCount, 1),
-      add(receipts, id, 1)
+      add(timesApplied, id, 1)
     ])
   )
 
@@ -119,7 +119,7 @@ withPostgres("PostgreSQL under load", () => {
         yield* stop
 
         const services = yield* openStore(standby.url)
-        const [balances, entries] = yield* Effect.provide(Effect.all([accounts.values(), receipts.entries()]), services)
+        const [balances, entries] = yield* Effect.provide(Effect.all([accounts.values(), timesApplied.entries()]), services)
         const stored = new Map(entries)
         const lost = load.acknowledged.filter((id) => !stored.has(id))
         console.log(

@@ -106,10 +106,10 @@ const emptied = (): void => {
   ] as const)("a running process continues after %s, again and again", ([, statements]) =>
     Effect.gen(function* () {
       const { url } = yield* startServer()
-      const continues = yield* application(url)
+      const assertContinues = yield* application(url)
       for (const credit of [10, 20]) {
         for (const statement of statements) yield* run(url, statement)
-        yield* continues(credit)
+        yield* assertContinues(credit)
       }
     })
   )
@@ -245,16 +245,16 @@ const dumps = (): void => {
       const server = yield* startServer()
       yield* (yield* open(server.url)).set("kept", "1")
       const restore = yield* dumpOf(server)
-      const continues = yield* application(server.url)
+      const assertContinues = yield* application(server.url)
       yield* run(server.url, "drop schema weft cascade")
       for (const section of ["pre-data", "data"]) {
         yield* restore(server.url, `--section=${section}`)
         assert.match(yield* refusal(open(server.url)), /^Unavailable.*restore has not finished/)
       }
       yield* restore(server.url, "--section=post-data")
-      yield* continues(10)
+      yield* assertContinues(10)
       yield* restore(server.url, "--clean")
-      yield* continues(20)
+      yield* assertContinues(20)
       assert.strictEqual(yield* (yield* open(server.url)).get("kept"), "1")
     })
   )
@@ -295,7 +295,7 @@ const templates = (): void => {
   it.live("a running process waits while the database is gone, and a new one is refused immediately", () =>
     Effect.gen(function* () {
       const { create, drop, url } = yield* setUp()
-      const [continues, client] = [yield* application(url), yield* open(url)]
+      const [assertContinues, client] = [yield* application(url), yield* open(url)]
       yield* drop
       const read = yield* Effect.forkChild(client.get("kept"), { startImmediately: true })
       assert.match(yield* refusal(open(url)), /^Denied.*"shop" does not exist/)
@@ -303,7 +303,7 @@ const templates = (): void => {
       yield* Effect.timeoutOption(Fiber.join(read), 500)
       yield* create
       assert.strictEqual(yield* Fiber.join(read), "1")
-      yield* continues(10)
+      yield* assertContinues(10)
     })
   )
 
@@ -355,7 +355,7 @@ const replication = (): void => {
     Effect.gen(function* () {
       const [blue, green] = [yield* startServer(logical), yield* startServer(logical)]
       const network = yield* networkTo(blue)
-      const continues = yield* application(network.url)
+      const assertContinues = yield* application(network.url)
       const client = yield* open(network.url, noRestarts)
       yield* client.set("copied", "1")
       yield* run(green.url, migrationSql())
@@ -369,7 +369,7 @@ const replication = (): void => {
       yield* ask(green, "drop subscription move")
       assert.deepStrictEqual([yield* client.get("copied"), yield* client.get("streamed")], ["1", "1"])
       assert.strictEqual(yield* epoch(client), 1)
-      yield* continues(10)
+      yield* assertContinues(10)
       assert.strictEqual((yield* (yield* open(green.url, { namespace: "new" })).set("a", "1"))._tag, "Committed")
     })
   )

@@ -21,7 +21,7 @@ const mails = DJobs.make("mails", { value: Schema.Int })
 type Sql = (text: string) => Effect.Effect<unknown>
 type Operation = (n: number, sql: Sql) => Effect.Effect<unknown, unknown, Store>
 
-const worked = Effect.fnUntraced(function* (add: Operation) {
+const withWorker = Effect.fnUntraced(function* (add: Operation) {
   const done = yield* Queue.unbounded<number>()
   yield* Effect.forkScoped(mails.worker((n) => Effect.asVoid(Queue.offer(done, n)), { concurrency: 4 }))
   return (n: number, sql: Sql) => Effect.andThen(add(n, sql), Queue.take(done))
@@ -30,8 +30,8 @@ const worked = Effect.fnUntraced(function* (add: Operation) {
 const workloads: Record<string, Effect.Effect<Operation, never, Store | Scope.Scope>> = {
   "an insert into a map": Effect.succeed((n) => users.set(n, "x".repeat(100))),
   "an addition to a counter, and its read": Effect.succeed(() => Effect.andThen(visits.add(1), visits.get)),
-  "a job": worked((n) => mails.add(n)),
-  "a job that SQL adds": worked((n, sql) => sql(`select weft.add_job('mails', '${n}')`))
+  "a job": withWorker((n) => mails.add(n)),
+  "a job that SQL adds": withWorker((n, sql) => sql(`select weft.add_job('mails', '${n}')`))
 }
 
 const pagesSql = `select sum(shared_blks_hit + shared_blks_read)::int as pages

@@ -13,7 +13,7 @@ import { clientLayer, makeTable, locationAt, startProxy, storeLayer } from "./su
 
 /** On a busy machine, even a healthy call may exceed these timeouts, so the tests retry their calls. */
 const shortTimeouts = { responseTimeout: 1500, outageTimeout: 1500 }
-const again = { times: 20 }
+const retryOptions = { times: 20 }
 
 /** Starts a stream that keeps its connection until `end` runs. */
 const forkStream = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, E>) {
@@ -30,7 +30,7 @@ onPostgres("PostgresTx on a connection that stops responding", (on) => {
     const proxy = yield* startProxy(location.url)
     const store = yield* Effect.retry(
       Layer.build(storeLayer({ ...location, ...shortTimeouts }, { commitGracePeriod: 60_000 })),
-      again
+      retryOptions
     )
     const context = yield* Layer.build(
       Layer.merge(Layer.succeedContext(store), clientLayer(proxy.url, { prepare: false }))
@@ -38,7 +38,7 @@ onPostgres("PostgresTx on a connection that stops responding", (on) => {
     const table = yield* Effect.provide(makeTable(location), context)
     const run = <A, E>(body: Effect.Effect<A, E, Layer.Success<ReturnType<typeof storeLayer>>>) =>
       Effect.provide(PostgresTx.transact(body), context)
-    return { ...table, proxy, run, written: Effect.retry(Effect.provide(table.written, context), again) }
+    return { ...table, proxy, run, written: Effect.retry(Effect.provide(table.written, context), retryOptions) }
   })
 
   /** Here the time limit has a clock of its own. `pastLimit` starts an effect, and then moves that clock past the limit. */
@@ -65,7 +65,7 @@ onPostgres("PostgresTx on a connection that stops responding", (on) => {
         const { proxy, run, write, written } = yield* setUp
         proxy.silenceAt(statement)
         assert.include((yield* Effect.flip(run(Tx.transact(write("lost"))))).message, "got no response to")
-        yield* Effect.retry(run(write("next")), again)
+        yield* Effect.retry(run(write("next")), retryOptions)
         assert.deepStrictEqual(yield* written, [["next"], ["next"]])
       })
     )
@@ -130,7 +130,7 @@ onPostgres("PostgresTx on a connection that stops responding", (on) => {
         return Effect.fail("own")
       })
       assert.strictEqual(
-        yield* Effect.flip(Effect.retry(run(fail), { ...again, while: (error) => error !== "own" })),
+        yield* Effect.flip(Effect.retry(run(fail), { ...retryOptions, while: (error) => error !== "own" })),
         "own"
       )
     })
@@ -140,7 +140,7 @@ onPostgres("PostgresTx on a connection that stops responding", (on) => {
     Effect.gen(function* () {
       const { proxy, run, write, written } = yield* setUp
       proxy.silenceAt("commit_with_sql")
-      yield* Effect.retry(run(write("a")), again)
+      yield* Effect.retry(run(write("a")), retryOptions)
       assert.deepStrictEqual(yield* written, [["a"], ["a"]])
     })
   )

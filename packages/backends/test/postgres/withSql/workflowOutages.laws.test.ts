@@ -120,7 +120,7 @@ type Name = ClientName | "Effect"
  * Returns a function that registers the test of one fault, with all clients and ways. `makeFault` returns `undefined`
  * where the fault can't happen.
  */
-const rowsOf =
+const faultTestsOf =
   (on: OnPostgres, expected: End) =>
   (title: string, makeFault: (name: Name, way: Way) => Fault | Effect.Effect<Fault, never, Scope.Scope> | undefined) =>
     it.live(title, () =>
@@ -147,10 +147,10 @@ const rowsOf =
 const closedAddress = "127.0.0.1:2"
 
 const outages = (on: OnPostgres) => {
-  const row = rowsOf(on, "stalled")
+  const testFault = faultTestsOf(on, "stalled")
   for (const how of ["destroy", "resetAndDestroy"] as const)
     for (const statement of ["BEGIN", "INSERT", "COMMIT"])
-      row(`a connection that is ${how === "destroy" ? "closed" : "reset"} at ${statement}`, (_, way) => {
+      testFault(`a connection that is ${how === "destroy" ? "closed" : "reset"} at ${statement}`, (_, way) => {
         if (way === "alone" && statement !== "INSERT") return undefined
         return Effect.map(startProxy(on.url()), ({ cutAt, url }) => {
           cutAt(new RegExp(`${statement}\\b`, "i"), how)
@@ -158,19 +158,19 @@ const outages = (on: OnPostgres) => {
         })
       })
   const as = (role: string) => ({ url: on.url().replace("weft@", `${role}@`) })
-  row("a refused connection", () => ({ url: `postgres://weft@${closedAddress}/weft` }))
-  row("a refused login", () => as("nobody"))
+  testFault("a refused connection", () => ({ url: `postgres://weft@${closedAddress}/weft` }))
+  testFault("a refused login", () => as("nobody"))
   // Postgres.js tries again until its connect_timeout.
-  row("too many connections", (name) => ({
+  testFault("too many connections", (name) => ({
     url: as("crowded").url + (name.endsWith("Postgres.js") ? "?connect_timeout=0.2" : "")
   }))
-  row("a database that accepts no connections", () => ({ url: on.url().replace(/weft$/, "template0") }))
-  row("a read-only server", () => as("reader"))
-  row("an ended session", () => ({ sql: "select pg_terminate_backend(pg_backend_pid())" }))
-  row("a cancelled statement", () => ({ sql: "select pg_cancel_backend(pg_backend_pid()), pg_sleep(600)" }))
-  row("a full disk", () => ({ sql: "do $$ begin raise disk_full; end $$" }))
+  testFault("a database that accepts no connections", () => ({ url: on.url().replace(/weft$/, "template0") }))
+  testFault("a read-only server", () => as("reader"))
+  testFault("an ended session", () => ({ sql: "select pg_terminate_backend(pg_backend_pid())" }))
+  testFault("a cancelled statement", () => ({ sql: "select pg_cancel_backend(pg_backend_pid()), pg_sleep(600)" }))
+  testFault("a full disk", () => ({ sql: "do $$ begin raise disk_full; end $$" }))
   // Effect's pool waits without a limit.
-  row("a timeout of the pool", (name) => (name === "Effect" ? undefined : { pool: "full" }))
+  testFault("a timeout of the pool", (name) => (name === "Effect" ? undefined : { pool: "full" }))
 
   describeUnless(withoutPgBouncer(), "behind PgBouncer", () => {
     let pooler: PgBouncer
@@ -184,18 +184,18 @@ const outages = (on: OnPostgres) => {
       await holder.end()
       await pooler.remove()
     })
-    row("a timeout of its pool", () => ({ url: pooler.url }))
-    row("a refused login", () => ({ url: pooler.url.replace("weft@", "nobody@") }))
+    testFault("a timeout of its pool", () => ({ url: pooler.url }))
+    testFault("a refused login", () => ({ url: pooler.url.replace("weft@", "nobody@") }))
   })
 }
 
 const outcomes = (on: OnPostgres) => {
-  const row = rowsOf(on, "refunded")
-  row("a violated constraint", () => ({ sql: "insert into parcels values (null)" }))
-  row("a constraint that is violated at COMMIT", () => ({
+  const testFault = faultTestsOf(on, "refunded")
+  testFault("a violated constraint", () => ({ sql: "insert into parcels values (null)" }))
+  testFault("a constraint that is violated at COMMIT", () => ({
     sql: "insert into labels values (pg_backend_pid()), (pg_backend_pid())"
   }))
-  row("a wrong statement", () => ({ sql: "select from nowhere" }))
+  testFault("a wrong statement", () => ({ sql: "select from nowhere" }))
 
   it.live("a failed HTTP request, also within a query", () =>
     Effect.gen(function* () {

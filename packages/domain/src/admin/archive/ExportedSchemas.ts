@@ -48,7 +48,7 @@ export class ExportedSchemas {
   readonly stored: SchemaCells.StoredSchemas
   /** The schema of a line that names none: the newest one that is not retired. */
   readonly current: number
-  private readonly texts = new Map<number, ValueText>()
+  private readonly converters = new Map<number, ValueText>()
   private readonly subSchema: string | undefined
   private readonly subSchemas: ReadonlyArray<ExportedSchemas>
 
@@ -98,8 +98,8 @@ export class ExportedSchemas {
    */
   textOf(number: number): ValueText | undefined {
     const schema = this.stored.registered[number - 1]
-    if (schema !== undefined && !this.texts.has(number)) this.texts.set(number, new ValueText(descriptionOf(schema)))
-    return this.texts.get(number)
+    if (schema !== undefined && !this.converters.has(number)) this.converters.set(number, new ValueText(descriptionOf(schema)))
+    return this.converters.get(number)
   }
 
   /** Throws `StoreError` (`SchemaMismatch`) if the collection of a store can't take these schemas. */
@@ -150,7 +150,7 @@ export class ExportedSchemas {
     const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
     // A schema that is retired in the export is retired in this store only if it was not in use here.
     // Otherwise an application may still write under it.
-    const wasInUse = liveSchemas(target).map(({ number }) => number)
+    const previouslyLive = liveSchemas(target).map(({ number }) => number)
     const next = {
       ...history,
       migrations: [...history.migrations, ...migrations],
@@ -158,7 +158,7 @@ export class ExportedSchemas {
       fenced: lifted(history, inUse),
       retired: [
         ...history.retired,
-        ...numbers.filter((number) => !wasInUse.includes(number) && !history.retired.includes(number))
+        ...numbers.filter((number) => !previouslyLive.includes(number) && !history.retired.includes(number))
       ].filter((number) => !inUse.includes(number)),
       retiring: history.retiring.filter(({ number }) => !inUse.includes(number)),
       dropped: history.dropped.filter((number) => !numbers.includes(number))

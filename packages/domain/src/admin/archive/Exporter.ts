@@ -118,14 +118,14 @@ class Exporter<A> {
     this.schemaCells.push(...entries.map(({ cell, key }) => ({ key, value: cell.value })))
     if (!isLast) return []
     const collection = this.collections[this.sources.length]!
-    this.sources.push(sourceOf(collection, this.schemaCells))
+    this.sources.push(withSchemas(collection, this.schemaCells))
     this.schemaCells = []
     if (this.sources.length < this.collections.length) return []
     return this.output.ofSchemas(this.sources)
   }
 }
 
-const sourceOf = (collection: PreparedCollection, cells: ReadonlyArray<Item>): Source => {
+const withSchemas = (collection: PreparedCollection, cells: ReadonlyArray<Item>): Source => {
   const { description, name } = collection.base.registration
   const label = `Collection ${JSON.stringify(name)}`
   const stored = SchemaCells.storedOf(cells, name)
@@ -135,9 +135,9 @@ const sourceOf = (collection: PreparedCollection, cells: ReadonlyArray<Item>): S
   const exported = orCorrupt(SchemaCells.schemasPrefix + encodePart(name), () =>
     ExportedSchemas.from(stored, name, description)
   )
-  const other = exported.schemas.descriptions.find(({ format, kind }) => format !== 1 || kind !== description.kind)
-  if (other === undefined) return { ...collection, ...exported, stored }
-  const kinds = `it is a ${other.kind} (format ${other.format}), not a ${description.kind}`
+  const mismatched = exported.schemas.descriptions.find(({ format, kind }) => format !== 1 || kind !== description.kind)
+  if (mismatched === undefined) return { ...collection, ...exported, stored }
+  const kinds = `it is a ${mismatched.kind} (format ${mismatched.format}), not a ${description.kind}`
   throw mismatchOf(name, `${label} is stored as another kind: ${kinds}. Nothing was exported`)
 }
 

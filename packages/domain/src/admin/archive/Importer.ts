@@ -72,8 +72,8 @@ export class Importer {
   private readonly collections: ReadonlyMap<string, PreparedCollection>
   private readonly options: ImportOptions
   /** The collections that the first line names. Each is removed from this map when its lines begin. */
-  private sources: Map<string, LineReader> | undefined
-  private source: LineReader | undefined
+  private readers: Map<string, LineReader> | undefined
+  private reader: LineReader | undefined
   /** How many lines of this collection were read. */
   private lineCount = 0
   private pending: Array<PendingLine> = []
@@ -116,7 +116,7 @@ export class Importer {
       }
       yield* this.flush
       this.lastStoredLine = this.lineNumber
-      return { line: this.lastStoredLine, collection: this.source?.collection.base.name }
+      return { line: this.lastStoredLine, collection: this.reader?.collection.base.name }
     })
   }
 
@@ -135,14 +135,14 @@ export class Importer {
 
   private readLine(json: Line, text: string): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      if (this.sources === undefined) return yield* this.readFirstLine(json)
+      if (this.readers === undefined) return yield* this.readFirstLine(json)
       if (json["end"] === true) {
         this.hasEnded = true
         return
       }
       if ("collection" in json) return yield* this.beginCollection(json["collection"])
-      if (this.source === undefined) return yield* this.fail("belongs to no collection")
-      const checked = yield* Effect.mapError(this.source.read(json, this.partition), (why) => this.error(why))
+      if (this.reader === undefined) return yield* this.fail("belongs to no collection")
+      const checked = yield* Effect.mapError(this.reader.read(json, this.partition), (why) => this.error(why))
       if (this.options.dryRun === true) return
       this.pending.push({ ...checked, number: this.lineNumber, index: this.lineCount++ })
       this.pendingCharacters += text.length
@@ -155,24 +155,24 @@ export class Importer {
       const { collections } = yield* Effect.mapError(decodeFirstLine(json), ({ message }) =>
         this.error(`is not the first line of an export: ${message}`)
       )
-      const sources = new Map<string, LineReader>()
+      const readers = new Map<string, LineReader>()
       for (const heading of collections) {
-        const source = yield* this.sourceOf(heading)
-        sources.set(heading.name, source)
-        yield* this.checkStore(source)
+        const reader = yield* this.readerFor(heading)
+        readers.set(heading.name, reader)
+        yield* this.checkStore(reader)
       }
-      this.sources = sources
+      this.readers = readers
     })
   }
 
   /** Fails unless the application could use the collection after the import. */
-  private sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError, any> {
+  private readerFor(heading: Heading): Effect.Effect<LineReader, ImportError, any> {
     const label = JSON.stringify(heading.name)
     const collection = this.collections.get(heading.name)
     if (collection === undefined) return this.fail(`names the collection ${label}, which you did not pass`)
-    const own = collection.base.registration.description.kind
-    const other = heading.schemas.find(({ kind }) => kind !== own)
-    if (other !== undefined) return this.fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
+    const expectedKind = collection.base.registration.description.kind
+    const mismatched = heading.schemas.find(({ kind }) => kind !== expectedKind)
+    if (mismatched !== undefined) return this.fail(`has a ${mismatched.kind} ${label}, but yours is a ${expectedKind}`)
     return Effect.flatMap(
       Effect.flatMap(collection.base.store, ({ engine }) =>
         Effect.try({
@@ -180,16 +180,16 @@ export class Importer {
           catch: (error) => this.error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
         })
       ),
-      (source) =>
-        source.mismatch === undefined
-          ? Effect.succeed(source)
-          : this.fail(`has a different Schema for ${label}. ${source.mismatch}`)
+      (reader) =>
+        reader.mismatch === undefined
+          ? Effect.succeed(reader)
+          : this.fail(`has a different Schema for ${label}. ${reader.mismatch}`)
     )
   }
 
   private checkStore({ collection, schemas }: LineReader): Effect.Effect<void, StoreError, any> {
     const { base } = collection
-    return operation(collection, (tx) => {
+    return transactUnopened(collection, (tx) => {
       schemas.checkAgainst(readStored(tx, base.name))
       this.partition = engineIn(tx).partition
       collection.description.placement?.checkDeclared(tx)
@@ -204,16 +204,16 @@ export class Importer {
   private beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.flush
-      const source = this.sources!.get(name as string)
-      if (source === undefined) {
+      const reader = this.readers!.get(name as string)
+      if (reader === undefined) {
         return yield* this.fail("begins a collection that the first line does not name, or that appeared earlier")
       }
-      this.sources!.delete(name as string)
-      this.source = source
+      this.readers!.delete(name as string)
+      this.reader = reader
       this.lineCount = 0
       if (this.options.dryRun === true) return
-      yield* operation(source.collection, (tx) => source.schemas.register(tx))
-      yield* clearCollection(source.collection, (step) => operation(source.collection, step))
+      yield* transactUnopened(reader.collection, (tx) => reader.schemas.register(tx))
+      yield* clearCollection(reader.collection, (step) => transactUnopened(reader.collection, step))
       this.lastStoredLine = this.lineNumber
     })
   }
@@ -223,10 +223,10 @@ export class Importer {
     return Effect.suspend(() => {
       const lines = this.pending
       if (lines.length === 0) return Effect.void
-      const { collection, schemas } = this.source!
+      const { collection, schemas } = this.reader!
       const { layout } = collection
       let writtenLine = 0
-      const stored = operation(collection, (tx) => {
+      const stored = transactUnopened(collection, (tx) => {
         tx.prefetch(
           lines.flatMap(({ line }) => layout.cellOf?.(line) ?? []),
           []
@@ -275,7 +275,7 @@ export class Importer {
  * Runs a transaction without opening the collection. Opening would compare the application's Schema with those in the
  * store, and an import does not depend on that Schema.
  */
-const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
+const transactUnopened = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
   Operation.make(base.store, "import", run)
 
 /**

@@ -96,7 +96,7 @@ const readerOf = (shape: Shape) => {
 }
 
 /** Returns a function that turns the lines of one collection into a batch. */
-const batcherOf = ({ base, description, stored }: Source) => {
+const makeToBatch = ({ base, description, stored }: Source) => {
   const schemas = schemasOf(stored)
   const readers = new Map<number, ReturnType<typeof readerOf>>()
   const readerFor = (number: number) => {
@@ -108,13 +108,13 @@ const batcherOf = ({ base, description, stored }: Source) => {
     }
     return readers.get(number)!
   }
-  const ofSet = ({ value }: Line): Entry => ({
+  const setEntryOf = ({ value }: Line): Entry => ({
     key: () => keyToJson(value),
     schema: schemas.at(-1)!.number,
     decode: () => null,
     toJson: () => null
   })
-  const ofMap = ({ key, value }: Line): Entry => {
+  const mapEntryOf = ({ key, value }: Line): Entry => {
     const schema = schemaNumberOf((value as Value).bytes)
     return {
       key: () => keyToJson(key),
@@ -126,7 +126,7 @@ const batcherOf = ({ base, description, stored }: Source) => {
   return (lines: ReadonlyArray<Line>): Batch => ({
     name: base.name,
     schemas,
-    entries: lines.map(description.kind === "DSet" ? ofSet : ofMap)
+    entries: lines.map(description.kind === "DSet" ? setEntryOf : mapEntryOf)
   })
 }
 
@@ -138,13 +138,13 @@ export const stream = (
   collections: ReadonlyArray<{ readonly name: string; readonly kind: "DMap" | "DSet" }>
 ): Stream.Stream<Batch, StoreError, Store> =>
   Stream.suspend(() => {
-    let batchOf: ReturnType<typeof batcherOf>
+    let toBatch: ReturnType<typeof makeToBatch>
     const asBatches: Output<Batch> = {
       name: "weft query",
       ofSchemas: () => [],
       ofLines: (source, lines, isFirst) => {
-        if (isFirst) batchOf = batcherOf(source)
-        return [batchOf(lines)]
+        if (isFirst) toBatch = makeToBatch(source)
+        return [toBatch(lines)]
       }
     }
     return exportTo(asBatches, prepareCollections(collections.map(({ kind, name }) => forArchive(name, kind))))

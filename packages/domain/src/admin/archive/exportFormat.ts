@@ -60,7 +60,7 @@ const Schemas = Schema.Struct({
   retired: Schema.optionalKey(Schema.Array(Schema.Int))
 })
 
-const leadToSchemas = Schema.makeFilter(
+const migrationTargetsExist = Schema.makeFilter(
   ({ migrations = [], schemas }: typeof Schemas.Type) => migrations.every(({ to }) => schemas[to - 1] !== undefined),
   { expected: "migrations to schemas of this collection" }
 )
@@ -69,8 +69,8 @@ const leadToSchemas = Schema.makeFilter(
 const Heading = Schema.Struct({
   name: Schema.String,
   ...Schemas.fields,
-  subSchemas: Schema.optionalKey(Schema.Record(Schema.String, Schemas.check(leadToSchemas)))
-}).check(leadToSchemas)
+  subSchemas: Schema.optionalKey(Schema.Record(Schema.String, Schemas.check(migrationTargetsExist)))
+}).check(migrationTargetsExist)
 
 export type Heading = typeof Heading.Type
 

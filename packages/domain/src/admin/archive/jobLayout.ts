@@ -31,7 +31,7 @@ import { type Layout, type Line, storedValue as value, wholeValue } from "./Layo
 const optionalCount = Schema.optionalKey(Schema.Int)
 const optionalMillis = Schema.optionalKey(Schema.Finite)
 
-const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
+const jobLinks = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
 const flag = Schema.optionalKey(Schema.Literal(true))
 
 /**
@@ -83,14 +83,14 @@ const metadata = {
   isHeld: flag,
   since: optionalMillis,
   children: optionalCount,
-  parents: links,
-  told: links
+  parents: jobLinks,
+  told: jobLinks
 } satisfies Record<Exclude<keyof JobMetadata, OtherFields>, Schema.Constraint>
 
 type OtherFields = "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
 
 /** An active job is exported as waiting, so it comes right before the waiting jobs. */
-const listsInOrder = ["active", "waiting", "delayed", "blocked", "completed", "dead", "cancelled", "used"] as const
+const listsInExportOrder = ["active", "waiting", "delayed", "blocked", "completed", "dead", "cancelled", "used"] as const
 
 const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])
@@ -100,7 +100,7 @@ const finished = Schema.Literals(["completed", "dead", "cancelled"])
  * that run, it is exported as delayed and due. The scheduler of the importing store then ends it, and notifies its
  * group and its parents. The import can't do that itself, because their lines may come later.
  */
-const afterRun = (active: JobMetadata): JobMetadata => {
+const withoutCurrentRun = (active: JobMetadata): JobMetadata => {
   const { postponed, ...metadata } = withoutRun(active)
   if (metadata.cancel !== undefined) return { ...metadata, state: "delayed" }
   return postponed === undefined
@@ -113,7 +113,7 @@ const afterRun = (active: JobMetadata): JobMetadata => {
  * job that was active is exported as waiting, although its gate may be closed. So a waiting job of such a group is
  * imported as delayed and due. The scheduler then checks the gate before the job may run.
  */
-const behindGate = (tx: TxView, { groups }: JobCells, metadata: JobMetadata): JobMetadata => {
+const delayIfGated = (tx: TxView, { groups }: JobCells, metadata: JobMetadata): JobMetadata => {
   const { group, state } = metadata
   if (state !== "waiting" || group === undefined) return metadata
   const isGated = group.rateLimit !== undefined || tx.get(groups.gateKey(group.key)) !== undefined
@@ -131,7 +131,7 @@ const isJsonObject = (text: string): boolean =>
   text.startsWith("{") && Result.isSuccess(Result.try(() => JSON.parse(text)))
 
 /** Returns the Schema of all lines. */
-const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
+const makeLineSchema = (id = Schema.String, valueBytes = Schema.Int) =>
   Schema.Union([
     Schema.Struct({ id, state: unfinished, value, ...metadata }),
     Schema.Struct({ id, state: finished, value, ...metadata, finished: Schema.Finite }),
@@ -168,7 +168,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
   ])
 
 /** Stores a row of the inbox. Its position sorts before that of any row that SQL adds, in whatever epoch. */
-const writeRow = (tx: TxView, queue: string, json: string, index: number): void => {
+const writeInboxRow = (tx: TxView, queue: string, json: string, index: number): void => {
   const value = InboxCells.rowValue(json)
   const { error, id } = rowOf(value)
   const position = encodePart(String(index).padStart(InboxCells.positionLength, "0"))
@@ -177,7 +177,7 @@ const writeRow = (tx: TxView, queue: string, json: string, index: number): void 
 }
 
 /** Returns the line of a cell. */
-const lineAt = (
+const lineOfCell = (
   cells: JobCells,
   onDeadQueue: OnDeadQueue,
   outbox: OutboxCells,
@@ -213,12 +213,12 @@ const lineAt = (
     return { id, index, failed: withoutUndefined(jsonOf(stored)) }
   }
   const { id, metadata, value } = cells.jobAt({ key, value: stored })
-  const { state, ...rest } = metadata.state === "active" ? afterRun(metadata) : metadata
+  const { state, ...rest } = metadata.state === "active" ? withoutCurrentRun(metadata) : metadata
   return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
 }
 
 /** Returns the function that finds the cell of a line. */
-const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue, outbox: OutboxCells) => {
+const makeCellOf = (cells: JobCells, onDeadQueue: OnDeadQueue, outbox: OutboxCells) => {
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(cells.name)}`)
   return (line: Line) => {
     const {
@@ -254,15 +254,15 @@ export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const onDeadQueue = new OnDeadQueue(base.name)
   const outbox = new OutboxCells(base.name)
-  const cellOf = cellsOfLines(cells, onDeadQueue, outbox)
+  const cellOf = makeCellOf(cells, onDeadQueue, outbox)
   const controls = controlsKey(base.name)
-  const schema = lineOf()
+  const schema = makeLineSchema()
   return {
     ranges: [
       onlyKey(controls),
       keysWithin(cells.groups.gates),
       keysWithin(cells.values),
-      ...listsInOrder.map((list) => keysWithin(cells.lists[list])),
+      ...listsInExportOrder.map((list) => keysWithin(cells.lists[list])),
       keysWithin(cells.children),
       keysWithin(cells.parentQueues),
       keysWithin(cells.scheduleSets),
@@ -274,7 +274,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: (item) => lineAt(cells, onDeadQueue, outbox, controls, item),
+    read: (item) => lineOfCell(cells, onDeadQueue, outbox, controls, item),
     cellOf,
     prefetch: (tx, lines) =>
       JobCells.prefetchJobs(
@@ -286,7 +286,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
         )
       ),
     write: (tx, { id, schema: _, value, ...line }, index) => {
-      if (line["inbox"] !== undefined) return writeRow(tx, base.name, line["inbox"], index)
+      if (line["inbox"] !== undefined) return writeInboxRow(tx, base.name, line["inbox"], index)
       const cellKey = cellOf({ id, ...line })
       const { gate, ofGroup } = line
       if (gate !== undefined)
@@ -296,7 +296,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
-      const metadata = behindGate(tx, cells, line as JobMetadata)
+      const metadata = delayIfGated(tx, cells, line as JobMetadata)
       const before = metadata.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
       cells.replace(tx, before, { id, value, metadata })
     }

@@ -15,7 +15,7 @@ import { type Collection, presenceMarker } from "../../data/collections/base/Col
 import { listEndKey } from "../../data/collections/base/Items.ts"
 import type { Description } from "../../data/collections/base/Description.ts"
 import type { CounterCells, Period } from "../../data/collections/counters/CounterCells.ts"
-import { markerOf } from "../../data/collections/doc/DocMigration.ts"
+import { markerKeyOf } from "../../data/collections/doc/DocMigration.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../data/collections/queue/QueueCells.ts"
 import { KeyOf, StampSchema } from "../../data/schema/Key.ts"
@@ -47,13 +47,13 @@ const AnyPart: Schema.Codec<unknown, unknown> = Schema.Union([
 export const PartJson = JsonCodec.of(AnyPart)
 
 /** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
-const keysOf = (base: Collection<any>): ((part: Part) => Key) => {
+const makeKeyEncoder = (base: Collection<any>): ((part: Part) => Key) => {
   const keys = new KeyOf<Part>(Schema.Any, JSON.stringify(base.name))
   return (part) => keys.encodeOwn(base.items, part)
 }
 
 const mapLayout = (base: Collection<any>): Layout => {
-  const cellOf = keysOf(base)
+  const cellOf = makeKeyEncoder(base)
   const schema = Schema.Struct({ key: PartJson, value, ...expiryField })
   return {
     ranges: [keysWithin(base.items)],
@@ -70,7 +70,7 @@ const mapLayout = (base: Collection<any>): Layout => {
 }
 
 const setLayout = (base: Collection<any>): Layout => {
-  const cellOf = keysOf(base)
+  const cellOf = makeKeyEncoder(base)
   const schema = Schema.Struct({ value: PartJson, ...expiryField })
   return {
     ranges: [keysWithin(base.items)],
@@ -110,9 +110,9 @@ const counterLayout = (base: Collection<any>): Layout => {
  * A counter that expires has a second line, with its expiry time. These lines come after all counts. Otherwise the
  * eviction of an expired counter could run before its count is imported, and that count would never expire.
  */
-const countersLayout = (cells: CounterCells): Layout => {
+const counterByKeyLayout = (cells: CounterCells): Layout => {
   const { base, periods } = cells
-  const countOf = keysOf(base)
+  const counterKeyOf = makeKeyEncoder(base)
   const count = Schema.Struct({ key: PartJson, value: Schema.Int })
   const period = Schema.Struct({ key: PartJson, expiresMillis: Schema.Finite })
   return {
@@ -123,10 +123,10 @@ const countersLayout = (cells: CounterCells): Layout => {
       key.startsWith(periods)
         ? { key: decodePart(key, periods.length).part, expiresMillis: (jsonOf(value) as Period).endMillis }
         : { key: decodePart(key, base.items.length).part, value: toCounter(value) ?? 0 },
-    cellOf: ({ key }) => cells.counterAt(countOf(key)).period,
+    cellOf: ({ key }) => cells.counterAt(counterKeyOf(key)).period,
     write: (tx, { expiresMillis, key, value }) => {
-      if (value !== undefined) tx.set(countOf(key), fromCounter(value))
-      else cells.setPeriod(tx, cells.counterAt(countOf(key)), { endMillis: expiresMillis })
+      if (value !== undefined) tx.set(counterKeyOf(key), fromCounter(value))
+      else cells.setPeriod(tx, cells.counterAt(counterKeyOf(key)), { endMillis: expiresMillis })
     }
   }
 }
@@ -179,7 +179,7 @@ const bytesLayout = (base: Collection<any>): Layout => {
  * cell says that the object no longer has its initial value, and up to which schema the object is migrated.
  */
 const docLayout = (base: Collection<any>): Layout => {
-  const marker = markerOf(base)
+  const marker = markerKeyOf(base)
   const whole = Schema.Struct({ path: Schema.Tuple([]) })
   const leaf = Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
   const pathOf = ({ path }: Line): ReadonlyArray<string> => path
@@ -249,7 +249,7 @@ export const layoutOf = ({ base, counterCells, kind, queueCells }: Description):
     case "DCounter":
       return counterLayout(base)
     case "DCounterByKey":
-      return countersLayout(counterCells!)
+      return counterByKeyLayout(counterCells!)
     case "DDoc":
       return docLayout(base)
     case "DJobs":

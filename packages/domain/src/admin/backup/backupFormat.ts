@@ -34,10 +34,10 @@ const headerBytes = magic.length + 4
 const lengthsBytes = 8
 const checksumBytes = 32
 const bodyKinds = { records: 1, end: 2 } as const
-const deleted = 0xffff_ffff
+const tombstoneLength = 0xffff_ffff
 
 /** The maximum size of the records of one frame, in bytes. A larger record has a frame of its own. */
-const frameBytes = 1024 * 1024
+const maxFrameBytes = 1024 * 1024
 
 /** Sets a key, or deletes it if it has no value. */
 export interface BackupRecord {
@@ -106,7 +106,7 @@ const recordsBody = (records: ReadonlyArray<BackupRecord>): Uint8Array => {
   let at = 1
   for (const { key, value } of records) {
     view.setUint32(at, key.length)
-    view.setUint32(at + 4, value?.size ?? deleted)
+    view.setUint32(at + 4, value?.size ?? tombstoneLength)
     at += lengthsBytes
     for (let i = 0; i < key.length; i++) body[at++] = key.charCodeAt(i)
     if (value !== undefined) body.set(value.bytes, at)
@@ -116,7 +116,7 @@ const recordsBody = (records: ReadonlyArray<BackupRecord>): Uint8Array => {
 }
 
 const bodiesOf = (frame: Frame): ReadonlyArray<Uint8Array> => {
-  if (frame._tag === "Records") return inGroups(frame.records, frameBytes).map(recordsBody)
+  if (frame._tag === "Records") return inGroups(frame.records, maxFrameBytes).map(recordsBody)
   const body = new Uint8Array(17)
   body[0] = bodyKinds.end
   viewOf(body).setFloat64(1, frame.version)
@@ -192,7 +192,7 @@ class Decoder {
     if (this.offset === 0) {
       const found = this.peek(headerBytes)
       if (found === undefined) return Effect.undefined
-      if (fromBytes(found) !== fromBytes(header)) return Effect.fail(otherHeader(found))
+      if (fromBytes(found) !== fromBytes(header)) return Effect.fail(badHeaderError(found))
       this.skip(headerBytes)
     }
     const lengths = this.peek(lengthsBytes)
@@ -205,8 +205,8 @@ class Decoder {
     if (frame === undefined) return Effect.undefined
     return Effect.flatMap(checksumOf(this.checksum, frame.subarray(0, -checksumBytes)), (expected) => {
       const [checksum, endBytes] = [Hex.encode(expected), this.offset + frame.length]
-      const isRight = checksum === Hex.encode(frame.subarray(-checksumBytes))
-      const decoded = isRight ? frameOf(frame.subarray(lengthsBytes, -checksumBytes)) : undefined
+      const checksumMatches = checksum === Hex.encode(frame.subarray(-checksumBytes))
+      const decoded = checksumMatches ? frameOf(frame.subarray(lengthsBytes, -checksumBytes)) : undefined
       if (decoded === undefined) return failCorrupt(`is corrupt between its bytes ${this.offset} and ${endBytes}`)
       this.skip(frame.length)
       this.checksum = expected
@@ -237,9 +237,9 @@ const frameOf = (body: Uint8Array): Frame | undefined => {
   while (at + lengthsBytes <= body.length) {
     const [keyEnd, valueBytes] = [at + lengthsBytes + view.getUint32(at), view.getUint32(at + 4)]
     const key = fromBytes(body.subarray(at + lengthsBytes, keyEnd))
-    at = valueBytes === deleted ? keyEnd : keyEnd + valueBytes
+    at = valueBytes === tombstoneLength ? keyEnd : keyEnd + valueBytes
     // Copies the value, because a store in memory would otherwise keep the whole frame.
-    const value = valueBytes === deleted ? undefined : new Value(new Uint8Array(body.subarray(keyEnd, at)))
+    const value = valueBytes === tombstoneLength ? undefined : new Value(new Uint8Array(body.subarray(keyEnd, at)))
     records.push({ key, value })
   }
   return body[0] === bodyKinds.records && at === body.length ? { _tag: "Records", records } : undefined
@@ -248,7 +248,7 @@ const frameOf = (body: Uint8Array): Frame | undefined => {
 const failCorrupt = (what: string): Effect.Effect<never, StoreError> =>
   Effect.fail(corrupt(`The backup ${what}. Nothing was changed. Use another backup`))
 
-const otherHeader = (found: Uint8Array): StoreError => {
+const badHeaderError = (found: Uint8Array): StoreError => {
   const text = fromBytes(found)
   if (text.startsWith(magic)) {
     const message = `The backup has format ${viewOf(found).getUint32(magic.length)}, and this version of Weft reads format ${format}. Nothing was changed. Use the version that wrote it`

@@ -42,7 +42,7 @@ export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Fr
           Effect.filterOrFail(
             location.read({ ...request, keys }),
             ({ cells: [now, marker] }) => now?.version === cells[0]!.version && marker === undefined,
-            hasChanged
+            locationChangedError
           )
       })
       const pages = Stream.paginate(allKeys.start, (from) =>
@@ -54,8 +54,8 @@ export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Fr
       const identity = identityOf(yield* findStore(location, keys))
       // The new location, which is lost, started in the next epoch. A restore must begin a later epoch, or it would
       // reissue that location's fencing tokens.
-      const beyond = epochOf(version) < maxEpoch ? nextEpoch(version) : version
-      const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(location) }
+      const versionInNextEpoch = epochOf(version) < maxEpoch ? nextEpoch(version) : version
+      const last: Frame = { _tag: "End", identity, version: versionInNextEpoch, takenMillis: yield* storeNow(location) }
       return Stream.concat(pages, Stream.succeed(last))
     })
   )
@@ -66,7 +66,7 @@ const serverHasFollowed = (movedTo: string): StoreError =>
       "Name the old location itself, or restart the server without the new URL"
   )
 
-const hasChanged = (): StoreError =>
+const locationChangedError = (): StoreError =>
   unavailable(
     "A move back has begun to overwrite the old location, or its server has followed the store. No backup was made. Back up the live store"
   )

@@ -53,7 +53,7 @@ export const fellBehind = unavailable(
     "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
 )
 
-export const newEpoch = unavailable(
+export const epochChanged = unavailable(
   "The store began a new epoch during the backup, so it may have lost commits. No backup was made. Try again"
 )
 
@@ -66,7 +66,7 @@ export class ChangeBuffer {
   private error: StoreError | undefined = undefined
   private last: Effect.Effect<Version> = Effect.succeed(Number.POSITIVE_INFINITY)
   private readonly updated = Latch.makeUnsafe()
-  private readonly hasRoom = Latch.makeUnsafe(true)
+  private readonly hasCapacity = Latch.makeUnsafe(true)
 
   constructor(version: Version) {
     this.version = version
@@ -90,7 +90,7 @@ export class ChangeBuffer {
   private add(changes: ReadonlyArray<Change>, last: Version): Effect.Effect<void, StoreError> {
     for (const change of changes) {
       if (this.version >= last) break
-      if (change._tag === "Gap") return Effect.fail(change.reason === "epoch" ? newEpoch : fellBehind)
+      if (change._tag === "Gap") return Effect.fail(change.reason === "epoch" ? epochChanged : fellBehind)
       for (const { after, key } of change._tag === "Commit" && change.version <= last ? change.changes : []) {
         const [older, record] = [this.changes.get(key), { key, value: after?.value }]
         this.bytes += bytesOf(record) + (older === undefined ? overheadBytes : -bytesOf(older))
@@ -98,9 +98,9 @@ export class ChangeBuffer {
       }
       this.version = change.version
     }
-    if (this.bytes > maxBufferedBytes) this.hasRoom.closeUnsafe()
+    if (this.bytes > maxBufferedBytes) this.hasCapacity.closeUnsafe()
     this.updated.openUnsafe()
-    return this.hasRoom.await
+    return this.hasCapacity.await
   }
 
   /** Waits until the changes up to `version` have come, or the buffer is full. */
@@ -118,7 +118,7 @@ export class ChangeBuffer {
     const taken = { records: [...this.changes.values()].filter(({ key }) => key < end), version: this.version }
     this.changes = new Map()
     this.bytes = 0
-    this.hasRoom.openUnsafe()
+    this.hasCapacity.openUnsafe()
     return taken
   }
 }
@@ -144,16 +144,16 @@ interface Position {
 /**
  * Returns a function that reads the page at a position, up to `last`. The first page has up to `nextPageCells` cells.
  */
-export const pageReader = (backend: Pick<Backend["Service"], "read">, last = allKeys.end, wanted = 16) => {
+export const pageReader = (backend: Pick<Backend["Service"], "read">, last = allKeys.end, nextPageCells = 16) => {
   const read = (position: Position): Effect.Effect<Page, StoreError> => {
-    const page = inSmallSteps(wanted, (limit) =>
+    const page = inSmallSteps(nextPageCells, (limit) =>
       Effect.map(
         backend.read({ keys: [], ranges: [{ start: position.from, end: last, limit }] }),
         ({ ranges, version }) => {
           const records = ranges[0]!.map(({ cell, key }) => makeRecord(key, cell.value))
           const end = records.length < limit ? last : successor(records.at(-1)!.key)
           const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
-          wanted = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
+          nextPageCells = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
           return { start: position.from, records, end, version }
         }
       )
@@ -184,7 +184,7 @@ export const forEachPage = Effect.fnUntraced(function* (
   }
 })
 
-const outsideInbox = (records: ReadonlyArray<BackupRecord>): Frame => ({
+const frameWithoutInbox = (records: ReadonlyArray<BackupRecord>): Frame => ({
   _tag: "Records",
   records: records.filter(({ key }) => !key.startsWith(InboxCells.all.start))
 })
@@ -197,7 +197,7 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
     Stream.paginate(version, () =>
       Effect.map(Effect.andThen(Deferred.succeed(last, version), buffer.waitFor(version)), () => {
         const taken = buffer.take()
-        return [[outsideInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
+        return [[frameWithoutInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
       })
     )
   const inbox = Effect.map(Past.make(backend), (past) =>
@@ -223,17 +223,17 @@ const followMillis = 100
 
 /** Streams the changes until `awaitEndVersion` has returned a version, and the buffer has reached that version. */
 const changesUntil = (
-  least: Effect.Effect<Version, StoreError>,
+  awaitEndVersion: Effect.Effect<Version, StoreError>,
   buffer: ChangeBuffer
 ): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
-    Effect.map(Effect.forkScoped(least), (fiber) => {
+    Effect.map(Effect.forkScoped(awaitEndVersion), (fiber) => {
       const step = Effect.gen(function* () {
         const version = Option.getOrUndefined(yield* Effect.timeoutOption(Fiber.join(fiber), followMillis))
         if (version !== undefined) yield* buffer.waitFor(version)
         const taken = buffer.take()
         const isDone = version !== undefined && taken.version >= version
-        return [[outsideInbox(taken.records)], isDone ? Option.none() : Option.some(undefined)] as const
+        return [[frameWithoutInbox(taken.records)], isDone ? Option.none() : Option.some(undefined)] as const
       })
       return Stream.paginate(undefined, () => step)
     })
@@ -264,7 +264,7 @@ export const copyStore = (
         const hasCaughtUp = buffer.version >= page.version
         const from = hasCaughtUp ? page.end : position.from
         const { records, version } = buffer.take(from)
-        const frames = [outsideInbox(hasCaughtUp ? [...page.records, ...records] : records)]
+        const frames = [frameWithoutInbox(hasCaughtUp ? [...page.records, ...records] : records)]
         const next: Position = { from, version, page: hasCaughtUp ? undefined : page }
         return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
       })

@@ -60,11 +60,11 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
   onProgress: OnProgress = () => Effect.void
 ) {
   const store = yield* storeIn(key)
-  const inStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> =>
+  const provideStore = <A, X>(step: Effect.Effect<A, X, any>): Effect.Effect<A, X, R> =>
     Effect.provideService(step, key, store)
   const steps = new Restorer(key, store.engine)
   yield* refuseIfMoved(key)
-  yield* inStore(steps.check(replace))
+  yield* provideStore(steps.check(replace))
   const summary = yield* readFrames(backup, (frame) =>
     Effect.andThen(
       checkLimits(recordsOf(frame), store.engine.limits),
@@ -80,7 +80,7 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
     if (written.checksum !== summary.checksum) return yield* backupHasChanged()
     yield* steps.cleanUp
   })
-  return { summary, close: inStore(steps.begin(summary, replace)), fill: inStore(fill), open: inStore(steps.finish) }
+  return { summary, close: provideStore(steps.begin(summary, replace)), fill: provideStore(fill), open: provideStore(steps.finish) }
 })
 
 /** Runs a whole restore. That ends all sessions, so its transactions must not check the locks that the caller may hold. */
@@ -95,7 +95,7 @@ export const whileClosed = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   state = "no process can use the store. Run it again"
 ): Effect.Effect<A, E | StoreError, R> =>
-  Effect.mapError(self, (error) => (StoreError.is(error) ? unfinished(error, state) : error))
+  Effect.mapError(self, (error) => (StoreError.is(error) ? unfinishedError(error, state) : error))
 
 const backupHasChanged = (): StoreError => corrupt("The backup had different bytes when it was read a second time")
 
@@ -103,7 +103,7 @@ const backupHasChanged = (): StoreError => corrupt("The backup had different byt
  * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
  * replaced.
  */
-const unfinished = (cause: StoreError, state: string): StoreError => {
+const unfinishedError = (cause: StoreError, state: string): StoreError => {
   const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
   const message = `The restore is not complete, and ${state} when this is fixed: ${why}`
   return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })

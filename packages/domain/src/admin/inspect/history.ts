@@ -35,13 +35,13 @@ const newReports = { ...Cells.newReports, limit: 1_024 }
  * function reads only the new reports.
  */
 export const reader = (): ReadHistory => {
-  const known = new Map<Cells.Span, { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }>()
+  const cachedSpans = new Map<Cells.Span, { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }>()
   return Effect.fnUntraced(function* (span) {
     const { backend } = (yield* Store).engine
     const nowMillis = yield* storeNow(backend)
     const startMillis = Cells.firstStep(span, nowMillis)
     const keys = [Cells.rollupsKey]
-    let stored = known.get(span)
+    let stored = cachedSpans.get(span)
     let reply = stored && (yield* backend.read({ keys, ranges: [newReports] }))
     if (stored === undefined || reply === undefined || reply.cells[0]?.version !== stored.rollups) {
       reply = yield* backend.read({ keys, ranges: [newReports, Cells.stepsBetween(span, startMillis, Infinity)] })
@@ -51,8 +51,8 @@ export const reader = (): ReadHistory => {
       }
       // Without the counter, the history is empty or is being removed. Nothing would signal the end of that removal, so
       // the steps are not cached.
-      if (stored.rollups === undefined) known.delete(span)
-      else known.set(span, stored)
+      if (stored.rollups === undefined) cachedSpans.delete(span)
+      else cachedSpans.set(span, stored)
     }
     const { stepMillis, steps: length } = Cells.spans[span]
     const steps = Array.from({ length: length + 1 }, (): Array<Stats> => [])

@@ -32,7 +32,7 @@ const read = (range: Range): Read<ReadonlyArray<Entry>> =>
 export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
   const { all } = InboxCells
   const names: Array<string> = []
-  for (let [start, looks] = [all.start, 0]; looks < maxQueues; looks++) {
+  for (let [start, readCount] = [all.start, 0]; readCount < maxQueues; readCount++) {
     const [first] = yield* read({ start, end: all.end, limit: 1 })
     if (first === undefined) break
     const name = Result.getOrUndefined(Result.try(() => decodePart(first.key, all.start.length).part))

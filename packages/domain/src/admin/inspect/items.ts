@@ -47,12 +47,12 @@ type Read = Effect.Effect<Items, StoreError, Store>
 /** The maximum number of dead letters, and of items in flight, that are read. */
 export const maxItems = 50
 
-const first = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })
+const firstCellsUnder = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })
 
 // The cast is right, because the stamp is the only object in the key of an item.
 const stampOf = (key: Key) => decodeFrom(key, 0).findLast((part) => typeof part === "object") as Stamp
 
-const foundOf = ({ key, value }: Item): Found => ({ version: stampOf(key).version, failure: failureOf(value) })
+const summarizeItem = ({ key, value }: Item): Found => ({ version: stampOf(key).version, failure: failureOf(value) })
 
 const leasesOf = (tx: TxView, range: Range): ReadonlyArray<Lease> => {
   const keys = tx.peek(range).map(({ key }) => key)
@@ -66,7 +66,7 @@ const unexpired = (tx: TxView, items: ReadonlyArray<Item>) => items.filter(({ va
 export const dueMillisOf = (key: Key, prefix: Key): number => Number(decodeFrom(key, prefix.length)[0])
 
 const delayedIn = (tx: TxView, range: Range): ReadonlyArray<Found> =>
-  unexpired(tx, tx.peek(range)).map((item) => ({ ...foundOf(item), dueMillis: dueMillisOf(item.key, range.start) }))
+  unexpired(tx, tx.peek(range)).map((item) => ({ ...summarizeItem(item), dueMillis: dueMillisOf(item.key, range.start) }))
 
 /**
  * Returns the first ready and delayed item of a queue, its first items in flight, and its first dead letters. The
@@ -75,14 +75,14 @@ const delayedIn = (tx: TxView, range: Range): ReadonlyArray<Found> =>
 export const ofQueue = (name: string): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.items", (tx) => {
-      const section = (part: string, most = 1) => first(encode([name, false, part]), most)
-      const [ready, delayed] = [first(encode([name, true]), 1), section("delayed")]
+      const section = (part: string, maxCells = 1) => firstCellsUnder(encode([name, false, part]), maxCells)
+      const [ready, delayed] = [firstCellsUnder(encode([name, true]), 1), section("delayed")]
       const [inFlight, dead] = [section("inFlight", limit), section("dead", limit)]
       tx.prefetch([], [ready, delayed, inFlight, dead])
       return {
-        waiting: [...unexpired(tx, tx.peek(ready)).map(foundOf), ...delayedIn(tx, delayed)],
+        waiting: [...unexpired(tx, tx.peek(ready)).map(summarizeItem), ...delayedIn(tx, delayed)],
         inFlight: leasesOf(tx, inFlight),
-        dead: tx.peek(dead).map(foundOf)
+        dead: tx.peek(dead).map(summarizeItem)
       }
     })
   )
@@ -91,13 +91,13 @@ export const ofQueue = (name: string): Read =>
 export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" | "dead", Key>>): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.tuples", (tx) => {
-      const [oldest, inFlight, dead] = [first(keys.tuples, 1), first(keys.inFlight, limit), first(keys.dead, limit)]
-      const delayed = first(keys.delayed, 1)
+      const [oldest, inFlight, dead] = [firstCellsUnder(keys.tuples, 1), firstCellsUnder(keys.inFlight, limit), firstCellsUnder(keys.dead, limit)]
+      const delayed = firstCellsUnder(keys.delayed, 1)
       tx.prefetch([], [oldest, delayed, inFlight, dead])
       return {
-        waiting: [...tx.peek(oldest).map(foundOf), ...delayedIn(tx, delayed)],
+        waiting: [...tx.peek(oldest).map(summarizeItem), ...delayedIn(tx, delayed)],
         inFlight: leasesOf(tx, inFlight),
-        dead: tx.peek(dead).map(foundOf)
+        dead: tx.peek(dead).map(summarizeItem)
       }
     })
   )

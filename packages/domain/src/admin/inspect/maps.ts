@@ -69,27 +69,27 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const indexKey = new KeyOf<unknown>(key, label)
         const prefix = cellPrefix(base.meta, "by", generation)
         const page: Index["page"] = (options) =>
-          base.operation("index", (inner) => {
-            const context = schemaContextOf(inner)
+          base.operation("index", (pageTx) => {
+            const context = schemaContextOf(pageTx)
             const { cells, pageOf } = planPage(
               { label, prefix },
               rangeOf(prefix, indexKey, options, context, pageOptionNames),
               options
             )
             const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
-            inner.prefetch([registry.listKey], [pending, cells])
-            if (registry.stateOf(inner, id) !== "ready" || inner.range(pending).length > 0)
-              throw isBehind(base.name, label)
-            const found = pageOf(inner.range(cells))
+            pageTx.prefetch([registry.listKey], [pending, cells])
+            if (registry.stateOf(pageTx, id) !== "ready" || pageTx.range(pending).length > 0)
+              throw staleIndexError(base.name, label)
+            const found = pageOf(pageTx.range(cells))
             const rows = found.entries.map((cell) => ({ cell: cell.key, ...splitIndexCell(cell, prefix.length) }))
-            inner.prefetch(
+            pageTx.prefetch(
               rows.flatMap(({ cell, entrySuffix }) => [cell, base.items + entrySuffix]),
               []
             )
             const entries = rows.map(({ cell, entrySuffix }) => ({
               indexKey: indexKey.decode(cell, prefix.length, context),
               entryKey: entryKey.decode(base.items + entrySuffix, base.items.length, context),
-              mayBeStale: inner.versionOf(base.items + entrySuffix) > inner.versionOf(cell)
+              mayBeStale: pageTx.versionOf(base.items + entrySuffix) > pageTx.versionOf(cell)
             }))
             return { ...found, entries }
           })
@@ -124,7 +124,7 @@ export const buildsOf = (map: string): Effect.Effect<ReadonlyArray<Build>, Store
   )
 }
 
-const isBehind = (collection: string, label: string): StoreError =>
+const staleIndexError = (collection: string, label: string): StoreError =>
   mismatchOf(
     collection,
     `The ${label} lacks changes that only its application can index, so a search could miss entries. ` +

@@ -35,7 +35,7 @@ const maxCallReads = 4_000
  * Makes many reads in few calls. If the store refuses a call, for example for one corrupted cell, each half is sent by
  * itself. So only the read that caused the error gets it.
  */
-export const readTogether = Effect.fnUntraced(function* (all: ReadonlyArray<Reads>) {
+export const readBatched = Effect.fnUntraced(function* (all: ReadonlyArray<Reads>) {
   const { backend } = (yield* Store).engine
   type Replies = ReadonlyArray<Result.Result<Reply, StoreError>>
   const send = (reads: ReadonlyArray<Reads>): Effect.Effect<Replies, StoreError> => {
@@ -89,73 +89,73 @@ export interface Probe extends Reads {
 
 /** Returns the result of each probe. */
 export const runProbes = Effect.fnUntraced(function* (probes: ReadonlyArray<Probe>) {
-  const replies = yield* readTogether(probes)
+  const replies = yield* readBatched(probes)
   const nowMillis = yield* storeNow((yield* Store).engine.backend)
   return replies.map((reply, i) =>
     Result.getOrUndefined(Result.flatMap(reply, (cells) => Result.try(() => probes[i]!.judge(cells, nowMillis))))
   )
 })
 
-const countIn = (cell: Cell | undefined): number => {
+const counterValueOrThrow = (cell: Cell | undefined): number => {
   const count = cell === undefined ? 0 : toCounter(cell.value)
   if (count === undefined) throw new TypeError("no counter")
   return count
 }
 
 /** Extends a probe by two conditions: the ranges in `work` are empty, and the collection's revision is readable. */
-const without = (name: string, work: ReadonlyArray<KeySpan>, { judge, keys, ranges }: Probe): Probe => ({
+const requireNoWork = (name: string, work: ReadonlyArray<KeySpan>, { judge, keys, ranges }: Probe): Probe => ({
   keys: [revisionKey(name), ...keys],
   ranges: [...work.map(({ end, start }) => ({ start, end, limit: 1 })), ...ranges],
   judge: ({ cells: [revision, ...cells], ranges: found }, nowMillis) => {
-    countIn(revision)
+    counterValueOrThrow(revision)
     const hasWork = found.slice(0, work.length).some(({ length }) => length > 0)
     return hasWork ? undefined : judge({ cells, ranges: found.slice(work.length) }, nowMillis)
   }
 })
 
-const nothing: Probe = { keys: [], ranges: [], judge: () => ({ isEmpty: false }) }
+const alwaysCalm: Probe = { keys: [], ranges: [], judge: () => ({ isEmpty: false }) }
 
 /** The probe of a collection that is never calm. */
-export const never: Probe = { ...nothing, judge: () => undefined }
+export const never: Probe = { ...alwaysCalm, judge: () => undefined }
 
-const ofList = (name: string): Probe =>
-  without(name, [], {
+const probeOfList = (name: string): Probe =>
+  requireNoWork(name, [], {
     keys: [encode([name, null, "start"]), encode([name, null, "end"])],
     ranges: [],
-    judge: ({ cells: [start, end] }) => ({ isEmpty: countIn(start) === countIn(end) })
+    judge: ({ cells: [start, end] }) => ({ isEmpty: counterValueOrThrow(start) === counterValueOrThrow(end) })
   })
 
-const ofCounter = (name: string): Probe =>
-  without(name, [], {
+const probeOfCounter = (name: string): Probe =>
+  requireNoWork(name, [], {
     keys: [encode([name, true])],
     ranges: [],
-    judge: ({ cells: [value] }) => ({ isEmpty: countIn(value) === 0 })
+    judge: ({ cells: [value] }) => ({ isEmpty: counterValueOrThrow(value) === 0 })
   })
 
 /** The counter includes entries that have expired. So a map may be empty although `isEmpty` is false. */
-const ofMap = (name: string): Probe =>
-  without(name, [], {
+const probeOfMap = (name: string): Probe =>
+  requireNoWork(name, [], {
     keys: [encode([name, null, "size"]), generationsKey(encode([name, null]))],
     ranges: [],
     judge: ({ cells: [size, list] }) =>
       list !== undefined && generationsOf(list.value).some(({ state }) => state === "building")
         ? undefined
-        : { isEmpty: countIn(size) === 0 }
+        : { isEmpty: counterValueOrThrow(size) === 0 }
   })
 
-const ofQueue = (name: string): Probe =>
-  without(name, [{ start: encode([name, false]), end: keysWithin(encode([name, true])).end }], {
+const probeOfQueue = (name: string): Probe =>
+  requireNoWork(name, [{ start: encode([name, false]), end: keysWithin(encode([name, true])).end }], {
     keys: [encode([name, null, "taken"])],
     ranges: [keysWithin(encode([name, null, "capacity"]))],
     judge: ({ cells: [taken], ranges: [capacity] }) => {
-      for (const cell of [taken, ...capacity!.map((entry) => entry.cell)]) countIn(cell)
+      for (const cell of [taken, ...capacity!.map((entry) => entry.cell)]) counterValueOrThrow(cell)
       return { isEmpty: true }
     }
   })
 
 /** The subscriptions are read only so that the store can report a corrupted one. */
-const ofTopic = (name: string): Probe =>
-  without(name, [keysWithin(encode([name, true]))], {
+const probeOfTopic = (name: string): Probe =>
+  requireNoWork(name, [keysWithin(encode([name, true]))], {
     keys: [],
     ranges: [keysWithin(subscriptionPrefixOf(encode([name, false])))],
     judge: () => ({ isEmpty: true })
@@ -177,35 +177,35 @@ export const probeOfJobs = (name: string): Probe => {
     InboxCells.cellsOf(name)
   ]
   const counted = ["completed", "cancelled", "waiting", "delayed", "blocked", "dead"] as const
-  return without(name, work, {
+  return requireNoWork(name, work, {
     keys: [controlsKey(name), ...counted.map((state) => cells.counterKey(state)), cells.failingCounter],
     ranges: [],
     judge: ({ cells: [stored, ...counters] }, nowMillis) => {
       const controls = stored && storedControls(stored.value)
-      const [completed = 0, cancelled = 0, ...open] = counters.map(countIn)
+      const [completed = 0, cancelled = 0, ...open] = counters.map(counterValueOrThrow)
       // The cell may still have a `heldUntilMillis` that is in the past.
-      const isStopped = controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
-      if (isStopped || open.some((count) => count !== 0)) return undefined
+      const isPausedOrHeld = controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
+      if (isPausedOrHeld || open.some((count) => count !== 0)) return undefined
       return { isEmpty: completed + cancelled === 0, jobCounts: { ...noOpenJobs, completed, cancelled } }
     }
   })
 }
 
 /** The probe for a kind whose keys only another package knows. `work` has the ranges of its items. */
-export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe => without(name, work, nothing)
+export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe => requireNoWork(name, work, alwaysCalm)
 
 /** The probes of Weft's own kinds. Kinds with the probe `alwaysCalm` have no cell that a check reads. */
 export const probesByKind: ReadonlyMap<string, (name: string) => Probe> = new Map([
-  ["DBytes", () => nothing],
-  ["DCounter", ofCounter],
-  ["DCounterByKey", () => nothing],
-  ["DDoc", () => nothing],
+  ["DBytes", () => alwaysCalm],
+  ["DCounter", probeOfCounter],
+  ["DCounterByKey", () => alwaysCalm],
+  ["DDoc", () => alwaysCalm],
   ["DJobs", probeOfJobs],
-  ["DList", ofList],
-  ["DMap", ofMap],
-  ["DPriorityQueue", ofQueue],
-  ["DQueue", ofQueue],
-  ["DRef", () => nothing],
-  ["DSet", ofMap],
-  ["DTopic", ofTopic]
+  ["DList", probeOfList],
+  ["DMap", probeOfMap],
+  ["DPriorityQueue", probeOfQueue],
+  ["DQueue", probeOfQueue],
+  ["DRef", () => alwaysCalm],
+  ["DSet", probeOfMap],
+  ["DTopic", probeOfTopic]
 ])

@@ -8,7 +8,7 @@ import type { KeySpan } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import * as Catalog from "../Catalog.ts"
-import { never, probeOfWork, probesByKind, type Calm, readTogether, runProbes } from "./probes.ts"
+import { never, probeOfWork, probesByKind, type Calm, readBatched, runProbes } from "./probes.ts"
 
 export interface Surveyed {
   readonly name: string
@@ -24,7 +24,7 @@ const kindOf = ({ text }: SchemaCells.RegisteredSchema): string =>
   String((JSON.parse(text) as SchemaCells.Description).kind).replace(" (highest first)", "")
 
 /** `isSound` is false if the opening of the collection may fail. */
-const describe = (stored: SchemaCells.StoredSchemas) => {
+const summarizeSchemas = (stored: SchemaCells.StoredSchemas) => {
   const schemas = Result.getOrUndefined(Result.try(() => SchemaCells.fromOldToCurrent(stored))) ?? stored.registered
   const kind = Result.getOrUndefined(Result.try(() => kindOf(schemas.at(-1)!))) ?? ""
   const isSound = Result.try(() => stored.registered.map(kindOf).length > 0 && !stored.history.isDropping)
@@ -37,22 +37,22 @@ const describe = (stored: SchemaCells.StoredSchemas) => {
  */
 export const of = Effect.fnUntraced(function* (
   names: ReadonlyArray<string>,
-  workOfSpace: (name: string) => ReadonlyArray<KeySpan>
+  tupleRangesOf: (name: string) => ReadonlyArray<KeySpan>
 ) {
   const checks = yield* Catalog.StoredChecks
-  const replies = yield* readTogether(
+  const replies = yield* readBatched(
     names.map((name) => ({ keys: [], ranges: [SchemaCells.keysBelow(SchemaCells.schemasPrefix + encodePart(name))] }))
   )
   const found = (yield* Effect.fromResult(Result.all(replies)))
     .map(({ ranges: [entries] }, i) => {
       const [name, cells] = [names[i]!, entries!.map(({ cell, key }) => ({ key, value: cell.value }))]
-      return { name, ...describe(SchemaCells.storedOf(cells, name)) }
+      return { name, ...summarizeSchemas(SchemaCells.storedOf(cells, name)) }
     })
     .filter(({ schemas }) => schemas.length > 0)
   const calm = yield* runProbes(
     found.map(({ isSound, kind, name }) => {
       if (!isSound) return never
-      return kind === "TupleSpace" ? probeOfWork(name, workOfSpace(name)) : (probesByKind.get(kind)?.(name) ?? never)
+      return kind === "TupleSpace" ? probeOfWork(name, tupleRangesOf(name)) : (probesByKind.get(kind)?.(name) ?? never)
     })
   )
   return found.map(({ kind, name, schemas }, i): Surveyed => {

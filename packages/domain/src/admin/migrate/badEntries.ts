@@ -36,22 +36,22 @@ export const badEntries = Effect.fnUntraced(function* (
       return [{ error, isReadable: Result.isSuccess(result) }]
     })
   const check = (items: ReadonlyArray<Item>) => {
-    const second = new SecondConversions()
-    const first = (tx: TxView) => {
-      base.values.onConversion = second.add
+    const secondConversions = new SecondConversions()
+    const checkOnce = (tx: TxView) => {
+      base.values.onConversion = secondConversions.add
       try {
         return errorsIn(tx, items)
       } finally {
         base.values.onConversion = undefined
       }
     }
-    const differences = Effect.flatMap(base.store, ({ engine }) => second.errorsIn(engine.schemaContext))
-    return Effect.zipWith(base.operation("check", first, opening), differences, (entries, errors) => [
+    const nondeterminismErrors = Effect.flatMap(base.store, ({ engine }) => secondConversions.errorsIn(engine.schemaContext))
+    return Effect.zipWith(base.operation("check", checkOnce, opening), nondeterminismErrors, (entries, errors) => [
       ...entries,
       ...errors.map(unreadable)
     ])
   }
-  let [count, readable, others] = [0, 0, 0]
+  let [count, readableCount, unreadableCount] = [0, 0, 0]
   return yield* pagesOf(base).pipe(
     Stream.takeUntil(({ length }) => (count += length) >= maxEntries),
     Stream.filter(({ length }) => length > 0),
@@ -61,8 +61,8 @@ export const badEntries = Effect.fnUntraced(function* (
     Stream.changesWith((a, b) => a.error === b.error),
     // A readable entry does not block the application's startup, so such entries must not end the search for one that
     // does.
-    Stream.filter(({ isReadable }) => !isReadable || ++readable <= maxListedEntries),
-    Stream.takeUntil(({ isReadable }) => !isReadable && ++others === maxListedEntries),
+    Stream.filter(({ isReadable }) => !isReadable || ++readableCount <= maxListedEntries),
+    Stream.takeUntil(({ isReadable }) => !isReadable && ++unreadableCount === maxListedEntries),
     Stream.runCollect
   )
 })

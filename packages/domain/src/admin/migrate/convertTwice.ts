@@ -12,11 +12,11 @@ import type { SchemaContext } from "../../data/schema/synchronous.ts"
 
 /** Collects the conversions of some values, and then runs each again in a later millisecond. */
 export class SecondConversions {
-  private readonly firsts: Array<Conversion> = []
+  private readonly firstRuns: Array<Conversion> = []
   private lastMillis = 0
 
   readonly add = (conversion: Conversion): void => {
-    this.firsts.push(conversion)
+    this.firstRuns.push(conversion)
     this.lastMillis = wallMillis()
   }
 
@@ -24,20 +24,20 @@ export class SecondConversions {
   errorsIn(context: SchemaContext): Effect.Effect<ReadonlyArray<StoreError>, never, unknown> {
     return Effect.gen({ self: this }, function* () {
       waitPast(this.lastMillis)
-      for (const conversion of this.firsts) {
+      for (const conversion of this.firstRuns) {
         const { again, codec, result } = conversion
         let second = Result.try(again)
         if (Result.isFailure(second) && NeedsEffect.is(second.failure))
           second = yield* Effect.result(second.failure.effect)
         if (Result.isFailure(second) || !isStoredAlike(result, codec, second.success, codec, context))
-          return [differs(conversion)]
+          return [nondeterministicError(conversion)]
       }
       return []
     })
   }
 }
 
-const differs = ({ by, key }: Conversion): StoreError => {
+const nondeterministicError = ({ by, key }: Conversion): StoreError => {
   const [subject, advice] =
     by === "migration"
       ? ["The migration of", "Compute the result only from the old value"]

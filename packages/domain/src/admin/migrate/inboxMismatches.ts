@@ -21,12 +21,12 @@ export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { read
     const stored = schemas.get(Object(options).schema)
     const reading = typeof stored === "number" ? readings.get(stored)?.reading : undefined
     const refusal = reading?.how === "refuse" ? reading : undefined
-    const why = Result.isFailure(job) ? job.failure : refusal?.error(key).reason.message
+    const problem = Result.isFailure(job) ? job.failure : refusal?.error(key).reason.message
     const severity = stored === "fenced" || refusal?.isNewer === false ? "error" : "warning"
-    if (why === undefined || found.has(severity)) return
+    if (problem === undefined || found.has(severity)) return
     found.set(
       severity,
-      `The inbox of ${JSON.stringify(name)} has the job ${JSON.stringify(id)}, which this process can't read. Run Migrations.migrate with a migration from its Schema, or remove the job. ${why}`
+      `The inbox of ${JSON.stringify(name)} has the job ${JSON.stringify(id)}, which this process can't read. Run Migrations.migrate with a migration from its Schema, or remove the job. ${problem}`
     )
   }
   yield* inbox.forEachPage(InboxCells.rangeOf(name), (rows) =>

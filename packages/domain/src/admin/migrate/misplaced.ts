@@ -45,7 +45,7 @@ export const misplacedEntries = Effect.fnUntraced(function* (
   const { base, placement } = description
   if (maxEntries === 0 || typeof placement?.partitionBy !== "function") return undefined
   const { schemaContext } = (yield* base.store).engine
-  const strayOf = (item: Item) => {
+  const ifMisplaced = (item: Item) => {
     const home = Result.try(() => placement.homeOfCell(count, item.key, base.items.length, schemaContext))
     if (Result.isFailure(home)) return [{ ...item, why: `has no partition (${String(home.failure)})` }]
     return home.success === undefined || home.success === index
@@ -54,19 +54,19 @@ export const misplacedEntries = Effect.fnUntraced(function* (
   }
   const opening = base.registration.openingTo("check")
   let scanned = 0
-  const strays = yield* pagesOf(base).pipe(
+  const misplacedItems = yield* pagesOf(base).pipe(
     Stream.takeUntil(({ length }) => (scanned += length) >= maxEntries),
-    Stream.map((items) => items.flatMap(strayOf)),
+    Stream.map((items) => items.flatMap(ifMisplaced)),
     Stream.filter(({ length }) => length > 0),
     Stream.mapEffect((items) => base.operation("check", (tx) => liveAmong(description, tx, items), opening)),
     Stream.flattenIterable,
     Stream.take(maxListedEntries),
     Stream.runCollect
   )
-  if (strays.length === 0) return undefined
+  if (misplacedItems.length === 0) return undefined
   return [
     `In ${label}, ${JSON.stringify(base.name)} has entries that \`partitionBy\` does not put there, so no call by key finds them. The first are:`,
-    ...strays.map(({ key, why }) => `- ${formatEntry(key)} ${why}`),
+    ...misplacedItems.map(({ key, why }) => `- ${formatEntry(key)} ${why}`),
     "They are unchanged. If `partitionBy` is wrong, correct it. Otherwise move each entry: " +
       "read it by a range in this partition, remove it, and `send` it in the same transaction (docs/guide/partitions.md)"
   ].join("\n")
@@ -78,7 +78,7 @@ export const misplacedEntries = Effect.fnUntraced(function* (
 const isData = ({ size, value }: Line) => size !== 0 && value !== 0
 
 /** For a collection without keys that lives in the partition `home`: returns a message if it has data in this one. */
-export const misplacedWhole = Effect.fnUntraced(function* (
+export const misplacedKeyless = Effect.fnUntraced(function* (
   description: Description,
   { index, label }: Partition,
   home: number

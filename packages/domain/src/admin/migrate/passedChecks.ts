@@ -13,7 +13,7 @@ import { passedChecks, restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
 import * as Description from "../../data/collections/base/Description.ts"
-import { codeOf, defaultHashesOf } from "../../data/collections/map/indexCode.ts"
+import { hashOfCode, defaultHashesOf } from "../../data/collections/map/indexCode.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
@@ -40,23 +40,23 @@ const declarationOf = ({ codec, registration }: Collection<any>, context: Schema
   registration.migrations.map((each) => [
     each.shape,
     each.isBack,
-    codeOf([each.up]),
+    hashOfCode([each.up]),
     defaultHashesOf(each.codec, context)
   ])
 ]
 
-const digestOf = ({ collection, collections, found }: Inspected, extent: unknown, context: SchemaContext): number => {
+const digestOf = ({ collection, collections, found }: Inspected, coverage: unknown, context: SchemaContext): number => {
   const otherSchemas = found.map(({ comparison: { inUse, own } }) =>
     inUse.filter(({ number }) => number !== own?.number).map(({ shape }) => shape)
   )
   const indexes = Description.of(collection)?.indexMaintenance?.declarations
   const declarations = collections.map((each) => declarationOf(each, context))
-  return murmur3(JSON.stringify([declarations, indexes, otherSchemas, extent]))
+  return murmur3(JSON.stringify([declarations, indexes, otherSchemas, coverage]))
 }
 
 const isInTenant = ({ collections }: Inspected): boolean => collections[0]!.store.key === Store.key
 
-const record = (passed: ReadonlyArray<Inspected>, extent: unknown) =>
+const recordPassed = (passed: ReadonlyArray<Inspected>, coverage: unknown) =>
   Operation.make(Store, "layerCheck", (tx) => {
     tx.prefetch([restoreMarker, passedChecks], [])
     refuseDuringRestore(tx)
@@ -65,7 +65,7 @@ const record = (passed: ReadonlyArray<Inspected>, extent: unknown) =>
       const { name } = each.collection
       digests.set(
         name,
-        [...new Set(digests.get(name)).add(digestOf(each, extent, schemaContextOf(tx)))].slice(-maxDigests)
+        [...new Set(digests.get(name)).add(digestOf(each, coverage, schemaContextOf(tx)))].slice(-maxDigests)
       )
     }
     tx.set(passedChecks, jsonValue([...digests]))
@@ -81,7 +81,7 @@ const none: PassedChecks = { has: () => false, add: () => Effect.void }
 
 /** Reads the cell if `Store` is an open tenant. `coverage` is JSON that says which entries the check reads. */
 export const readPassedChecks = Effect.fnUntraced(function* (
-  extent: unknown
+  coverage: unknown
 ): Effect.fn.Return<PassedChecks, StoreError, any> {
   const store = yield* Effect.serviceOption(Store)
   if (store._tag === "None") return none
@@ -91,7 +91,7 @@ export const readPassedChecks = Effect.fnUntraced(function* (
   return {
     has: (each) =>
       isInTenant(each) &&
-      digests.get(each.collection.name)?.includes(digestOf(each, extent, engine.schemaContext)) === true,
-    add: (passed) => (passed.some(isInTenant) ? Effect.ignore(record(passed.filter(isInTenant), extent)) : Effect.void)
+      digests.get(each.collection.name)?.includes(digestOf(each, coverage, engine.schemaContext)) === true,
+    add: (passed) => (passed.some(isInTenant) ? Effect.ignore(recordPassed(passed.filter(isInTenant), coverage)) : Effect.void)
   }
 })

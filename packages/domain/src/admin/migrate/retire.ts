@@ -31,7 +31,7 @@ import { examineAll, pagesOf, rewriteChosen, spansOf } from "./storedValues.ts"
 
 type Work<A> = Effect.Effect<A, StoreError, any>
 
-const isComplete = (result: Result.Result<unknown, StoreError>): boolean =>
+const isFullyReadable = (result: Result.Result<unknown, StoreError>): boolean =>
   Result.isSuccess(result) && result.success === undefined
 
 /** Runs this step for one call of `migrate`. */
@@ -63,11 +63,11 @@ export class Retirement {
       yield* this.opening.open
       const forEachPage = (step: (items: ReadonlyArray<Item>) => Work<void>) =>
         despiteOutages(store, Stream.runForEach(this.candidates, step))
-      yield* forEachPage((items) => this.survey(items))
+      yield* forEachPage((items) => this.findNeededSchemas(items))
       if (this.unneeded.size === 0) return 0
       const revision = yield* this.withoutOpening((tx) => this.markAsRetiring(tx))
       yield* forEachPage((items) => this.renumber(items.map(({ key }) => key)))
-      yield* this.keepThoseWithValues
+      yield* this.keepSchemasInUse
       yield* this.withoutOpening((tx) => this.retire(tx, revision))
       return this.renumbered
     })
@@ -112,13 +112,13 @@ export class Retirement {
   /** Returns those of the items that can be renumbered, because this process's Schema reads all of their value. */
   private renumberable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
     if (this.base.registration.fenceIn(tx.store).refusal !== undefined) return []
-    const shared = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
-    const results = examineAll(this.base, tx, shared)
-    return shared.filter((_, i) => isComplete(results[i]!))
+    const readableItems = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
+    const results = examineAll(this.base, tx, readableItems)
+    return readableItems.filter((_, i) => isFullyReadable(results[i]!))
   }
 
   /** The first pass, which writes nothing. Takes a schema out of `unneeded` if one of these values needs it. */
-  private survey(items: ReadonlyArray<Item>): Work<void> {
+  private findNeededSchemas(items: ReadonlyArray<Item>): Work<void> {
     const found = this.base.operation("migrate", (tx) => new Set(this.renumberable(tx, items)), this.opening)
     return Effect.map(found, (renumberable) => {
       for (const tag of items.filter((item) => !renumberable.has(item)).map((item) => this.tagIn(item))) {
@@ -130,7 +130,7 @@ export class Retirement {
     })
   }
 
-  private get numbers(): ReadonlyArray<number> {
+  private get unneededNumbers(): ReadonlyArray<number> {
     return Array.from(this.unneeded.values(), ({ schema }) => schema.number)
   }
 
@@ -142,7 +142,7 @@ export class Retirement {
     const { name, registration } = this.base
     const { history } = registration.readStored(tx)
     const revision = raiseRevision(tx, name)
-    const added = this.numbers
+    const added = this.unneededNumbers
       .filter((number) => !history.retiring.some((each) => each.number === number))
       .map((number) => ({ number, revision }))
     registration.writeHistory(tx, { ...history, retiring: [...history.retiring, ...added] })
@@ -171,7 +171,7 @@ export class Retirement {
    * Takes the schemas that still have a value out of `unneeded`. Reads the collection as of one version, because an
    * item of a queue may have moved to a key that the earlier passes had read already.
    */
-  private get keepThoseWithValues(): Work<void> {
+  private get keepSchemasInUse(): Work<void> {
     return Effect.gen({ self: this }, function* () {
       const { engine }: StoreShape = yield* this.base.store
       const options = { name: "Migrations.migrate", backend: engine.retryingReads, past: engine.past }
@@ -190,7 +190,7 @@ export class Retirement {
   private retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.base
     const { history } = registration.readStored(tx)
-    const done = history.retiring.filter((each) => each.revision <= revision && this.numbers.includes(each.number))
+    const done = history.retiring.filter((each) => each.revision <= revision && this.unneededNumbers.includes(each.number))
     registration.writeHistory(tx, {
       ...history,
       retired: [...new Set([...history.retired, ...done.map(({ number }) => number)])],

@@ -49,13 +49,13 @@ export const examineAll = (
       checkKey?.(tx, item.key)
       return Result.succeed(base.registration.locations.tagIn(item) === 0 ? undefined : examine(item))
     } catch (error) {
-      if (StoreError.is(error) && valueErrors.includes(error.reason._tag)) return Result.fail(error)
+      if (StoreError.is(error) && perValueErrorTags.includes(error.reason._tag)) return Result.fail(error)
       throw error
     }
   })
 }
 
-const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "SchemaMismatch", "Corrupt"]
+const perValueErrorTags: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "SchemaMismatch", "Corrupt"]
 
 /**
  * A step of `migrate`: stores the values that `choose` picks under this process's schema, and returns how many. Reads
@@ -73,9 +73,9 @@ export const rewriteChosen = (
     return value === undefined ? [] : [{ key, value }]
   })
   const items = choose(current)
-  const own = new Set(keys)
+  const chosenKeys = new Set(keys)
   // These values are read only once, so they should not stay in the read cache.
-  evictAtEnd(tx, (key) => own.has(key))
+  evictAtEnd(tx, (key) => chosenKeys.has(key))
   if (items.length === 0) return 0
   base.rewrite(tx, items)
   // Tells change streams that this commit is a step of `migrate`.

@@ -17,7 +17,7 @@ import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { moves, restoreMarker, shared } from "../../core/SystemKeys.ts"
 import { hasSameBytes } from "../../core/values/Value.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
-import { ChangeBuffer, copyStore, fellBehind, forEachPage, newEpoch, type Page } from "../backup/copyStore.ts"
+import { ChangeBuffer, copyStore, fellBehind, forEachPage, epochChanged, type Page } from "../backup/copyStore.ts"
 import { dataRanges, stagedKey } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
 import type { Target } from "./Target.ts"
@@ -26,21 +26,21 @@ import type { Target } from "./Target.ts"
 const pagesAhead = 4
 
 /** Time between two rounds of copying while the mover waits for something else (`during`), in milliseconds. */
-const keepUpMillis = 100
+const catchUpIntervalMillis = 100
 
 /**
  * Prefixes that are not copied: the state of moves and restores, and priority cells. They concern only one location.
  */
-const leftBehind = [moves, restoreMarker, shared.priority]
+const uncopiedPrefixes = [moves, restoreMarker, shared.priority]
 
-const isCopied = ({ key }: BackupRecord): boolean => !leftBehind.some((prefix) => key.startsWith(prefix))
+const isCopied = ({ key }: BackupRecord): boolean => !uncopiedPrefixes.some((prefix) => key.startsWith(prefix))
 
 const write = (target: Target, records: ReadonlyArray<BackupRecord>) =>
   target.write(records.filter(isCopied).map(({ key, value }) => makeRecord(stagedKey(key), value)))
 
 /** Rewords the errors of `copyStore`, which speak of a backup, for a move. */
-const reworded = (error: StoreError): StoreError => {
-  if (error !== fellBehind) return error === newEpoch ? overtaken() : error
+const asMoveError = (error: StoreError): StoreError => {
+  if (error !== fellBehind) return error === epochChanged ? overtaken() : error
   return unavailable(
     "The store discarded commits before the mover had copied them, because others write faster than the target does. The store stays where it is. " +
       "Run the move again under less load, or let the store keep more commits (the limit recentCommits)"
@@ -60,7 +60,7 @@ export const copy = (source: Source, target: Target, onCells: OnCells): Effect.E
       return Effect.flatMap(write(target, records), () => onCells(records.length))
     })
     return version
-  }).pipe(Effect.mapError(reworded))
+  }).pipe(Effect.mapError(asMoveError))
 
 export class Mirror {
   private readonly source: Source
@@ -89,7 +89,7 @@ export class Mirror {
     return Effect.gen({ self: this }, function* () {
       const changed = new Set<Key>()
       while (this.version < version) {
-        yield* Effect.mapError(this.changes.waitFor(version), reworded)
+        yield* Effect.mapError(this.changes.waitFor(version), asMoveError)
         const taken = this.changes.take()
         yield* write(this.target, taken.records)
         for (const { key } of taken.records) changed.add(key)
@@ -109,7 +109,7 @@ export class Mirror {
    */
   during(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const ended = Effect.timeoutOption(Fiber.join(yield* Effect.forkScoped(wait)), keepUpMillis)
+      const ended = Effect.timeoutOption(Fiber.join(yield* Effect.forkScoped(wait)), catchUpIntervalMillis)
       while ((yield* ended)._tag === "None") yield* this.catchUp
     }).pipe(Effect.scoped)
   }

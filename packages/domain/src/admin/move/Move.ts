@@ -72,7 +72,7 @@ const maxCatchUps = 20
 const maxFencedMillis = 10_000
 
 /** How long a mover that fails or is interrupted tries to lift its fence, in milliseconds. */
-const liftMillis = 5_000
+const liftTimeoutMillis = 5_000
 
 /**
  * The size of a mover's read cache, in bytes. A mover never reads from it. If the cache kept whole pages alive, V8
@@ -131,9 +131,9 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
     const { force = false, name, onProgress = () => Effect.void } = options
     const source = new Source(...(yield* open(options.from)))
     const target = new Target(...(yield* open(options.to)))
-    const done = { check: 0, copy: 0, compare: 0, follow: 0, fence: 0, handOver: 0 }
+    const cellsByPhase = { check: 0, copy: 0, compare: 0, follow: 0, fence: 0, handOver: 0 }
     const begin: Mover["begin"] = (phase) => {
-      const onCells: OnCells = (cells) => onProgress({ phase, cells: (done[phase] += cells) })
+      const onCells: OnCells = (cells) => onProgress({ phase, cells: (cellsByPhase[phase] += cells) })
       return Effect.as(onCells(0), onCells)
     }
     const mover = { source, target, force, begin }
@@ -141,16 +141,16 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
     if (fence?.state === "moved") return yield* Effect.as(resume(mover), { cells: 0, pauseMillis: 0 })
     // Taking over would reopen the store for writes, even if the move is then refused.
     if (fence?.state === "closed") return yield* closedByCopy()
-    const fencedMillis = yield* Effect.onError(leave(mover, name), () => lift(source))
+    const fencedAtMillis = yield* Effect.onError(copyAndFence(mover, name), () => liftFence(source))
     yield* handOver(mover)
-    return { cells: done.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedMillis) }
+    return { cells: cellsByPhase.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedAtMillis) }
   }).pipe(Effect.scoped)
 
 /**
  * Takes all steps up to the point of no return, which is the commit that sets the state `moved`. Returns the time at
  * which writers began to wait.
  */
-const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
+const copyAndFence = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const { begin, force, source, target } = mover
   // An earlier mover may have died with its fence up, so that writers wait. Taking over lifts that fence, so it comes
   // before the checks, which may be slow or fail.
@@ -177,14 +177,14 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
     Effect.repeat({ until: ([lag]) => Duration.toMillis(lag) <= maxLagMillis, times: maxCatchUps })
   )
 
-  const fencedMillis = monotonicMillis(yield* Clock.Clock)
+  const fencedAtMillis = monotonicMillis(yield* Clock.Clock)
   yield* source.enter("fenced")
   yield* begin("fence")
   yield* Effect.andThen(mirror.advanceTo(source.fenceVersion), target.complete(source)).pipe(
     Effect.timeoutOrElse({ duration: maxFencedMillis, orElse: () => Effect.fail(tooSlow()) })
   )
-  yield* Effect.mapError(source.enter("moved", target.leftBy), unfinished)
-  return fencedMillis
+  yield* Effect.mapError(source.enter("moved", target.leftBy), unfinishedMoveError)
+  return fencedAtMillis
 }, Effect.scoped)
 
 /**
@@ -202,12 +202,12 @@ const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) 
  * Lets writers continue after this mover has given up. It first reads the fence again, because the reply to its last
  * commit may have been lost, and the store may have moved after all.
  */
-const lift = (source: Source): Effect.Effect<void> =>
+const liftFence = (source: Source): Effect.Effect<void> =>
   Effect.flatMap(source.refresh, (fence) =>
     fence?.mover === source.mover && fence.state !== "moved" ? source.takeOver(fence.name) : Effect.void
   ).pipe(
     Effect.retry({ times: 1 }),
-    Effect.timeout(liftMillis),
+    Effect.timeout(liftTimeoutMillis),
     Effect.catch(() => Effect.logWarning("Writers may still wait for this move. Run it again, or cancel it"))
   )
 
@@ -223,7 +223,7 @@ const handOver = Effect.fnUntraced(
     yield* target.open(yield* source.arrivals, last)
     yield* target.notifySql
   },
-  Effect.mapError((error: StoreError) => unfinished(error))
+  Effect.mapError((error: StoreError) => unfinishedMoveError(error))
 )
 
 /** Continues after the point of no return. */
@@ -234,7 +234,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
   if (hasArrived) return yield* target.notifySql
   if (claim?.mover !== fence.mover)
     return yield* invalidInput(
-      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that location as the target to finish the move, or as the source to move on. ${ifLost}`
+      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that location as the target to finish the move, or as the source to move on. ${lostTargetAdvice}`
     )
   // The copy was complete before the state became `moved`. So the target has lost its last commits since, in a
   // failover. The old location still has everything, so it is copied again.
@@ -287,7 +287,7 @@ export const cancel = <E, R>(options: {
     if (fence === undefined) return false
     if (fence.state === "moved")
       return yield* invalidInput(
-        `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back. ${ifLost}`
+        `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back. ${lostTargetAdvice}`
       )
     if (options.name !== undefined && options.name !== fence.name)
       return yield* fence.state === "closed"
@@ -302,7 +302,7 @@ export const cancel = <E, R>(options: {
     return yield* Effect.as(source.forget, true)
   }).pipe(Effect.scoped)
 
-const ifLost = "If the new location is lost, save the data of the old one with `weft backup --force`"
+const lostTargetAdvice = "If the new location is lost, save the data of the old one with `weft backup --force`"
 
 const closedByCopy = (): StoreError =>
   invalidInput(
@@ -315,7 +315,7 @@ const tooSlow = (): StoreError =>
     `The mover could not copy the last commits in ${maxFencedMillis} ms, while writers waited. The store stays where it is. Check the target, and run the move again`
   )
 
-const unfinished = (cause: StoreError): StoreError =>
+const unfinishedMoveError = (cause: StoreError): StoreError =>
   unavailable(
     `The move is not complete, and processes may wait for it. No data is lost. Run it again when this is fixed: ${cause.reason.message}`,
     { cause }

@@ -93,7 +93,7 @@ export class Source {
   takeOver(name: string): Effect.Effect<void, StoreError> {
     const { fence, mover } = this
     const idle: Cells.Fence = { move: fence?.move ?? mover, mover, name, state: "idle" }
-    return Effect.andThen(this.set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.notifySql)
+    return Effect.andThen(this.writeFence(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.notifySql)
   }
 
   /**
@@ -113,7 +113,7 @@ export class Source {
    * move.
    */
   enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
-    return this.set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
+    return this.writeFence({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
   }
 
   get closeInbox(): Effect.Effect<void, StoreError> {
@@ -125,13 +125,13 @@ export class Source {
     return this.commit([{ _tag: "Delete", key: Cells.fence }])
   }
 
-  private set(
+  private writeFence(
     fence: Cells.Fence,
     others: ReadonlyArray<Write>,
     checks?: ReadonlyArray<ReadCheck>
   ): Effect.Effect<void, StoreError> {
-    const set: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
-    return Effect.map(this.commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
+    const writeFence: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
+    return Effect.map(this.commit([writeFence, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
       this.fence = fence
       this.fenceVersion = this.version
     })

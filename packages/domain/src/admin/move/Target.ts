@@ -22,12 +22,12 @@ import { type DirectWriter, withRetries } from "../../backend/DirectWriter.ts"
 import { findStore } from "../../backend/identity/identityCells.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 import { forEachPage } from "../backup/copyStore.ts"
-import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
+import { deletedRanges, dataProbeRanges, writeInGroups, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
 
 const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 
-const inUse = (what: string): StoreError =>
+const targetInUseError = (what: string): StoreError =>
   invalidInput(`The target of the move ${what}. Nothing was copied. Name an empty store`)
 
 export class Target {
@@ -56,7 +56,7 @@ export class Target {
    */
   inspect(mover: string) {
     const keys = [Cells.fence, restoreMarker, Cells.arrivalKey(mover)]
-    const read = this.backend.read({ keys, ranges: [...firstCells, { ...Cells.arrivals, limit: 1 }] })
+    const read = this.backend.read({ keys, ranges: [...dataProbeRanges, { ...Cells.arrivals, limit: 1 }] })
     return Effect.map(read, ({ cells: [fence, marker, arrival], ranges, version }) => {
       this.fenceVersion = fence?.version ?? 0
       this.markerVersion = marker?.version ?? 0
@@ -81,12 +81,12 @@ export class Target {
       const { claim, fence, hasData, hasMarker } = yield* this.inspect(source.mover)
       if (fence?.state === "moved") {
         const { cells } = yield* source.backend.read({ keys: [Cells.arrivalKey(fence.mover)], ranges: [] })
-        if (cells[0] === undefined) return yield* inUse("is the old location of another store")
-      } else if (fence !== undefined && fence.state !== "closed") return yield* inUse("is itself being moved")
-      else if (fence !== undefined) return yield* inUse("is the closed source of `copyFrom`")
+        if (cells[0] === undefined) return yield* targetInUseError("is the old location of another store")
+      } else if (fence !== undefined && fence.state !== "closed") return yield* targetInUseError("is itself being moved")
+      else if (fence !== undefined) return yield* targetInUseError("is the closed source of `copyFrom`")
       else if (claim !== undefined && claim.move === source.fence?.move) return
-      else if (hasMarker) return yield* inUse("has a part of a backup, or of another move")
-      else if (hasData) return yield* inUse("has data")
+      else if (hasMarker) return yield* targetInUseError("has a part of a backup, or of another move")
+      else if (hasData) return yield* targetInUseError("has data")
     })
   }
 
@@ -98,11 +98,11 @@ export class Target {
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       yield* source.confirm
-      const wasFree = this.markerVersion === 0
+      const wasUnclaimed = this.markerVersion === 0
       yield* this.writeMarker(source.fence!, false)
       // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
       // could then use this target, so the mover checks again, and removes the marker itself.
-      if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
+      if (wasUnclaimed) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
       // With the new epoch, each copied cell gets a higher version than any in the old location. Otherwise a version
       // that a user has saved there could match a different value here.
       yield* this.raiseEpoch(Math.max(source.version, this.version))
@@ -117,7 +117,7 @@ export class Target {
   }
 
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    const steps = inSteps(records, this.backend.capabilities.limits, (group) => this.commit(group))
+    const steps = writeInGroups(records, this.backend.capabilities.limits, (group) => this.commit(group))
     return Effect.andThen(this.checkSizes(records), steps)
   }
 

@@ -68,12 +68,12 @@ export const sizeCheck = (from: Service, to: Service, force: boolean) => {
     if (force) return
     for (const name of smaller) {
       const maxBytes = Math.max(limits[name] - reservedBytes[name], limits[name] / 2)
-      const tight = records.find(
+      const nearLimit = records.find(
         ({ key, value }) => value && (name === "keyBytes" ? key.length : value.size) > maxBytes
       )
-      if (tight !== undefined)
+      if (nearLimit !== undefined)
         return yield* needsForce(
-          `${formatEntry(tight.key)} has little room to grow in the target, whose ${name} is ${limits[name]}`,
+          `${formatEntry(nearLimit.key)} has little room to grow in the target, whose ${name} is ${limits[name]}`,
           "Raise that limit, or force the move if only maps and sets have such large entries"
         )
     }
@@ -149,9 +149,9 @@ export const refuseIfVetoed = Effect.fnUntraced(function* ({ backend, fence }: S
   const read = Effect.map(backend.read({ keys: [], ranges: [Cells.objections] }), ({ ranges }) =>
     ranges[0]!.map(({ cell }) => Cells.objectionOf(cell))
   )
-  const objections = yield* poll(read, (all) => all.every(({ hasFailed }) => hasFailed))
-  if (objections.length === 0) return
-  const names = [...new Set(objections.map(({ process }) => process))].sort()
+  const vetoes = yield* poll(read, (all) => all.every(({ hasFailed }) => hasFailed))
+  if (vetoes.length === 0) return
+  const names = [...new Set(vetoes.map(({ process }) => process))].sort()
   const problem = `These processes can't open the location "${fence!.name}", so they could not follow: ${names.join(", ")}`
   if (force) return yield* Effect.logWarning(`${problem}. Restart them with the new URL`)
   return yield* needsForce(

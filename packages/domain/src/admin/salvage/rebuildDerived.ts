@@ -34,7 +34,7 @@ export interface Cells extends Pick<TxView, "get" | "set" | "add" | "delete"> {
 }
 
 /** The cells of one collection. */
-class Salvaged {
+class SalvagedCollection {
   readonly cells: Cells
   readonly name: string
   readonly items: Key
@@ -96,7 +96,7 @@ class Salvaged {
 
 const descriptionIn = (schema: Value) => jsonOf(schema) as Description
 
-type Rebuild = (collection: Salvaged) => void
+type Rebuild = (collection: SalvagedCollection) => void
 
 /** Counts the entries of a map or a set, and removes its indexes and totals. */
 const countEntries: Rebuild = (collection) => {
@@ -105,7 +105,7 @@ const countEntries: Rebuild = (collection) => {
 }
 
 /** Yields the keys that the expiry index of a map or a set must have. */
-function* expiryKeys(collection: Salvaged): Generator<Key> {
+function* expiryKeys(collection: SalvagedCollection): Generator<Key> {
   const { index, items } = collection
   for (const { key, value } of collection.within(items)) {
     const expiry = expiryOf(value)
@@ -113,13 +113,13 @@ function* expiryKeys(collection: Salvaged): Generator<Key> {
   }
 }
 
-const map: Rebuild = (collection) => {
+const rebuildMap: Rebuild = (collection) => {
   countEntries(collection)
   collection.clear(collection.index)
   for (const key of expiryKeys(collection)) collection.cells.set(key, marker)
 }
 
-const counters: Rebuild = (collection) => {
+const rebuildCounters: Rebuild = (collection) => {
   const periods = collection.meta("period")
   collection.clear(collection.index)
   for (const { key, value } of collection.within(periods)) {
@@ -129,7 +129,7 @@ const counters: Rebuild = (collection) => {
 }
 
 /** Closes the gaps that lost items have left. The positions of a list must be consecutive, so later items move up. */
-const list: Rebuild = (collection) => {
+const rebuildList: Rebuild = (collection) => {
   const { cells, items } = collection
   const [first] = collection.within(items)
   const start = first === undefined ? 0 : Number(decodePart(first.key, items.length).part)
@@ -148,7 +148,7 @@ const list: Rebuild = (collection) => {
  * Makes the size of a `DBytes` cover its last block. It never lowers the size, because the bytes may end with zeros
  * that have no block.
  */
-const bytes: Rebuild = (collection) => {
+const rebuildBytes: Rebuild = (collection) => {
   let last: Item | undefined
   for (const item of collection.within(collection.items)) last = item
   if (last === undefined) return
@@ -165,7 +165,7 @@ const bytes: Rebuild = (collection) => {
  * Counts the items of a queue or a tuple space. It adds up the cells of both kinds, which is right because neither kind
  * has cells under the prefixes of the other.
  */
-const queue: Rebuild = (collection) => {
+const rebuildQueue: Rebuild = (collection) => {
   const inSection = (...parts: ReadonlyArray<string>) => collection.count(collection.index + encode(parts))
   const taken = inSection("inFlight") + inSection("dead")
   const takenTuples = collection.count(collection.meta("flight")) + collection.count(collection.meta("dead"))
@@ -175,7 +175,7 @@ const queue: Rebuild = (collection) => {
   collection.setCounter(collection.meta("taken"), taken - inSection("inFlight", "claimed"))
 }
 
-const jobs: Rebuild = (collection) => {
+const rebuildJobs: Rebuild = (collection) => {
   const { cells } = collection
   const jobCells = new JobCells(collection.name)
   for (const prefix of jobCells.derivedPrefixes) collection.clear(prefix)
@@ -193,7 +193,7 @@ const jobs: Rebuild = (collection) => {
  * Repairs a tuple space. It has an index for each *mask*: a set of fields by which takers search. Each tuple needs an
  * entry in the index of mask 0, which has no field. The other indexes are marked as unbuilt, and takers build them.
  */
-const tuples: Rebuild = (collection) => {
+const rebuildTuples: Rebuild = (collection) => {
   const { cells, index, items } = collection
   for (const { key } of collection.within(masksPrefix(collection.meta()))) cells.set(key, buildingValue)
   const indexed = new Set<Key>()
@@ -212,10 +212,10 @@ const tuples: Rebuild = (collection) => {
       collection.notes.add("has tuples that could not be indexed without their application. They were left out.")
     }
   }
-  queue(collection)
+  rebuildQueue(collection)
 }
 
-const isConsecutive = (collection: Salvaged, position: number): boolean => {
+const isConsecutive = (collection: SalvagedCollection, position: number): boolean => {
   for (const { key } of collection.within(collection.items))
     if (key !== collection.items + encodePart(position++)) return false
   return true
@@ -224,16 +224,16 @@ const isConsecutive = (collection: Salvaged, position: number): boolean => {
 /**
  * For a collection whose Schema is lost: returns the repair for its kind, if it has a cell that only one kind writes.
  */
-const provenKind = (collection: Salvaged): Rebuild | undefined => {
+const rebuildForInferredKind = (collection: SalvagedCollection): Rebuild | undefined => {
   const [period] = collection.within(collection.meta("period"))
-  if (period !== undefined) return counters
+  if (period !== undefined) return rebuildCounters
   const [entry] = collection.within(collection.index)
   if (entry === undefined) return undefined
-  if (entry.value.bytes[0] === codecBytes.job) return jobs
+  if (entry.value.bytes[0] === codecBytes.job) return rebuildJobs
   // Recognizes the index of a tuple space: its keys begin with a number, and end with a stamp. The keys of an expiry
   // index also begin with a number, but have only two parts. Those of all other kinds begin with a string.
   const parts = decodeFrom(entry.key, collection.index.length)
-  return parts.length > 2 && typeof parts[0] === "number" && Stamp.is(parts.at(-1)) ? tuples : undefined
+  return parts.length > 2 && typeof parts[0] === "number" && Stamp.is(parts.at(-1)) ? rebuildTuples : undefined
 }
 
 /**
@@ -241,11 +241,11 @@ const provenKind = (collection: Salvaged): Rebuild | undefined => {
  * others. But some repairs are right for one kind, and would damage another. These are left out. Instead, the counter
  * that depends on them gets `marker`, a value that is not a counter, so that each use of it fails.
  */
-const everyKind: Rebuild = (collection) => {
+const rebuildAnyKind: Rebuild = (collection) => {
   const { cells, index, items } = collection
   // If this is a job queue, it has lost all its jobs.
   for (const key of new JobCells(collection.name).counterKeys) cells.delete(key)
-  for (const rebuild of [countEntries, queue, bytes]) rebuild(collection)
+  for (const rebuild of [countEntries, rebuildQueue, rebuildBytes]) rebuild(collection)
   for (const key of expiryKeys(collection)) {
     // A map needs this cell in its expiry index. But if the key has a stamp, this may be a queue, which keeps items
     // under that prefix. Then the cell is not written, and the size is made unusable instead.
@@ -257,29 +257,29 @@ const everyKind: Rebuild = (collection) => {
   if (typeof position !== "number") return
   // If the positions have gaps, a list would need its items moved, but a map with numbers as keys must keep them. So
   // the bounds of the list are made unusable instead.
-  if (isConsecutive(collection, position)) list(collection)
+  if (isConsecutive(collection, position)) rebuildList(collection)
   else for (const bound of ["start", "end"]) cells.set(collection.meta(bound), marker)
 }
 
-const withoutSchema: Rebuild = (collection) => {
+const rebuildWithoutSchema: Rebuild = (collection) => {
   collection.notes.add("has lost its Schema. To record it again, write once with the same Schema, without indexes.")
-  const rebuild = provenKind(collection) ?? everyKind
+  const rebuild = rebuildForInferredKind(collection) ?? rebuildAnyKind
   rebuild(collection)
 }
 
 /** The other kinds have no derived cells. */
-const rebuilds = new Map<string | undefined, Rebuild>([
-  ["DBytes", bytes],
-  ["DCounterByKey", counters],
-  ["DJobs", jobs],
-  ["DList", list],
-  ["DMap", map],
-  ["DPriorityQueue", queue],
-  ["DPriorityQueue (highest first)", queue],
-  ["DQueue", queue],
-  ["DSet", map],
-  ["TupleSpace", tuples],
-  [undefined, withoutSchema]
+const rebuildsByKind = new Map<string | undefined, Rebuild>([
+  ["DBytes", rebuildBytes],
+  ["DCounterByKey", rebuildCounters],
+  ["DJobs", rebuildJobs],
+  ["DList", rebuildList],
+  ["DMap", rebuildMap],
+  ["DPriorityQueue", rebuildQueue],
+  ["DPriorityQueue (highest first)", rebuildQueue],
+  ["DQueue", rebuildQueue],
+  ["DSet", rebuildMap],
+  ["TupleSpace", rebuildTuples],
+  [undefined, rebuildWithoutSchema]
 ])
 
 /** Yields the names of all collections that have a cell. */
@@ -298,10 +298,10 @@ function* namesIn(cells: Cells): Generator<string> {
 /** Repairs all collections. Returns a sentence for each loss that the operator can't see from the lost keys. */
 export const rebuildDerived = (cells: Cells, hasLostCells: boolean): ReadonlyArray<string> =>
   [...namesIn(cells)].flatMap((name) => {
-    const collection = new Salvaged(cells, name)
+    const collection = new SalvagedCollection(cells, name)
     const kind = collection.kind()
     // If no cell was lost, a collection without a Schema never had one: it is a data structure of the user's own. It is
     // left alone.
-    if (kind !== undefined || hasLostCells) rebuilds.get(kind)?.(collection)
+    if (kind !== undefined || hasLostCells) rebuildsByKind.get(kind)?.(collection)
     return Array.from(collection.notes, (note) => `Collection ${JSON.stringify(name)} ${note}`)
   })

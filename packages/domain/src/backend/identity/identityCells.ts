@@ -30,8 +30,8 @@ export const locationOf = (backend: Service): Location => backend.location?.() ?
  * Reads what identifies the store that a backend has now. `leadingKeys` are put at the front of the read. If the read
  * begins with the key of a move's fence, `Forwarding.ts` neither follows a move nor waits for one.
  */
-export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
-  Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
+export const findStore = (backend: Service, leadingKeys: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
+  Effect.map(backend.read({ keys: [...leadingKeys, originKey], ranges: [] }), ({ cells, version }) => ({
     location: locationOf(backend),
     origin: originOf(cells.at(-1)),
     version
@@ -41,7 +41,7 @@ export const findPredecessors = (backend: Service) =>
   Effect.map(backend.read({ keys: [predecessorsKey], ranges: [] }), ({ cells }) => predecessorsOf(cells[0]?.value))
 
 /** How long the call that has noticed a loss waits for the write that records it, in milliseconds. */
-const recordMillis = 2_000
+const recordTimeoutMillis = 2_000
 
 /**
  * Logs a loss of commits, and records it in the store unless the store refuses the write. `base` is a version of the
@@ -53,7 +53,7 @@ export const reportLostCommits = (backend: Service, loss: LostCommits, base: Ver
     const writer = yield* DirectWriter.make(backend)
     const value = jsonValue({ kind: loss.kind, atMillis: yield* storeNow(backend) })
     yield* writer.commit({ base, reads: [], writes: [{ _tag: "Set", key: lossKey, value }] })
-  }).pipe(Effect.timeoutOption(recordMillis), Effect.ignore)
+  }).pipe(Effect.timeoutOption(recordTimeoutMillis), Effect.ignore)
 
 /** Returns what `reportLostCommits` has last recorded. */
 export const lastLostCommits = (backend: Service) =>

@@ -12,14 +12,14 @@ import { maxFailoverMillis, minFailoverMillis } from "../../core/sessions/Timeou
  */
 export const millisOf = (what: string, input: Duration.Input): number => {
   const millis = signedMillis(input)
-  if (Number.isNaN(millis)) throw invalidInput(`${refusal(what, input)}. Nothing was done`)
+  if (Number.isNaN(millis)) throw invalidInput(`${invalidDurationMessage(what, input)}. Nothing was done`)
   return Math.max(0, millis)
 }
 
 /** Returns the milliseconds of an option of `make`. Throws `RangeError` if it is not a duration, or is negative. */
 export const millisOption = (what: string, input: Duration.Input): number => {
   const millis = signedMillis(input)
-  if (!(millis >= 0)) throw new RangeError(refusal(what, input))
+  if (!(millis >= 0)) throw new RangeError(invalidDurationMessage(what, input))
   return millis
 }
 
@@ -34,7 +34,7 @@ export const wholeMillis = (name: string, input: Duration.Input, least = 1, most
   const millis = signedMillis(input)
   if (millis >= least && millis <= most && millis === Math.floor(millis)) return millis
   const range = most === Infinity ? `at least ${least}` : `from ${least} to ${most}`
-  throw new RangeError(`${refusal(name, input)}: it must be a duration in whole milliseconds, ${range}`)
+  throw new RangeError(`${invalidDurationMessage(name, input)}: it must be a duration in whole milliseconds, ${range}`)
 }
 
 /** Returns the option `failoverTimeout` in milliseconds, if it is set. Throws `RangeError` if it is out of range. */
@@ -90,5 +90,5 @@ const isMisread = (input: unknown): boolean => {
   return !units.some((unit) => unit in input) || Object.keys(input).some((key) => !units.includes(key))
 }
 
-const refusal = (what: string, input: unknown): string =>
+const invalidDurationMessage = (what: string, input: unknown): string =>
   `${what} cannot be ${Duration.isDuration(input) || typeof input !== "object" ? String(input) : JSON.stringify(input)}`

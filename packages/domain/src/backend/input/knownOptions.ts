@@ -41,7 +41,7 @@ export type OptionCheck<Result> = <T extends object, N extends object>(
 
 type Advice = Readonly<Record<string, string>>
 
-const listed = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
+const validOptionsText = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
 
 /**
  * A write may be passed as a callback, and then gets a second argument that is not its options. It ignores these
@@ -67,7 +67,7 @@ const isHandlerArgument = (options: object, names: object): boolean =>
   (("id" in options && "attempts" in options) || ("stamp" in options && "deliveries" in options))
 
 /** Describes the first invalid option. One that is `undefined` counts as left out. */
-const refusalOf = (
+const findInvalidOption = (
   subject: string,
   options: unknown,
   names: object,
@@ -82,7 +82,7 @@ const refusalOf = (
     if (!Object.hasOwn(names, name)) {
       // A `BackendConfig` and an instance of a tagged class have a tag in addition to their options.
       if (name === "_tag" || isHandlerArgument(options, names)) continue
-      return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? listed(names)}`
+      return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? validOptionsText(names)}`
     }
     const inner: unknown = names[name as never]
     const kind = optionKinds.get(name)
@@ -90,7 +90,7 @@ const refusalOf = (
     if (kind !== undefined && !kind.includes(value) && !(typeof inner === "object" && typeof value === "object"))
       return `${subject} expects \`${path}${name}\` to be ${kind.description}`
     if (typeof inner !== "object") continue
-    const refusal = refusalOf(subject, value, inner!, undefined, `${path}${name}.`)
+    const refusal = findInvalidOption(subject, value, inner!, undefined, `${path}${name}.`)
     if (refusal !== undefined) return refusal
   }
   return undefined
@@ -98,7 +98,7 @@ const refusalOf = (
 
 /** Throws `RangeError` for an invalid option of a constructor or a layer. */
 export const checkOptions: OptionCheck<void> = (subject, options, names, advice) => {
-  const refusal = refusalOf(subject, options, names, advice)
+  const refusal = findInvalidOption(subject, options, names, advice)
   if (refusal !== undefined) throw new RangeError(refusal)
 }
 
@@ -106,16 +106,16 @@ export const checkOptions: OptionCheck<void> = (subject, options, names, advice)
 export const checkDeclaration: OptionCheck<void> = (subject, options, names, advice) =>
   checkOptions<object, {}>(subject, options && { ...options, storeName: undefined }, names, advice)
 
-const refusedCall = (refusal: string): StoreError => invalidInput(`${refusal}. Nothing was done`)
+const invalidCallError = (refusal: string): StoreError => invalidInput(`${refusal}. Nothing was done`)
 
 /** Throws `StoreError` (`InvalidInput`) for an invalid option, inside an operation. */
 export const checkCallOptions: OptionCheck<void> = (subject, options, names, advice) => {
-  const refusal = refusalOf(subject, options, names, advice)
-  if (refusal !== undefined) throw refusedCall(refusal)
+  const refusal = findInvalidOption(subject, options, names, advice)
+  if (refusal !== undefined) throw invalidCallError(refusal)
 }
 
 /** Fails with `StoreError` (`InvalidInput`) for an invalid option. */
 export const requireKnownOptions: OptionCheck<Effect.Effect<void, StoreError>> = (subject, options, names, advice) => {
-  const refusal = refusalOf(subject, options, names, advice)
-  return refusal === undefined ? Effect.void : Effect.fail(refusedCall(refusal))
+  const refusal = findInvalidOption(subject, options, names, advice)
+  return refusal === undefined ? Effect.void : Effect.fail(invalidCallError(refusal))
 }

@@ -36,14 +36,14 @@ export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
  */
 export class StoreClock {
   /** The clock of this process. */
-  private readonly own: Clock.Clock
+  private readonly localClock: Clock.Clock
   private readonly isInTest: boolean
   private readonly warn: (message: string) => void
-  private readonly knownClocks = new WeakMap<Clock.Clock, boolean>()
+  private readonly followedByClock = new WeakMap<Clock.Clock, boolean>()
   /** The store's time minus the monotonic time. */
   private offset: number
   /** The process's wall time minus its monotonic time, at the last response. `hasJumped` compares with it. */
-  private ownOffset: number
+  private localWallOffset: number
   /** The monotonic time of the last response. */
   private observedMillis: number
   /** The time that `nowMillis` has last returned. */
@@ -56,25 +56,25 @@ export class StoreClock {
    * clock.
    */
   static readonly make = (label: string): Effect.Effect<StoreClock> =>
-    Effect.map(Effect.all([Clock.Clock, Effect.context<never>()]), ([own, context]) => {
+    Effect.map(Effect.all([Clock.Clock, Effect.context<never>()]), ([localClock, context]) => {
       const warn = (skew: string) =>
         Effect.logWarning(
           `The clock of this process is ${skew} that of ${label}. Weft uses the store's clock for delays, limits, schedules and expiry. Find out which of the two is wrong, and synchronize it`
         )
-      return new StoreClock(own, (skew) => void Effect.runForkWith(context)(warn(skew)))
+      return new StoreClock(localClock, (skew) => void Effect.runForkWith(context)(warn(skew)))
     })
 
-  private constructor(own: Clock.Clock, warn: (skew: string) => void) {
-    this.own = own
-    this.isInTest = isTestClock(own)
+  private constructor(localClock: Clock.Clock, warn: (skew: string) => void) {
+    this.localClock = localClock
+    this.isInTest = isTestClock(localClock)
     this.warn = warn
     this.observedMillis = this.monotonicMillis()
-    this.offset = this.ownOffset = own.currentTimeMillisUnsafe() - this.observedMillis
+    this.offset = this.localWallOffset = localClock.currentTimeMillisUnsafe() - this.observedMillis
   }
 
   /** Reads the process's monotonic clock. */
   monotonicMillis(): number {
-    return monotonicMillis(this.own)
+    return monotonicMillis(this.localClock)
   }
 
   /**
@@ -84,17 +84,17 @@ export class StoreClock {
   observe(millis: number, sentMillis: number): void {
     if (this.isInTest || !Number.isFinite(millis)) return
     const now = (this.observedMillis = this.monotonicMillis())
-    this.ownOffset = this.own.currentTimeMillisUnsafe() - now
+    this.localWallOffset = this.localClock.currentTimeMillisUnsafe() - now
     // The store has read its clock at some moment of the round trip, so the response only tells that the offset is
     // between `minOffset` and `maxOffset`. If our offset is within these bounds, we keep it. Otherwise the time would
     // jitter with each slow response.
-    const least = millis - now
-    const most = millis + 1 - sentMillis
-    const nearest = Math.min(most, Math.max(least, this.offset))
-    this.offset = Math.abs(nearest - this.offset) > jumpMillis ? (least + most) / 2 : nearest
-    const isOff = this.ownOffset > most + maxSkewMillis || this.ownOffset < least - maxSkewMillis
-    this.skewMillis = isOff ? this.ownOffset - this.offset : undefined
-    if (isOff && isFirstWarning(this.own, "store")) this.warn(skewInWords(this.ownOffset - this.offset))
+    const minOffset = millis - now
+    const maxOffset = millis + 1 - sentMillis
+    const nearest = Math.min(maxOffset, Math.max(minOffset, this.offset))
+    this.offset = Math.abs(nearest - this.offset) > jumpMillis ? (minOffset + maxOffset) / 2 : nearest
+    const isSkewed = this.localWallOffset > maxOffset + maxSkewMillis || this.localWallOffset < minOffset - maxSkewMillis
+    this.skewMillis = isSkewed ? this.localWallOffset - this.offset : undefined
+    if (isSkewed && isFirstWarning(this.localClock, "store")) this.warn(skewInWords(this.localWallOffset - this.offset))
   }
 
   /**
@@ -103,13 +103,13 @@ export class StoreClock {
    * whose clock is wrong.
    */
   isFollowedBy(clock: Clock.Clock): boolean {
-    if (clock === this.own) return !this.isInTest
-    let isFollowed = this.knownClocks.get(clock)
+    if (clock === this.localClock) return !this.isInTest
+    let isFollowed = this.followedByClock.get(clock)
     if (isFollowed === undefined) {
       // The clock has our monotonic time if its reading falls between two readings of our own clock.
-      const [before, given, after] = [this.own, clock, this.own].map((each) => each.monotonicTimeNanosUnsafe())
+      const [before, given, after] = [this.localClock, clock, this.localClock].map((each) => each.monotonicTimeNanosUnsafe())
       isFollowed = !isTestClock(clock) && !this.isInTest && before! <= given! && given! <= after!
-      this.knownClocks.set(clock, isFollowed)
+      this.followedByClock.set(clock, isFollowed)
     }
     return isFollowed
   }
@@ -117,8 +117,8 @@ export class StoreClock {
   /** Returns the store's time, in whole milliseconds since 1970. */
   nowMillis(): number {
     const estimate = Math.floor(this.monotonicMillis() + this.offset)
-    const own = this.own.currentTimeMillisUnsafe()
-    const now = Math.abs(estimate - own) <= roundingMillis ? own : estimate
+    const localClock = this.localClock.currentTimeMillisUnsafe()
+    const now = Math.abs(estimate - localClock) <= roundingMillis ? localClock : estimate
     if (now > this.lastMillis || now < this.lastMillis - jumpMillis) this.lastMillis = now
     return this.lastMillis
   }
@@ -128,7 +128,7 @@ export class StoreClock {
    * during which the monotonic clock stands still. Only the store can tell.
    */
   hasJumped(now = this.monotonicMillis()): boolean {
-    return Math.abs(this.own.currentTimeMillisUnsafe() - now - this.ownOffset) > jumpMillis
+    return Math.abs(this.localClock.currentTimeMillisUnsafe() - now - this.localWallOffset) > jumpMillis
   }
 
   /** Whether the estimate needs a new response. */

@@ -38,7 +38,7 @@ const endReachedWaits = (): void => {
 }
 
 /** Waits until the periodic check finds that a wait is over. */
-const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<void> =>
+const pollUntil = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<void> =>
   Effect.callback<void>((resume) => {
     const remove = (): void => {
       waits.delete(wait)
@@ -73,14 +73,14 @@ export const sleepUntil = (
 ): Effect.Effect<void> =>
   Clock.clockWith((clock) => {
     const { capabilities } = backend
-    const left = () => untilMillis - storeMillis(capabilities, clock)
-    const millis = Math.min(left(), untilMillis - fromMillis)
+    const remainingMillis = () => untilMillis - storeMillis(capabilities, clock)
+    const millis = Math.min(remainingMillis(), untilMillis - fromMillis)
     if (millis <= 0) return Effect.void
     const endMillis = monotonicMillis(clock) + millis
-    const isSetBack = () => monotonicMillis(clock) + left() - endMillis > maxSkewMillis
-    const isOver = () => left() <= 0 || isSetBack() || followedClock(capabilities, clock)?.hasJumped() === true
+    const isSetBack = () => monotonicMillis(clock) + remainingMillis() - endMillis > maxSkewMillis
+    const isOver = () => remainingMillis() <= 0 || isSetBack() || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)
-    const end = hasHostTimers(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
+    const end = hasHostTimers(clock) ? Effect.raceFirst(timer, pollUntil(clock, isOver)) : timer
     // A timer may fire a little early, so sleep for the rest. If much more is left, a clock has jumped, and the wait
     // ends here so that the caller can check again.
     return Effect.flatMap(Effect.andThen(end, storeNow(backend)), (now) =>

@@ -232,11 +232,11 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
   if (malformed !== undefined) return malformed
   const known = request.id === undefined ? undefined : state.clientOf(request.id).known(request.id.sequence)
   if (known !== undefined)
-    return known.committed ? { _tag: "Committed", version: known.version } : rejected(state.version)
+    return known.committed ? { _tag: "Committed", version: known.version } : conflictWithoutKeys(state.version)
   if (isTooOld(state, request)) return tooOld(view.versionWatermark, state.version)
   if (request.seal === true) {
     state.recordOutcome(request, false, false)
-    return rejected(state.version)
+    return conflictWithoutKeys(state.version)
   }
   const conflict = validate(state, batch, request)
   if (conflict !== undefined) {
@@ -271,7 +271,7 @@ export const committedReply = (
 const atVersion = (entries: ReadonlyArray<Entry>, version: Version.Version): ReadonlyArray<Entry> =>
   entries.map(({ cell, key }) => ({ key, cell: { value: cell.value, version } }))
 
-const rejected = (version: Version.Version): Conflict => ({ _tag: "Conflict", keys: [], ranges: [], version })
+const conflictWithoutKeys = (version: Version.Version): Conflict => ({ _tag: "Conflict", keys: [], ranges: [], version })
 
 const isTooOld = (state: BatchState, { base, id, seal }: CommitRequest): boolean => {
   const isOfThisEpoch = base <= state.version && Version.epochOf(base) === Version.epochOf(state.version)
@@ -300,7 +300,7 @@ const validate = (
   const ranges: Array<Conflict["ranges"][number]> = []
   let dependsOn: number | undefined
   for (const read of request.reads) {
-    const expected = expectedOf(state, batch, read)
+    const expected = expectedVersionOf(state, batch, read)
     if (expected === undefined) {
       dependsOn = Math.min(dependsOn ?? Infinity, read.after!)
       continue
@@ -324,7 +324,7 @@ const validate = (
  * Returns the version that a read check expects its key to have. Returns `undefined` if the key was read from an
  * earlier request of the batch, and that request did not take effect.
  */
-const expectedOf = (
+const expectedVersionOf = (
   state: BatchState,
   batch: ReadonlyArray<CommitRequest>,
   read: ReadCheck
@@ -382,10 +382,10 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, results: Res
 }
 
 /** `sort` allocates 1 kB even for two changes. So up to this many are sorted by insertion. */
-const maxInsertedChanges = 8
+const maxInsertionSortLength = 8
 
 const sortByKey = (changes: Array<KeyChange>): Array<KeyChange> => {
-  if (changes.length > maxInsertedChanges) return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
+  if (changes.length > maxInsertionSortLength) return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
   for (let i = 1; i < changes.length; i++) {
     const change = changes[i]!
     let at = i

@@ -60,13 +60,13 @@ export class Footprint {
   addKey(key: Key): void {
     if (this.isFull || this.has(key)) return
     this.keys.add(key)
-    this.afterAdding()
+    this.widenIfTooLong()
   }
 
   addRange(start: Key, end: Key): void {
     if (this.isFull || this.hasRange(start, end)) return
     this.ranges.push({ start, end })
-    this.afterAdding()
+    this.widenIfTooLong()
   }
 
   /** Leaves out appends, whose keys are not known yet. */
@@ -78,7 +78,7 @@ export class Footprint {
   }
 
   /** If the list is too long, widens the collection that has the most keys and ranges in it. */
-  private afterAdding(): void {
+  private widenIfTooLong(): void {
     if (this.keys.size + this.ranges.length <= maxFootprintKeys) return
     const counts = new Map<Channel, number>()
     for (const channel of [...[...this.keys].map(prefixOf), ...this.ranges.map(channelOf)].filter(canWiden))

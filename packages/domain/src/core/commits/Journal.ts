@@ -67,7 +67,7 @@ const maxScannedEntries = 8
 const noEntries: Array<JournalEntry> = []
 
 /** Greater than any append index. */
-const noIndex = 2 ** 30 - 1
+const noAppendIndex = 2 ** 30 - 1
 
 /**
  * Removes a key from the read set, because its operation will run again. The snapshot may advance before that, and
@@ -97,9 +97,9 @@ export class Journal {
    */
   taken: TakenList | undefined = "empty"
   /** The value of `taken` before the current operation. */
-  private takenEarlier: TakenList | undefined = "empty"
+  private takenBeforeOperation: TakenList | undefined = "empty"
   /** Collects the writes while `asTake` runs. */
-  private taking: OpenTake | undefined = undefined
+  private openTake: OpenTake | undefined = undefined
   /** Number of entries to be written. */
   writeCount = 0
   /**
@@ -119,7 +119,7 @@ export class Journal {
    */
   private undo: Array<UndoElement> | undefined = undefined
   /** Lowest and highest index of the appends. */
-  firstAppendIndex = noIndex
+  firstAppendIndex = noAppendIndex
   lastAppendIndex = -1
 
   /** Returns the entry of a key, if the transaction has used the key. */
@@ -260,10 +260,10 @@ export class Journal {
   }
 
   /** Deletes a key. Within `asTake`, `requeueValue` is the value that the key gets if the item is requeued. */
-  delete(key: Key, held?: Value): void {
+  delete(key: Key, requeueValue?: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
-    const { taking } = this
-    if (taking !== undefined && held !== undefined) taking.cells = pushed(taking.cells, { key, value: held })
+    const { openTake } = this
+    if (openTake !== undefined && requeueValue !== undefined) openTake.cells = pushed(openTake.cells, { key, value: requeueValue })
     const kind = entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none
     this.write(entry, kind, undefined, +isUncounted(entry))
   }
@@ -280,9 +280,9 @@ export class Journal {
   /** Adds to a counter (see `TxView.add`). Returns `undefined`, or the reason why the addition is impossible. */
   add(key: Key, delta: number, opposite?: Key): FailedAddition["reason"] | undefined {
     if (!Number.isSafeInteger(delta)) return "overflow"
-    const { taking } = this
-    if (taking !== undefined)
-      taking.counts = pushed(taking.counts, opposite === undefined ? { key, delta } : { key: opposite, delta: -delta })
+    const { openTake } = this
+    if (openTake !== undefined)
+      openTake.counts = pushed(openTake.counts, opposite === undefined ? { key, delta } : { key: opposite, delta: -delta })
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     if (entry.kind === WriteKind.set || entry.kind === WriteKind.append) {
       const before = entry.value === undefined ? undefined : toCounter(entry.value)
@@ -322,25 +322,25 @@ export class Journal {
   /** See `TxView.asTake`. */
   asTake<A>(remove: () => A): A {
     const item: OpenTake = { cells: [], counts: [] }
-    const result = this.keepingTaken(remove, item)
+    const result = this.preservingTakenList(remove, item)
     this.addTaken(item)
     return result
   }
 
   /** See `TxView.asMaintenance`. */
   asMaintenance(write: () => void): void {
-    this.keepingTaken(write, undefined)
+    this.preservingTakenList(write, undefined)
   }
 
-  private keepingTaken<A>(write: () => A, item: OpenTake | undefined): A {
-    const { taken, taking } = this
-    this.taking = item
+  private preservingTakenList<A>(write: () => A, item: OpenTake | undefined): A {
+    const { taken, openTake } = this
+    this.openTake = item
     try {
       const result = write()
       this.taken = taken
       return result
     } finally {
-      this.taking = taking
+      this.openTake = openTake
     }
   }
 
@@ -352,7 +352,7 @@ export class Journal {
 
   /** Starts an operation. `rollback` undoes everything from here on. */
   beginOperation(): void {
-    this.takenEarlier = this.taken
+    this.takenBeforeOperation = this.taken
     if (this.undo !== undefined) this.undo.length = 0
     else if (this.entries.length > 0 || this.ranges !== undefined || this.hasWrites) this.undo = []
   }
@@ -392,7 +392,7 @@ export class Journal {
     }
     undo.length = 0
     this.undo = undo
-    this.taken = this.takenEarlier
+    this.taken = this.takenBeforeOperation
   }
 
   /** `rollback` for a journal that was empty before the operation, and so has no undo log. */
@@ -406,7 +406,7 @@ export class Journal {
       if (reads && entry.read) forgetRead(entry)
     }
     if (reads) this.ranges = undefined
-    this.taken = this.takenEarlier
+    this.taken = this.takenBeforeOperation
   }
 
   // Merging and output -----------------------------------------------------------------------------------------------
@@ -429,7 +429,7 @@ export class Journal {
       entry.appendedKey = undefined
       if (entry.kind !== WriteKind.none) this.write(entry, WriteKind.none, undefined, 0)
     }
-    this.firstAppendIndex = noIndex
+    this.firstAppendIndex = noAppendIndex
     this.lastAppendIndex = -1
     for (const { appendedKey, value } of appends) {
       const index = newIndexes.get(appendedKey.index)!

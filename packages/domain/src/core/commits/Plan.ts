@@ -155,15 +155,15 @@ const firstCells = (
 ): ReadonlyArray<readonly [Key, Value]> => {
   const end = prefixEnd(start)
   const cells: Array<readonly [Key, Value]> = []
-  let hidden = 0
+  let deletedCount = 0
   planned.forEach((value, key) => {
     if (key < start || key >= end) return
-    if (value === undefined) hidden++
+    if (value === undefined) deletedCount++
     else cells.push([key, value])
   })
   // The stored cells are in order, and usually the request has added none.
   const isSorted = cells.length === 0
-  for (const { cell, key } of state.entries(start, end, limit + hidden))
+  for (const { cell, key } of state.entries(start, end, limit + deletedCount))
     if (!planned.has(key)) cells.push([key, cell.value])
   if (!isSorted) cells.sort(([a], [b]) => (a < b ? -1 : 1))
   return cells.length > limit ? cells.slice(0, limit) : cells

@@ -13,7 +13,7 @@ import type { Version } from "./Version.ts"
  * Takes don't count, because a transaction can't read what they will move.
  */
 export const leavesPresent = (request: CommitRequest, version: Version, key: Key): boolean => {
-  const writes = request.writes.length > maxScannedWrites ? writesOn(request.writes, version, key) : request.writes
+  const writes = request.writes.length > maxScannedWrites ? relevantWrites(request.writes, version, key) : request.writes
   for (let i = writes.length - 1; i >= 0; i--) {
     const write = writes[i]!
     switch (write._tag) {
@@ -51,9 +51,9 @@ interface WriteIndex {
   readonly ranges: ReadonlyArray<number>
 }
 
-const known = new WeakMap<ReadonlyArray<Write>, WriteIndex>()
+const indexCache = new WeakMap<ReadonlyArray<Write>, WriteIndex>()
 
-const indexOf = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => {
+const buildWriteIndex = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => {
   const [last, ranges] = [new Map<Key, number>(), [] as Array<number>]
   for (const [i, write] of writes.entries()) {
     if (write._tag === "DeleteRange") ranges.push(i)
@@ -63,9 +63,9 @@ const indexOf = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => 
 }
 
 /** Returns the last write of a key, and then the later deletions of ranges. */
-const writesOn = (writes: ReadonlyArray<Write>, version: Version, key: Key): ReadonlyArray<Write> => {
-  let index = known.get(writes)
-  if (index?.version !== version) known.set(writes, (index = indexOf(writes, version)))
+const relevantWrites = (writes: ReadonlyArray<Write>, version: Version, key: Key): ReadonlyArray<Write> => {
+  let index = indexCache.get(writes)
+  if (index?.version !== version) indexCache.set(writes, (index = buildWriteIndex(writes, version)))
   const last = index.last.get(key)
   return last === undefined ? [] : [last, ...index.ranges.filter((i) => i > last)].map((i) => writes[i]!)
 }

@@ -50,13 +50,13 @@ export const takeFromWindow = (
   request: WindowRequest
 ): Step<Window, readonly [tokens: number, leftMillis: number]> => {
   const { limit, refillMillis, tokens } = request
-  const open = isOpen(before, now) ? before : undefined
-  const { endMillis, tokens: taken } = open ?? { tokens: 0, endMillis: now }
+  const currentWindow = isOpen(before, now) ? before : undefined
+  const { endMillis, tokens: taken } = currentWindow ?? { tokens: 0, endMillis: now }
   const sum = taken + tokens
   if (limit !== undefined && sum > limit) return { result: [sum, endMillis - now] }
   let end = endMillis
   if (limit === undefined) end += refillMillis * tokens
-  else if (open === undefined && tokens > 0) end += refillMillis * limit
+  else if (currentWindow === undefined && tokens > 0) end += refillMillis * limit
   return { result: [sum, end - now], next: { state: { tokens: sum, endMillis: end }, untilMillis: end } }
 }
 
@@ -86,18 +86,18 @@ export const takeFromBucket = (
   now: number,
   { allowOverflow, limit, refillMillis, tokens }: BucketRequest
 ): Step<Bucket, readonly [tokens: number, sinceMillis: number]> => {
-  const { tokens: there } = before ?? { tokens: limit }
+  const { tokens: storedTokens } = before ?? { tokens: limit }
   const refilledMillis = before?.refilledMillis ?? now
-  const back = Math.floor((now - refilledMillis) / refillMillis)
-  const full = Math.min(limit, there + back)
-  const refilled = full >= limit ? now : refilledMillis + back * refillMillis
-  const left = full - tokens
-  const kept = allowOverflow || left >= 0 ? left : full
+  const refilledTokens = Math.floor((now - refilledMillis) / refillMillis)
+  const available = Math.min(limit, storedTokens + refilledTokens)
+  const lastRefillMillis = available >= limit ? now : refilledMillis + refilledTokens * refillMillis
+  const left = available - tokens
+  const tokensAfter = allowOverflow || left >= 0 ? left : available
   return {
-    result: [left, Math.max(0, now - refilled)],
+    result: [left, Math.max(0, now - lastRefillMillis)],
     next: {
-      state: { tokens: kept, refilledMillis: refilled },
-      untilMillis: refilled + Math.ceil(limit - kept) * refillMillis
+      state: { tokens: tokensAfter, refilledMillis: lastRefillMillis },
+      untilMillis: lastRefillMillis + Math.ceil(limit - tokensAfter) * refillMillis
     }
   }
 }

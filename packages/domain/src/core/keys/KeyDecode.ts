@@ -175,12 +175,12 @@ const partsIfTuple = (key: Key): ReadonlyArray<Part> | undefined => {
   }
 }
 
-const cut = (text: string): string => (text.length <= 200 ? text : text.slice(0, 199) + "…")
+const truncate = (text: string): string => (text.length <= 200 ? text : text.slice(0, 199) + "…")
 
 /** Formats a stored key: its parts, or its bytes in hexadecimal if it is not a tuple. Long strings are cut. */
 export const format = (key: Key): string => {
   const parts = partsIfTuple(key)
-  return cut(parts === undefined ? "0x" + hex(key) : formatPart(parts))
+  return truncate(parts === undefined ? "0x" + hex(key) : formatPart(parts))
 }
 
 /**
@@ -190,7 +190,7 @@ export const format = (key: Key): string => {
 export const formatEntry = (key: Key): string => {
   const [name, isEntry, ...rest] = partsIfTuple(key) ?? []
   if (typeof name !== "string" || isEntry !== true) return format(key)
-  return cut(formatPart(name)) + (rest.length === 0 ? "" : ` (key ${cut(rest.map(formatPart).join(", "))})`)
+  return truncate(formatPart(name)) + (rest.length === 0 ? "" : ` (key ${truncate(rest.map(formatPart).join(", "))})`)
 }
 
 /** Returns the field `collection` of an error about this key, unless the key is one of Weft's own. */

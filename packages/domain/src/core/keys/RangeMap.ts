@@ -63,17 +63,17 @@ const insert = <A>(tree: Tree<A>, node: Node<A>): Node<A> => {
 }
 
 /** Removes a node that is in the tree. */
-const without = <A>(tree: Node<A>, node: Node<A>): Tree<A> => {
+const removeNode = <A>(tree: Node<A>, node: Node<A>): Tree<A> => {
   const { left, right } = tree
   if (tree !== node) {
     return isBefore(node.start, node.end, tree)
-      ? balance(without(left!, node), tree, right)
-      : balance(left, tree, without(right!, node))
+      ? balance(removeNode(left!, node), tree, right)
+      : balance(left, tree, removeNode(right!, node))
   }
   if (right === undefined) return left
   let next = right
   while (next.left !== undefined) next = next.left
-  return balance(left, next, without(right, next))
+  return balance(left, next, removeNode(right, next))
 }
 
 const overlapping = <A>(tree: Tree<A>, start: Key, end: Key, found: Array<Set<A>>): Array<Set<A>> => {
@@ -110,7 +110,7 @@ export class RangeMap<A> {
   /** Removes a value of a range, if it is there. */
   remove(start: Key, end: Key, value: A): void {
     const node = this.find(start, end)
-    if (node?.values.delete(value) === true && node.values.size === 0) this.root = without(this.root!, node)
+    if (node?.values.delete(value) === true && node.values.size === 0) this.root = removeNode(this.root!, node)
   }
 
   /** Returns the values of the ranges that contain `key`. */

@@ -6,20 +6,20 @@ import type { Key } from "./Key.ts"
 import { encodePart } from "./KeyCodec.ts"
 import { murmur3 } from "./murmur3.ts"
 
-const digits = 8
+const hashDigits = 8
 
 /** The last part of a wake key consists of this marker, the hash of its channel in hex, and a zero byte. */
 export const wakeKeyMarker: Key = encodePart("signal:").slice(0, -1)
 
 /** Bytes of that part. */
-export const wakeKeyBytes = wakeKeyMarker.length + digits + 1
+export const wakeKeyBytes = wakeKeyMarker.length + hashDigits + 1
 
 /**
  * Returns the last part for the wake keys of `subject`, the name of whatever is to be woken. The channel is a hash of
  * that name. If two names have the same hash, their waiters only get some needless messages.
  */
 export const wakeKeyPart = (subject: string): Key =>
-  `${wakeKeyMarker}${murmur3(subject).toString(16).padStart(digits, "0")}\0`
+  `${wakeKeyMarker}${murmur3(subject).toString(16).padStart(hashDigits, "0")}\0`
 
 /** Returns the last part of a wake key, or `undefined` for any other key. */
 export const wakeKeyOf = (key: Key): Key | undefined =>

@@ -49,12 +49,12 @@ interface TicketRanges {
  * Caches the results of `ticketRangesOf`, by mode and node. A lock needs each result three times, and most locks have
  * the same ancestors as the locks just before them.
  */
-const recentRanges = modes.map(() => new Map<Key, TicketRanges>())
-const maxRecentRanges = 128
-const maxRecentBytes = 512
+const rangeCache = modes.map(() => new Map<Key, TicketRanges>())
+const maxCachedNodes = 128
+const maxCachedKeyBytes = 512
 
 export const ticketRangesOf = (tree: Key, { mode, node }: NodeMode): TicketRanges => {
-  const recent = recentRanges[mode]!
+  const recent = rangeCache[mode]!
   const known = recent.get(node)
   if (known?.tree === tree) return known
   const at = tree + encodePart(node)
@@ -64,8 +64,8 @@ export const ticketRangesOf = (tree: Key, { mode, node }: NodeMode): TicketRange
     limit: 1
   }))
   const ticketRanges = { tree, prefix: at + modeParts[mode]!, conflictRanges }
-  if (recent.size >= maxRecentRanges) recent.clear()
-  if (at.length <= maxRecentBytes) recent.set(node, ticketRanges)
+  if (recent.size >= maxCachedNodes) recent.clear()
+  if (at.length <= maxCachedKeyBytes) recent.set(node, ticketRanges)
   return ticketRanges
 }
 

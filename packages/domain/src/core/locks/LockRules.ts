@@ -94,16 +94,16 @@ export const expand = <Node>(
 ): ReadonlyArray<NodeMode<Node>> => {
   if (read.length + write.length === 1) {
     const single = read.length === 1 ? read[0]! : write[0]!
-    const [above, at] = read.length === 1 ? [IS, S] : [IX, X]
+    const [ancestorMode, at] = read.length === 1 ? [IS, S] : [IX, X]
     const last = single.length - 1
-    return single.map((node, i) => ({ node, mode: i === last ? at : above }))
+    return single.map((node, i) => ({ node, mode: i === last ? at : ancestorMode }))
   }
   const wanted = new Map<Node, Mode>()
-  const add = (path: NodePath<Node>, above: Mode, at: Mode): void => {
+  const add = (path: NodePath<Node>, ancestorMode: Mode, at: Mode): void => {
     const last = path.length - 1
     for (let i = 0; i <= last; i++) {
       const node = path[i]!
-      const mode = i === last ? at : above
+      const mode = i === last ? at : ancestorMode
       const old = wanted.get(node)
       wanted.set(node, old === undefined ? mode : combine(old, mode))
     }

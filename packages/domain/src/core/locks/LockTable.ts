@@ -34,7 +34,7 @@ export type Cycle = ReadonlyArray<Request>
 
 export class LockTable {
   private nodes = new Map<string, NodeEntry>()
-  private stamps = 0
+  private lastStamp = 0
   private unusedNodes = 0
   /**
    * How often a waiting request was checked again, for tests. A release should cause one or two checks, however many
@@ -177,7 +177,7 @@ export class LockTable {
     owner: unknown,
     holding: ReadonlyArray<Request>
   ): Request {
-    const request = new Request(++this.stamps, owner, holding)
+    const request = new Request(++this.lastStamp, owner, holding)
     let last: Ticket | undefined
     for (let i = 0; i < nodes.length; i++) {
       const nodeMode = nodes[i]!
@@ -296,7 +296,7 @@ export class LockTable {
       request.state = "granted"
       // A request's fencing token is at first its stamp. While the request waited, others may have received higher
       // tokens by a grant or an upgrade. So it takes a new token that is above all of them.
-      if (this.stamps > request.stamp) request.token = ++this.stamps
+      if (this.lastStamp > request.stamp) request.token = ++this.lastStamp
       return true
     }
     this.waitFor(request, latest)
@@ -327,7 +327,7 @@ export class LockTable {
     }
     request.first = linkTickets(held)
     request.state = "granted"
-    request.token = ++this.stamps
+    request.token = ++this.lastStamp
     reservation.state = "ended"
     this.removeTickets(linkTickets(old))
     this.removeTickets(reservation.first)
@@ -399,7 +399,7 @@ export class LockTable {
    * holder waits for.
    */
   private cycleThrough(start: Request): Cycle | undefined {
-    const waits = new Map<Request, Set<Request>>()
+    const waitingByHeld = new Map<Request, Set<Request>>()
     const listed = new Map<NodeEntry, Array<number>>()
     for (const entry of this.nodes.values()) {
       for (const tail of entry.tails) {
@@ -407,8 +407,8 @@ export class LockTable {
           const { request } = t
           if (request.state !== "waiting") continue
           for (const held of request.holding) {
-            const waitingRequests = waits.get(held)
-            if (waitingRequests === undefined) waits.set(held, new Set([request]))
+            const waitingRequests = waitingByHeld.get(held)
+            if (waitingRequests === undefined) waitingByHeld.set(held, new Set([request]))
             else waitingRequests.add(request)
           }
         }
@@ -416,7 +416,7 @@ export class LockTable {
     }
     return Rules.cycleThrough(start, (request) => [
       ...(request.state === "waiting" ? this.blockersOf(request, listed) : noRequests),
-      ...(waits.get(request) ?? noRequests)
+      ...(waitingByHeld.get(request) ?? noRequests)
     ])
   }
 }

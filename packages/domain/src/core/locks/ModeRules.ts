@@ -117,11 +117,11 @@ export const reasonNeverGranted = <Id>(
 
 const grantInOrder = <Id>(queue: ReadonlyArray<QueuedRequest<Id>>): ReadonlyArray<QueuedRequest<Id>> => {
   const holds = new Tally()
-  let isOpen = true
+  let isGranting = true
   return queue.map((request) => {
-    if (!isOpen) return request
+    if (!isGranting) return request
     if (!request.granted && !isCompatible(request, holds)) {
-      isOpen = false
+      isGranting = false
       return request
     }
     holds.add(request.mode, request.weight)

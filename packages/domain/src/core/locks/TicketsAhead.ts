@@ -48,20 +48,20 @@ const maxFirstTickets = 64
 const maxGrowth = 16
 
 /** Returns how many tickets of this weight add up to twice the permits, plus a margin. */
-const ticketsFor = ({ permits, weight }: Demand): number => 2 * Math.ceil(permits / weight) + 8
+const ticketsToRead = ({ permits, weight }: Demand): number => 2 * Math.ceil(permits / weight) + 8
 
 /**
  * Returns how many tickets of one range a waiter reads at first, the nearest first. If each waiter read all of a long
  * queue, each release would cost O(waiters). Permits may be bytes, so only their ratio to a weight counts.
  */
-export const firstLimit = (own: Demand): number => Math.min(ticketsFor(own), maxFirstTickets)
+export const firstLimit = (own: Demand): number => Math.min(ticketsToRead(own), maxFirstTickets)
 
 /**
  * A waiter that could not read all tickets ahead of it reads again when only this fraction of the known weight is left.
  * That is still more than its permits (`nextLimit`). So it reads again while it must wait anyway, and the read does not
  * delay its grant.
  */
-const readAgainAt = 3 / 4
+const rereadFraction = 3 / 4
 
 const weightOf = (tickets: Iterable<readonly [Key, Demand]>): number => {
   let sum = 0
@@ -97,7 +97,7 @@ export class TicketsAhead {
   static of(own: Demand, ranges: ReadonlyArray<ReadonlyArray<readonly [Key, Demand]>>, limit: number): TicketsAhead {
     const tickets = ranges.flat().reverse()
     const hasAll = ranges.every(({ length }) => length < limit)
-    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(weightOf(tickets) * readAgainAt))
+    return new TicketsAhead(own, tickets, hasAll ? undefined : Math.floor(weightOf(tickets) * rereadFraction))
   }
 
   /**
@@ -108,7 +108,7 @@ export class TicketsAhead {
   get nextLimit(): number | undefined {
     const { lowWatermark, own, tickets, weight } = this
     if (lowWatermark === undefined || weight >= 1.5 * own.permits) return undefined
-    return Math.min(ticketsFor({ permits: own.permits, weight: weight / tickets.size }), maxGrowth * tickets.size)
+    return Math.min(ticketsToRead({ permits: own.permits, weight: weight / tickets.size }), maxGrowth * tickets.size)
   }
 
   /** For the model checker, whose states never change. */

@@ -44,11 +44,11 @@ export const actionName = (queue: Key): Key => encodePart("waiters") + encodePar
 /**
  * Returns the quota after it grows by a block, or as much as is left of `max`. `totalQuota` is the sum of all quotas.
  */
-export const growQuota = (own: number, taken: number, max: number): number =>
-  own + Math.max(0, Math.min(blockSize(max), max - taken))
+export const growQuota = (quota: number, totalQuota: number, max: number): number =>
+  quota + Math.max(0, Math.min(blockSize(max), max - totalQuota))
 
 /** Returns the quota to keep if at most `used` was needed lately, in whole blocks. */
-export const trimQuota = (own: number, used: number, max: number): number => {
+export const trimQuota = (quota: number, used: number, max: number): number => {
   const block = blockSize(max)
-  return Math.min(own, Math.ceil(used / block) * block)
+  return Math.min(quota, Math.ceil(used / block) * block)
 }

@@ -43,7 +43,7 @@ export class StoredCell {
 }
 
 /** The map keeps up to this many absent keys, plus a quarter of the number of present keys. */
-const minToRemove = 1024
+const minTombstones = 1024
 
 const noEntries: ReadonlyArray<Entry> = []
 
@@ -51,9 +51,9 @@ export class Cells {
   private readonly byKey = new Map<Key, StoredCell>()
   private readonly present = new OrderedKeys<StoredCell>()
   /** Cells to be removed from the map. They were absent when they were added here. */
-  private toRemove: Array<StoredCell> = []
+  private tombstones: Array<StoredCell> = []
   /** Length of `tombstones` at which it is next cleaned up. */
-  private maxToRemove = minToRemove
+  private maxTombstones = minTombstones
 
   /** Number of present keys. */
   get size(): number {
@@ -118,20 +118,20 @@ export class Cells {
     this.present.remove(stored.key)
     if (stored.isQueued) return
     stored.isQueued = true
-    this.toRemove.push(stored)
+    this.tombstones.push(stored)
   }
 
   /** If there are many absent keys, removes those absent longest. Amortised O(1) per deletion. */
   removeAbsentKeys(): void {
-    if (this.toRemove.length <= this.maxToRemove) return
-    const { toRemove } = this
-    const end = toRemove.length - (this.maxToRemove >>> 1)
+    if (this.tombstones.length <= this.maxTombstones) return
+    const { tombstones } = this
+    const end = tombstones.length - (this.maxTombstones >>> 1)
     for (let i = 0; i < end; i++) {
-      const stored = toRemove[i]!
+      const stored = tombstones[i]!
       if (stored.value !== undefined) stored.isQueued = false
       else this.byKey.delete(stored.key)
     }
-    this.toRemove = toRemove.slice(end)
-    this.maxToRemove = minToRemove + (this.present.size >>> 2)
+    this.tombstones = tombstones.slice(end)
+    this.maxTombstones = minTombstones + (this.present.size >>> 2)
   }
 }

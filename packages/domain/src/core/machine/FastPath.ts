@@ -79,7 +79,7 @@ export const commit = (
   if (malformed !== undefined) return malformed
   const { base, id } = request
   const isOfThisEpoch = base <= machine.version && isSameEpoch(base, machine.version)
-  let isKnown = false
+  let isKnownToBeNew = false
   if (id !== undefined) {
     const client = machine.outcomes.client(id.client)
     if (client !== undefined) {
@@ -88,11 +88,11 @@ export const commit = (
       if (code > 0) return { _tag: "Committed", version: code - 1 }
       if (code < 0 && code !== forgotten) return { _tag: "Conflict", keys: [], ranges: [], version: machine.version }
       if (id.sequence < client.sequenceWatermark) return Apply.tooOld(machine.versionWatermark, machine.version)
-      isKnown = code === 0
+      isKnownToBeNew = code === 0
     }
   }
   if (!isOfThisEpoch && request.seal !== true) return Apply.tooOld(machine.versionWatermark, machine.version)
-  if (!isKnown && id !== undefined && base < machine.versionWatermark)
+  if (!isKnownToBeNew && id !== undefined && base < machine.versionWatermark)
     return Apply.tooOld(machine.versionWatermark, machine.version)
   if (request.seal === true)
     return reject(machine, request, { _tag: "Conflict", keys: [], ranges: [], version: machine.version })
@@ -191,8 +191,8 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     const at = i * changeWidth
     machine.cells.setValue(changes[at] as Key, storedCells[i], changes[at + 3] as Value | undefined, version)
   }
-  machine.recent.pushChanges(request.id!, request.atMillis, sorted(changes))
-  return committed(machine, request, version, sums)
+  machine.recent.pushChanges(request.id!, request.atMillis, sortChanges(changes))
+  return recordCommit(machine, request, version, sums)
 }
 
 /** Returns the addition that a `Count` makes, if any. */
@@ -202,7 +202,7 @@ const additionOf = (machine: Machine, writes: ReadonlyArray<Write>, index: numbe
 }
 
 /** Sorts changes of different keys. Usually they are few, or in order already. */
-const sorted = (changes: Array<Changes[number]>): Changes => {
+const sortChanges = (changes: Array<Changes[number]>): Changes => {
   const { length } = changes
   if (length > maxComparedWrites * changeWidth) return sortedCopy(changes)
   for (let from = changeWidth; from < length; from += changeWidth) {
@@ -239,10 +239,10 @@ const writeOne = (machine: Machine, request: CommitRequest, write: Write): Reply
   machine.version = version
   machine.cells.setValue(key, stored, value, version)
   machine.recent.pushOne(request.id!, request.atMillis, key, before, beforeVersion, value)
-  return committed(machine, request, version, write._tag === "Add" ? [toCounter(value!)!] : undefined)
+  return recordCommit(machine, request, version, write._tag === "Add" ? [toCounter(value!)!] : undefined)
 }
 
-const committed = (
+const recordCommit = (
   machine: Machine,
   { id, resolvedBelow }: CommitRequest,
   version: Version.Version,

@@ -20,7 +20,7 @@ export class KnownRows {
   private rows = new OrderedKeys<Entry>()
   private bytes = 0
   /** `bytes` after the last read. */
-  private bytesRead = 0
+  private bytesAtLastRead = 0
   private maxBytes: number
   private readonly initialMaxBytes: number
   /** How often the cache was cleared, because reads had filled it beyond its limit. */
@@ -73,10 +73,10 @@ export class KnownRows {
    * would read again forever. So the reader passes as `overflowsAtStart` the value that `overflows` had when it began.
    * If the cache has overflowed since then, the next overflow doubles the limit.
    */
-  addRead(range: Range, rows: ReadonlyArray<Entry>, since: number): void {
-    const isAgain = since < this.overflows
-    if (this.bytes > (isAgain ? this.maxBytes : this.initialMaxBytes)) {
-      const maxBytes = isAgain ? 2 * this.maxBytes : this.initialMaxBytes
+  addRead(range: Range, rows: ReadonlyArray<Entry>, overflowsAtStart: number): void {
+    const hasOverflowedSince = overflowsAtStart < this.overflows
+    if (this.bytes > (hasOverflowedSince ? this.maxBytes : this.initialMaxBytes)) {
+      const maxBytes = hasOverflowedSince ? 2 * this.maxBytes : this.initialMaxBytes
       this.clear()
       this.maxBytes = maxBytes
       this.overflows++
@@ -85,7 +85,7 @@ export class KnownRows {
     if (start < end) this.knownRanges.add(start, end)
     this.bytes += rowBytes
     for (const row of rows) this.insert(row)
-    this.bytesRead = this.bytes
+    this.bytesAtLastRead = this.bytes
   }
 
   private insert(row: Entry): void {
@@ -121,12 +121,12 @@ export class KnownRows {
 
   /** Call it after writes. Clears the cache if they have added too much since the last read. */
   trim(): void {
-    if (this.bytes - this.bytesRead > this.initialMaxBytes) this.clear()
+    if (this.bytes - this.bytesAtLastRead > this.initialMaxBytes) this.clear()
   }
 
   clear(): void {
     this.bytes = 0
-    this.bytesRead = 0
+    this.bytesAtLastRead = 0
     this.maxBytes = this.initialMaxBytes
     if (this.knownRanges.size === 0) return
     this.knownRanges = new KeyRanges()

@@ -43,7 +43,7 @@ class Client implements ClientView {
    * Whether the store may have known this client before, and have forgotten it. Cleared when its first outcome is
    * recorded.
    */
-  private mayBeBack: boolean
+  private mayHaveBeenEvicted: boolean
   sequenceWatermark = 0
   /** A ring buffer with the code of each sequence (see `ClientState`), at the index `sequence` modulo its length. */
   private codes = new Float64Array(minWindow)
@@ -57,9 +57,9 @@ class Client implements ClientView {
   older: Client | undefined
   newer: Client | undefined
 
-  constructor(name: string, mayBeBack: boolean) {
+  constructor(name: string, mayHaveBeenEvicted: boolean) {
     this.name = name
-    this.mayBeBack = mayBeBack
+    this.mayHaveBeenEvicted = mayHaveBeenEvicted
   }
 
   /**
@@ -87,8 +87,8 @@ class Client implements ClientView {
     if (sequenceWatermark > this.sequenceWatermark) this.raiseWatermark(sequenceWatermark)
     if (sequence < this.sequenceWatermark) return
     while (sequence - this.sequenceWatermark >= this.codes.length) this.grow()
-    if (this.mayBeBack) {
-      this.mayBeBack = false
+    if (this.mayHaveBeenEvicted) {
+      this.mayHaveBeenEvicted = false
       for (let s = this.sequenceWatermark; s < sequence; s++) this.codes[s & (this.codes.length - 1)] = forgotten
     }
     this.codes[sequence & (this.codes.length - 1)] = code
@@ -97,9 +97,9 @@ class Client implements ClientView {
 
   /** Returns a function that sets everything back to what it is now. */
   save(): () => void {
-    const { sequenceWatermark, versionWatermark, mayBeBack, nextSequence } = this
+    const { sequenceWatermark, versionWatermark, mayHaveBeenEvicted, nextSequence } = this
     const codes = this.codes.slice()
-    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, codes, mayBeBack, nextSequence })
+    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, codes, mayBeBack: mayHaveBeenEvicted, nextSequence })
   }
 
   get state(): ClientState {
@@ -115,7 +115,7 @@ class Client implements ClientView {
   }
 
   restore({ sequenceWatermark, versionWatermark, outcomeCodes }: ClientState): void {
-    this.mayBeBack = false
+    this.mayHaveBeenEvicted = false
     this.sequenceWatermark = sequenceWatermark
     this.nextSequence = sequenceWatermark
     this.versionWatermark = versionWatermark

@@ -16,7 +16,7 @@ import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"
 import type { Version } from "../commits/Version.ts"
 
-const minSize = 256
+const minCapacity = 256
 
 /** Default limit of the bytes of keys and values in the kept commits: 64 MiB. */
 export const defaultRecentBytes = 64 * 1024 * 1024
@@ -48,9 +48,9 @@ export class RecentCommits {
   /** Bytes of all commits so far, including forgotten ones. */
   private totalBytes = 0
   /** For each kept commit, what `totalBytes` was right after it. */
-  private totals: Array<number> = []
-  private readonly maxSize: number
-  private size = minSize
+  private cumulativeBytes: Array<number> = []
+  private readonly maxCapacity: number
+  private capacity = minCapacity
   /** Index of the next commit. */
   private next = 0
   version: Version
@@ -67,7 +67,7 @@ export class RecentCommits {
   private before: Array<Value | undefined> = []
   private beforeVersions: Array<Version> = []
   private after: Array<Value | undefined> = []
-  private severalChanges: Array<Changes | undefined> = []
+  private multiKeyChanges: Array<Changes | undefined> = []
   /**
    * The keys that the kept commits have deleted, in order, and perhaps some older ones. `Machine.changed` needs them to
    * check a range. The versions of the range's present cells show all other changes, but a deleted cell leaves no
@@ -92,9 +92,9 @@ export class RecentCommits {
     this.certainCommits = LogAge.certainCommits({ recentCommits: kept, recentMillis })
     this.maxBytes = maxBytes
     this.maxDeletions = 2 * kept
-    let maxSize = minSize
-    while (maxSize < kept + slack) maxSize *= 2
-    this.maxSize = maxSize
+    let maxCapacity = minCapacity
+    while (maxCapacity < kept + slack) maxCapacity *= 2
+    this.maxCapacity = maxCapacity
   }
 
   /** Adds a commit of one key at the next version. */
@@ -117,27 +117,27 @@ export class RecentCommits {
       this.pushOne(id, atMillis, key, before?.value, before?.version ?? 0, after?.value)
       return
     }
-    const many: Array<Changes[number]> = new Array(changes.length * changeWidth)
+    const flatChanges: Array<Changes[number]> = new Array(changes.length * changeWidth)
     for (let c = 0, m = 0; c < changes.length; c++) {
       const { after, before, key } = changes[c]!
-      many[m++] = key
-      many[m++] = before?.value
-      many[m++] = before?.version
-      many[m++] = after?.value
+      flatChanges[m++] = key
+      flatChanges[m++] = before?.value
+      flatChanges[m++] = before?.version
+      flatChanges[m++] = after?.value
     }
-    this.pushChanges(id, atMillis, many)
+    this.pushChanges(id, atMillis, flatChanges)
   }
 
   /** Like `push`, for several changes. The ring keeps the array. */
-  pushChanges(id: CommitId, atMillis: number, many: Changes): void {
+  pushChanges(id: CommitId, atMillis: number, flatChanges: Changes): void {
     let bytes = 0
-    for (let m = 0; m < many.length; m += changeWidth) {
+    for (let m = 0; m < flatChanges.length; m += changeWidth) {
       bytes +=
-        (many[m] as Key).length + sizeOf(many[m + 1] as Value | undefined) + sizeOf(many[m + 3] as Value | undefined)
+        (flatChanges[m] as Key).length + sizeOf(flatChanges[m + 1] as Value | undefined) + sizeOf(flatChanges[m + 3] as Value | undefined)
     }
-    this.pushSeveral(id, atMillis, bytes, many)
-    for (let m = 0; m < many.length; m += changeWidth) {
-      if (many[m + 3] === undefined) this.pushDeletion(many[m] as Key)
+    this.pushMultiKey(id, atMillis, bytes, flatChanges)
+    for (let m = 0; m < flatChanges.length; m += changeWidth) {
+      if (flatChanges[m + 3] === undefined) this.pushDeletion(flatChanges[m] as Key)
     }
   }
 
@@ -149,20 +149,20 @@ export class RecentCommits {
       const { key } = changes[0]!
       return this.setRow(this.addRow(id, atMillis, key.length), key, undefined, undefined)
     }
-    const many: Array<Changes[number]> = new Array(changes.length * changeWidth)
+    const flatChanges: Array<Changes[number]> = new Array(changes.length * changeWidth)
     let bytes = 0
     for (let c = 0; c < changes.length; c++) {
       const { key } = changes[c]!
-      many[c * changeWidth] = key
+      flatChanges[c * changeWidth] = key
       bytes += listedKeyBytes + key.length
     }
-    this.pushSeveral(id, atMillis, bytes, many)
+    this.pushMultiKey(id, atMillis, bytes, flatChanges)
   }
 
-  private pushSeveral(id: CommitId, atMillis: number, bytes: number, many: Changes): void {
+  private pushMultiKey(id: CommitId, atMillis: number, bytes: number, flatChanges: Changes): void {
     const i = this.addRow(id, atMillis, bytes)
     this.setRow(i, undefined, undefined, undefined)
-    this.severalChanges[i] = many
+    this.multiKeyChanges[i] = flatChanges
   }
 
   /** Sets all columns, because `makeRoom` needs them to have the same length. */
@@ -177,7 +177,7 @@ export class RecentCommits {
     this.before[i] = before
     this.beforeVersions[i] = beforeVersion
     this.after[i] = after
-    this.severalChanges[i] = undefined
+    this.multiKeyChanges[i] = undefined
   }
 
   private pushDeletion(key: Key): void {
@@ -208,7 +208,7 @@ export class RecentCommits {
   private forgetOldest(): void {
     this.lowWatermark++
     const i = this.indexOf(this.lowWatermark)
-    this.bytes = this.totalBytes - this.totals[i]!
+    this.bytes = this.totalBytes - this.cumulativeBytes[i]!
     this.setRow(i, undefined, undefined, undefined)
   }
 
@@ -239,7 +239,7 @@ export class RecentCommits {
     let [low, high] = [this.lowWatermark + 1, this.version]
     while (low < high) {
       const middle = low + Math.floor((high - low) / 2)
-      if (this.totalBytes - this.totals[this.indexOf(middle)]! > safeBytes) low = middle + 1
+      if (this.totalBytes - this.cumulativeBytes[this.indexOf(middle)]! > safeBytes) low = middle + 1
       else high = middle
     }
     return low
@@ -273,15 +273,15 @@ export class RecentCommits {
    */
   changed(start: Key, end: Key, since: Version): boolean {
     for (let n = this.version - since, i = this.next; n > 0; n--) {
-      i = i === 0 ? this.size - 1 : i - 1
+      i = i === 0 ? this.capacity - 1 : i - 1
       const key = this.keys[i]
       if (key !== undefined) {
         if (start <= key && key < end) return true
         continue
       }
-      const many = this.severalChanges[i]!
-      for (let m = 0; m < many.length; m += changeWidth) {
-        const changedKey = many[m] as Key
+      const flatChanges = this.multiKeyChanges[i]!
+      for (let m = 0; m < flatChanges.length; m += changeWidth) {
+        const changedKey = flatChanges[m] as Key
         if (start <= changedKey && changedKey < end) return true
       }
     }
@@ -323,11 +323,11 @@ export class RecentCommits {
       const before = cellOf(this.before[i], this.beforeVersions[i]!)
       return [{ key, before, after: cellOf(this.after[i], version) }]
     }
-    const many = this.severalChanges[i]!
+    const flatChanges = this.multiKeyChanges[i]!
     const changes: Array<KeyChange> = []
-    for (let m = 0; m < many.length; m += changeWidth) {
-      const before = cellOf(many[m + 1] as Value | undefined, many[m + 2] as Version)
-      changes.push({ key: many[m] as Key, before, after: cellOf(many[m + 3] as Value | undefined, version) })
+    for (let m = 0; m < flatChanges.length; m += changeWidth) {
+      const before = cellOf(flatChanges[m + 1] as Value | undefined, flatChanges[m + 2] as Version)
+      changes.push({ key: flatChanges[m] as Key, before, after: cellOf(flatChanges[m + 3] as Value | undefined, version) })
     }
     return changes
   }
@@ -340,25 +340,25 @@ export class RecentCommits {
 
   private indexOf(version: Version): number {
     const i = this.next - 1 - (this.version - version)
-    return i < 0 ? i + this.size : i
+    return i < 0 ? i + this.capacity : i
   }
 
   private addRow(id: CommitId, atMillis: number, bytes: number): number {
-    if (this.version - this.lowWatermark >= this.size) this.makeRoom()
+    if (this.version - this.lowWatermark >= this.capacity) this.makeRoom()
     this.bytes += bytes
     const i = this.next
-    this.next = i + 1 === this.size ? 0 : i + 1
+    this.next = i + 1 === this.capacity ? 0 : i + 1
     this.version++
     this.clients[i] = id.client
     this.sequences[i] = id.sequence
     this.atMillis[i] = atMillis
-    this.totals[i] = this.totalBytes += bytes
+    this.cumulativeBytes[i] = this.totalBytes += bytes
     return i
   }
 
   /** Makes room for a commit: enlarges the ring up to `maxCapacity`, or drops the oldest commit. */
   private makeRoom(): void {
-    if (this.size >= this.maxSize) {
+    if (this.capacity >= this.maxCapacity) {
       this.forgetOldest()
       return
     }
@@ -368,14 +368,14 @@ export class RecentCommits {
     this.clients = rotate(this.clients)
     this.sequences = rotate(this.sequences)
     this.atMillis = rotate(this.atMillis)
-    this.totals = rotate(this.totals)
+    this.cumulativeBytes = rotate(this.cumulativeBytes)
     this.keys = rotate(this.keys)
     this.before = rotate(this.before)
     this.beforeVersions = rotate(this.beforeVersions)
     this.after = rotate(this.after)
-    this.severalChanges = rotate(this.severalChanges)
-    this.next = this.size
-    this.size *= 2
+    this.multiKeyChanges = rotate(this.multiKeyChanges)
+    this.next = this.capacity
+    this.capacity *= 2
   }
 }
 

@@ -76,12 +76,12 @@ const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
 }
 
 /** Whether a replaced cell is the one that the key has in a snapshot, and the snapshot may still read it. */
-const sees = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
+const isVisibleTo = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
   cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false
 
 /** Like `isVisibleTo`, but only for the ranges that the snapshot is reading. */
-const needs = (snapshot: OpenSnapshot, key: Key, replaced: Replaced): boolean =>
-  sees(snapshot, key, replaced) && snapshot.ranges?.some(({ end, start }) => start <= key && key < end) !== false
+const isNeededBy = (snapshot: OpenSnapshot, key: Key, replaced: Replaced): boolean =>
+  isVisibleTo(snapshot, key, replaced) && snapshot.ranges?.some(({ end, start }) => start <= key && key < end) !== false
 
 export const allKeys: Range = { start: "", end: "\u0100" }
 
@@ -98,15 +98,15 @@ export class UndoLog<S extends OpenSnapshot> {
   private newestVersion: Version = -1
   private sweepAtBytes = 0
   private readonly maxBytes: number
-  private readonly own: (cell: Cell) => Cell
+  private readonly retain: (cell: Cell) => Cell
 
   /**
    * A cell may be a small part of a large buffer, which the log would keep alive. `retain` can return a copy to keep
    * instead.
    */
-  constructor(maxBytes: number, own: (cell: Cell) => Cell = (cell) => cell) {
+  constructor(maxBytes: number, retain: (cell: Cell) => Cell = (cell) => cell) {
     this.maxBytes = maxBytes
-    this.own = own
+    this.retain = retain
     this.planSweep()
   }
 
@@ -128,19 +128,19 @@ export class UndoLog<S extends OpenSnapshot> {
       if (chain === undefined) this.chains.insert(key, (chain = { key, replaced: [] }))
       const index = firstAfter(chain.replaced, until)
       if (chain.replaced[index - 1]?.until === until) continue
-      chain.replaced.splice(index, 0, { cell: this.own(before), until })
+      chain.replaced.splice(index, 0, { cell: this.retain(before), until })
       this.bytes += bytesOf(key, before)
     }
   }
 
   private isVisible(key: Key, cell: Cell, until: Version): boolean {
     if (cell.version > this.newestVersion) return false
-    for (const snapshot of this.snapshots) if (sees(snapshot, key, { cell, until })) return true
+    for (const snapshot of this.snapshots) if (isVisibleTo(snapshot, key, { cell, until })) return true
     return false
   }
 
   /** Whether a cell in a range passes a test. */
-  private has({ end, start }: Range, test: (key: Key, replaced: Replaced) => boolean): boolean {
+  private someCellIn({ end, start }: Range, test: (key: Key, replaced: Replaced) => boolean): boolean {
     let isFound = false
     this.chains.forEach(start, end, ({ key, replaced }) => !(isFound = replaced.some((each) => test(key, each))))
     return isFound
@@ -178,7 +178,7 @@ export class UndoLog<S extends OpenSnapshot> {
     const oldestFirst = [...this.snapshots].sort((a, b) => a.version - b.version)
     const freedBytes = oldestFirst.map(() => 0)
     this.forEach((key, replaced) => {
-      const newest = oldestFirst.findLastIndex((snapshot) => needs(snapshot, key, replaced))
+      const newest = oldestFirst.findLastIndex((snapshot) => isNeededBy(snapshot, key, replaced))
       if (newest >= 0) freedBytes[newest]! += bytesOf(key, replaced.cell)
     })
     let neededBytes = freedBytes.reduce((sum, bytes) => sum + bytes, 0)
@@ -186,7 +186,7 @@ export class UndoLog<S extends OpenSnapshot> {
     for (let i = 0; neededBytes > this.maxBytes; neededBytes -= freedBytes[i++]!) {
       const snapshot = oldestFirst[i]!
       const { ranges = [allKeys] } = snapshot
-      if (ranges.some((range) => this.has(range, (key, replaced) => sees(snapshot, key, replaced)))) evict(snapshot)
+      if (ranges.some((range) => this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced)))) evict(snapshot)
     }
     this.sweep()
   }
@@ -199,7 +199,7 @@ export class UndoLog<S extends OpenSnapshot> {
     const snapshots = [...this.snapshots]
     const unreadBytes = new Map<Key, number>()
     this.forEach((key, replaced) => {
-      if (snapshots.some((snapshot) => needs(snapshot, key, replaced))) return
+      if (snapshots.some((snapshot) => isNeededBy(snapshot, key, replaced))) return
       const collection = collectionOf(key)
       unreadBytes.set(collection, (unreadBytes.get(collection) ?? 0) + bytesOf(key, replaced.cell))
     })
@@ -208,7 +208,7 @@ export class UndoLog<S extends OpenSnapshot> {
       const range = keysOfCollection(collection)
       for (const snapshot of snapshots) {
         const isReading = snapshot.ranges?.some(({ end, start }) => start < range.end && range.start < end) !== false
-        if (!isReading && this.has(range, (key, replaced) => sees(snapshot, key, replaced))) evict(snapshot, range)
+        if (!isReading && this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced))) evict(snapshot, range)
       }
       if ((excessBytes -= bytes) <= 0) break
     }

@@ -68,7 +68,7 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
  * Puts the user's name before a name in that user's report, so that a user can't forge the stats of others. Names of
  * collections stay as they are, because the server has checked the user's permission for them.
  */
-const signed = (user: string, stats: Stats): Stats =>
+const prefixedWithUser = (user: string, stats: Stats): Stats =>
   isOfCollection(stats.kind) ? stats : { ...stats, name: `${user}: ${stats.name}` }
 
 /**
@@ -84,5 +84,5 @@ export const newReportAt = ({ cell, key }: Entry, nowMillis: number): Report | u
     course: each.course && { ...each.course, version: cell.version }
   }))
   if (typeof user !== "string") return { ...report, stats }
-  return { atMillis: Math.min(report.atMillis, nowMillis), stats: stats.map((each) => signed(user, each)) }
+  return { atMillis: Math.min(report.atMillis, nowMillis), stats: stats.map((each) => prefixedWithUser(user, each)) }
 }

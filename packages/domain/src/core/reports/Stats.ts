@@ -144,7 +144,7 @@ export interface Report {
   readonly stats: ReadonlyArray<Stats>
 }
 
-const courseRow = ({
+const encodeCourse = ({
   fault,
   faults,
   firstMillis,
@@ -170,7 +170,7 @@ const courseRow = ({
   ...(fault === undefined ? [] : [fault])
 ]
 
-const rowOf = ({
+const encodeStats = ({
   calls,
   conflicts,
   course,
@@ -194,7 +194,7 @@ const rowOf = ({
   times,
   lost.toSorted((a, b) => b[1] - a[1]).slice(0, maxConflictKeys),
   detail.slice(0, maxCharacters),
-  course === undefined ? [] : courseRow(course),
+  course === undefined ? [] : encodeCourse(course),
   ...(running === undefined ? [] : [running])
 ]
 
@@ -206,7 +206,7 @@ const hasProblem = ({ course, running }: Stats): boolean => (course?.fault ?? ru
  * their errors and conflicts, then job queues first, because the dashboard's first screen shows them, and then by their
  * calls.
  */
-const byInterest = (a: Stats, b: Stats): number =>
+const byPriority = (a: Stats, b: Stats): number =>
   Number(hasProblem(b)) - Number(hasProblem(a)) ||
   Number(isOfLock(a.kind)) - Number(isOfLock(b.kind)) ||
   b.errors + b.conflicts - (a.errors + a.conflicts) ||
@@ -214,7 +214,7 @@ const byInterest = (a: Stats, b: Stats): number =>
   b.calls - a.calls
 
 /** Sums up the jobs of each queue beyond its first `maxJobNames` names. */
-const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
+const limitJobNames = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
   const counts = new Map<string, number>()
   const renamed = sorted.map((stats) => {
     if (stats.job === "" || stats.job === otherNames) return stats
@@ -230,7 +230,7 @@ const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
  * summed up as `otherNames`, so the totals stay right.
  */
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
-  const sorted = withFewJobs(sumByName(stats).sort(byInterest))
+  const sorted = limitJobNames(sumByName(stats).sort(byPriority))
   for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
     const others = sorted.slice(kept).map((each) => ({
       ...each,
@@ -241,7 +241,7 @@ export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
       course: undefined,
       running: undefined
     }))
-    const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
+    const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(encodeStats)])
     if (value.size <= bytes || kept === 0) return value
   }
 }
@@ -250,9 +250,9 @@ const isCount = (n: unknown): boolean => Number.isSafeInteger(n) && (n as number
 
 const isText = (text: unknown): boolean => typeof text === "string" && text.length <= maxCharacters
 
-const isConflictCount = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
+const isConflictCount = (pair: unknown): boolean => Array.isArray(pair) && isText(pair[0]) && isCount(pair[1])
 
-const courseOf = (row: unknown): Course.Course | undefined => {
+const decodeCourse = (row: unknown): Course.Course | undefined => {
   const [counts, given] = Array.isArray(row) ? row : []
   if (!Array.isArray(counts) || counts.length < 8 || !counts.every(isCount)) return undefined
   const [firstMillis, millis, version, gapMillis, waitMillis, faults, streak, firstWaitMillis, ...stalls] = counts
@@ -262,10 +262,10 @@ const courseOf = (row: unknown): Course.Course | undefined => {
   return { firstMillis, lastMillis: firstMillis + millis, version, gapMillis, ...waits, faults, streak, fault }
 }
 
-const runningOf = ({ atMillis, millis, process }: Course.Running): Course.Running | undefined =>
+const decodeRunning = ({ atMillis, millis, process }: Course.Running): Course.Running | undefined =>
   [atMillis, millis].every(isCount) && isText(process) ? { atMillis, process, millis } : undefined
 
-const statsOf = (row: unknown): Stats | undefined => {
+const decodeStats = (row: unknown): Stats | undefined => {
   if (!Array.isArray(row)) return undefined
   const [kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail, course, running] = row
   const isValid =
@@ -275,7 +275,7 @@ const statsOf = (row: unknown): Stats | undefined => {
     [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
     (times[0] ?? 0) + times.length - 1 <= Histogram.bucketCount &&
     lost.every(isConflictCount)
-  const latest = { course: courseOf(course), running: runningOf(running ?? {}) }
+  const latest = { course: decodeCourse(course), running: decodeRunning(running ?? {}) }
   return isValid ? { kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail, ...latest } : undefined
 }
 
@@ -284,7 +284,7 @@ export const fromValue = (value: Value): Report | undefined => {
   try {
     // The cast is safe. For any other value, this line throws, or the check of `atMillis` below fails.
     const [atMillis, ...rows] = jsonOf(value) as ReadonlyArray<number>
-    return isCount(atMillis) ? { atMillis: atMillis!, stats: rows.flatMap((row) => statsOf(row) ?? []) } : undefined
+    return isCount(atMillis) ? { atMillis: atMillis!, stats: rows.flatMap((row) => decodeStats(row) ?? []) } : undefined
   } catch {
     return undefined
   }

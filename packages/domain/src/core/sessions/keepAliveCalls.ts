@@ -6,23 +6,23 @@ import type { ReadRequest, Write } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import { shared } from "../SystemKeys.ts"
 
-const held = [shared.sessions, shared.locks, shared.modeLocks]
+const keepAlivePrefixes = [shared.sessions, shared.locks, shared.modeLocks]
 
-const isOfHeld = (key: Key): boolean => key[0] === shared.sessions[0] && held.some((prefix) => key.startsWith(prefix))
+const isKeepAliveKey = (key: Key): boolean => key[0] === shared.sessions[0] && keepAlivePrefixes.some((prefix) => key.startsWith(prefix))
 
-const isOfSession = (write: Write): boolean => write._tag === "Set" && write.key.startsWith(shared.sessions)
+const isSessionWrite = (write: Write): boolean => write._tag === "Set" && write.key.startsWith(shared.sessions)
 
 /**
  * Whether a write releases something. The release of a lock and the acknowledgement of an item each delete their
  * cleanup action from the session.
  */
-const isRelease = (write: Write): boolean => write._tag === "Delete" && isOfHeld(write.key)
+const isRelease = (write: Write): boolean => write._tag === "Delete" && isKeepAliveKey(write.key)
 
 /** Also true for the commit that opens a session. */
-export const isHeartbeat = (writes: ReadonlyArray<Write>): boolean => writes.length > 0 && writes.every(isOfSession)
+export const isHeartbeat = (writes: ReadonlyArray<Write>): boolean => writes.length > 0 && writes.every(isSessionWrite)
 
 export const isKeepAliveCommit = (writes: ReadonlyArray<Write>): boolean =>
   isHeartbeat(writes) || writes.some(isRelease)
 
 export const isKeepAliveRead = ({ keys, ranges }: ReadRequest): boolean =>
-  keys.some(isOfHeld) || ranges.some(({ start }) => isOfHeld(start))
+  keys.some(isKeepAliveKey) || ranges.some(({ start }) => isKeepAliveKey(start))

@@ -2,7 +2,7 @@
  * Stores Weft's own records, such as the cleanup actions of a session, as JSON values. In this process a record is
  * never decoded again, and its bytes are made only when needed.
  */
-import { type LateEncoder, maxLateBytes, Value } from "./Value.ts"
+import { type LazyEncoder, maxLazyBytes, Value } from "./Value.ts"
 import {
   codecBytes,
   decodeString,
@@ -22,7 +22,7 @@ let last: { readonly record: unknown; readonly text: string; readonly value: Val
 const textOf = (record: unknown): string =>
   last !== undefined && last.record === record ? last.text : JSON.stringify(record)
 
-const jsonCodec: LateEncoder = {
+const jsonCodec: LazyEncoder = {
   bytesOf: (record) => encodeString(textOf(record), 0, codecBytes.json),
   writeTo: (record, schema, target, at) => {
     const text = textOf(record)
@@ -38,7 +38,7 @@ export const jsonValue = (record: object): Value => {
   const size = headerBytes + text.length
   // In ASCII a character is one byte, so the size is known without encoding.
   const value =
-    isAscii(text) && size <= maxLateBytes
+    isAscii(text) && size <= maxLazyBytes
       ? new Value(undefined, jsonCodec, record, 0, size)
       : new Value(encodeString(text, 0, codecBytes.json), jsonCodec, record)
   last = { record, text, value }

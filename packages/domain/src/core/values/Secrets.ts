@@ -14,7 +14,7 @@ export type Path = ReadonlyArray<string>
  * Replaces a secret. `JsonCodec` escapes objects with the field `$weft` in users' data, so no string and
  * no JSON of a user looks like it.
  */
-const mask: Json = { $weft: "redacted" }
+const redactedMarker: Json = { $weft: "redacted" }
 
 /** `redactedMarker` as it occurs in the text of some JSON. */
 export const maskText = '{"$weft":"redacted"}'
@@ -46,7 +46,7 @@ const parameterFields = new Map([
 ])
 
 /** The result of a search if the whole JSON must be hidden: one empty path. */
-const whole: ReadonlyArray<Path> = [[]]
+const hideAll: ReadonlyArray<Path> = [[]]
 
 /**
  * Walks some JSON together with its shapes, and collects the paths of secrets. JSON that matches no shape is hidden
@@ -54,22 +54,22 @@ const whole: ReadonlyArray<Path> = [[]]
  */
 class Finder {
   private readonly layouts: Layouts
-  private readonly known = new Map<Shape, boolean>()
+  private readonly hasSecretCache = new Map<Shape, boolean>()
 
   constructor(shapes: ReadonlyArray<Shape>) {
     this.layouts = new Layouts(...shapes)
   }
 
   hasSecret(shape: Shape): boolean {
-    if (!this.known.has(shape)) {
+    if (!this.hasSecretCache.has(shape)) {
       const parts = new Set([shape])
       for (const part of parts) for (const child of childrenOf(this.layouts.resolve(part))) parts.add(child)
-      this.known.set(
+      this.hasSecretCache.set(
         shape,
         [...parts].some((part) => isRedacted(this.layouts.resolve(part)))
       )
     }
-    return this.known.get(shape)!
+    return this.hasSecretCache.get(shape)!
   }
 
   /**
@@ -95,48 +95,48 @@ class Finder {
   find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
     const members = shapes.flatMap((shape) => this.layouts.members(shape))
-    const found = members.map((member) => this.inMember(member, json))
-    if (hasTypeTag(json)) found.push(json["$weft"] === "undefined" ? [] : this.below("value", members, json))
-    return found.every((paths) => paths === undefined) ? whole : found.flatMap((paths) => paths ?? [])
+    const found = members.map((member) => this.findInMember(member, json))
+    if (hasTypeTag(json)) found.push(json["$weft"] === "undefined" ? [] : this.findInChild("value", members, json))
+    return found.every((paths) => paths === undefined) ? hideAll : found.flatMap((paths) => paths ?? [])
   }
 
-  private below(step: string, shapes: ReadonlyArray<Shape>, json: object): ReadonlyArray<Path> {
+  private findInChild(step: string, shapes: ReadonlyArray<Shape>, json: object): ReadonlyArray<Path> {
     const part = Object.hasOwn(json, step) ? (json as JsonObject)[step]! : null
     return this.find(shapes, part).map((path) => [step, ...path])
   }
 
   /** Returns `undefined` if the JSON is not of this member. */
-  private inMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
-    if (isRedacted(shape)) return hasTypeTag(json, "undefined") ? [] : whole
+  private findInMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
+    if (isRedacted(shape)) return hasTypeTag(json, "undefined") ? [] : hideAll
     if (shape.t === "coded") {
       // A transformation may put a secret anywhere, for example into a string of JSON.
-      const isLost = this.hasSecret(shape.type) && !this.hasSecret(shape.encoded)
-      return isLost ? whole : this.inEncoded(shape.encoded, json)
+      const isSecretUntraceable = this.hasSecret(shape.type) && !this.hasSecret(shape.encoded)
+      return isSecretUntraceable ? hideAll : this.findInEncoded(shape.encoded, json)
     }
     if (shape.t === "declared") {
-      if (shape.encoded !== undefined) return this.inEncoded(shape.encoded, json)
+      if (shape.encoded !== undefined) return this.findInEncoded(shape.encoded, json)
       if (!this.hasSecret(shape)) return []
       const fields = parameterFields.get(shape.id)
-      if (fields === undefined) return whole
-      return isRecord(json) ? fields.flatMap((name, i) => this.below(name, [shape.of[i]!], json)) : undefined
+      if (fields === undefined) return hideAll
+      return isRecord(json) ? fields.flatMap((name, i) => this.findInChild(name, [shape.of[i]!], json)) : undefined
     }
     if (shape.t === "array") {
       if (!Array.isArray(json)) return undefined
       const shapesAt = (i: number) => (i < shape.elements.length ? [shape.elements[i]!.shape] : shape.rest)
-      return json.flatMap((_, i) => this.below(String(i), shapesAt(i), json))
+      return json.flatMap((_, i) => this.findInChild(String(i), shapesAt(i), json))
     }
     if (shape.t !== "struct") return typeof json === "object" ? undefined : []
-    if (!isRecord(json) || !this.hasTags(shape, json)) return undefined
+    if (!isRecord(json) || !this.matchesTags(shape, json)) return undefined
     const shapesAt = (name: string) =>
       Object.hasOwn(shape.fields, name) ? [shape.fields[name]!.shape] : shape.index.map(([, value]) => value)
-    return Object.keys(json).flatMap((name) => this.below(name, shapesAt(name), json))
+    return Object.keys(json).flatMap((name) => this.findInChild(name, shapesAt(name), json))
   }
 
-  private inEncoded(encoded: Shape, json: Json): ReadonlyArray<Path> | undefined {
-    return encoded.t === "union" ? this.find([encoded], json) : this.inMember(this.layouts.resolve(encoded), json)
+  private findInEncoded(encoded: Shape, json: Json): ReadonlyArray<Path> | undefined {
+    return encoded.t === "union" ? this.find([encoded], json) : this.findInMember(this.layouts.resolve(encoded), json)
   }
 
-  private hasTags(shape: Shape, json: JsonObject): boolean {
+  private matchesTags(shape: Shape, json: JsonObject): boolean {
     return [...this.layouts.tags(shape)].every(
       ([name, text]) => !text.startsWith('"') || JSON.stringify(json[name]) === text
     )
@@ -162,7 +162,7 @@ const mapChildren = (json: Json, f: (part: Json, step: string) => Json): Json =>
 /** Replaces the parts at these paths by `redactedMarker`. */
 const hide = (json: Json, paths: ReadonlyArray<Path>): Json => {
   if (paths.length === 0) return json
-  if (paths.some((path) => path.length === 0)) return mask
+  if (paths.some((path) => path.length === 0)) return redactedMarker
   const byStep = Map.groupBy(paths, ([step]) => step)
   return mapChildren(json, (part, step) => hide(part, byStep.get(step)?.map((path) => path.slice(1)) ?? []))
 }

@@ -15,17 +15,17 @@ export const checksOfLiteral = (text: string): ReadonlyArray<string> =>
   Number.isSafeInteger(Number(text)) ? [isInt] : Number.isFinite(Number(text)) ? [isFinite] : []
 
 /** The checks whose numeric arguments are lower or upper bounds. */
-const bounded = /^effect\/schema\/is(Min|Max|Between|GreaterThan|LessThan)\w* (?=\{)/
+const boundCheckPattern = /^effect\/schema\/is(Min|Max|Between|GreaterThan|LessThan)\w* (?=\{)/
 
 const implies = (passed: string, check: string): boolean => {
   if (passed === check || (passed === isInt && check === isFinite)) return true
-  const id = bounded.exec(check)?.[0]
+  const id = boundCheckPattern.exec(check)?.[0]
   if (id === undefined || !passed.startsWith(id)) return false
   const [old, next] = [passed, check].map((text) => JSON.parse(text.slice(id.length)) as Record<string, unknown>)
-  return Object.keys({ ...old, ...next }).every((name) => isAsWide(name, old![name], next![name]))
+  return Object.keys({ ...old, ...next }).every((name) => isAtLeastAsLoose(name, old![name], next![name]))
 }
 
-const isAsWide = (name: string, old: unknown, next: unknown): boolean => {
+const isAtLeastAsLoose = (name: string, old: unknown, next: unknown): boolean => {
   if (typeof old !== "number" || typeof next !== "number") return old === next
   return /min/i.test(name) ? next <= old : /max/i.test(name) ? next >= old : next === old
 }

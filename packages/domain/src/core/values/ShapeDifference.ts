@@ -262,7 +262,7 @@ class Comparison {
 
   private compareArrays(old: ShapeOf<"array">, next: ShapeOf<"array">, position: Position, path: string): void {
     const elements = `its elements were ${describe(old)}, are ${describe(next)}`
-    if (!includesLengths(next, old)) return this.report(path, elements)
+    if (!acceptsAllLengths(next, old)) return this.report(path, elements)
     const [was, is] = [old, next].map((array) => this.layouts.elementLayout(array, position === "rowField"))
     const inner = position === "free" ? "free" : was === "rows" || was === "wide rows" ? "row" : "other"
     const before = this.found.size
@@ -274,7 +274,7 @@ class Comparison {
     if (position === "free" || this.found.size > before) return
     if (was === "rows" && is === "wide rows") {
       this.report(path, `its structs now have more than ${maxRowFields} fields, which changes their bytes`)
-    } else if (was !== is || hasCount(old) !== hasCount(next)) this.report(path, `${elements}: its bytes differ`)
+    } else if (was !== is || hasLengthPrefix(old) !== hasLengthPrefix(next)) this.report(path, `${elements}: its bytes differ`)
   }
 
   private compareUnions(oldUnion: Shape, nextUnion: Shape, position: Position, path: string): void {
@@ -297,18 +297,18 @@ class Comparison {
       const rival = rivals.find((each) => {
         const before = successors.indexOf(each)
         const wasBefore = before !== -1 && before < i && equal(old[before]!, each)
-        return each !== successor && this.mayTake(each, member, wasBefore, position)
+        return each !== successor && this.mayCapture(each, member, wasBefore, position)
       })
       if (rival !== undefined) this.report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
       if (keepsTypeTags) return
       // In JSON, two members may look alike. `JsonCodec` then gives one of them a type tag. A new or moved member can
       // change which of the two gets it.
-      const twin = next.find((each, at) => {
+      const lookalike = next.find((each, at) => {
         const before = successors.indexOf(each)
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
         return each !== successor && !isInPlace && mayGetTypeTag(layouts, member, each, old)
       })
-      if (twin !== undefined) this.report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
+      if (lookalike !== undefined) this.report(path, `the JSON of ${describe(member)} may read as ${describe(lookalike)}`)
     })
   }
 
@@ -320,11 +320,11 @@ class Comparison {
    * bypasses the Schema of a struct that has no check or transformation, so such a value may have been stored as
    * `member`.
    */
-  private mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
+  private mayCapture(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
     if (isPassThrough(rival) && isPassThrough(member)) return false
     const layouts = this.layouts
-    const firsts = layouts.stored(rival).filter(({ t }) => !wasBefore || (t === "struct" && position !== "free"))
-    return firsts.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))
+    const rivalMembers = layouts.stored(rival).filter(({ t }) => !wasBefore || (t === "struct" && position !== "free"))
+    return rivalMembers.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))
   }
 
   /** For each old member, the new one that replaces it. */
@@ -372,14 +372,14 @@ const hasSameBytes = (old: Shape, next: Shape, position: Position): boolean => {
   return position === "free" || was === is || (position === "field" && isVariable(was) && isVariable(is))
 }
 
-const hasCount = ({ elements, rest }: ShapeOf<"array">): boolean =>
+const hasLengthPrefix = ({ elements, rest }: ShapeOf<"array">): boolean =>
   rest.length > 0 || elements.some((element) => element.optional)
 
 const elementAt = ({ elements, rest }: ShapeOf<"array">, index: number): Shape | undefined =>
   elements[index]?.shape ?? rest[0]
 
 /** Whether `next` accepts arrays of every length that `old` allows. */
-const includesLengths = (next: ShapeOf<"array">, old: ShapeOf<"array">): boolean => {
+const acceptsAllLengths = (next: ShapeOf<"array">, old: ShapeOf<"array">): boolean => {
   const required = ({ elements }: ShapeOf<"array">) => elements.filter((element) => !element.optional).length
   if (required(next) > required(old)) return false
   if (old.rest.length > 1 || next.rest.length > 1) {

@@ -18,7 +18,7 @@ const jsonTypeOf = (stored: Shape): string => {
 }
 
 /** Whether the values of a member are their own JSON, which never has a type tag. */
-const isNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
+const isJsonNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
 
 /** NaN and the infinities are written as strings. */
 const mayBeNaN = (stored: Shape): boolean =>
@@ -29,7 +29,7 @@ const mayBeNaN = (stored: Shape): boolean =>
  */
 export const withoutRepeats = (members: ReadonlyArray<Shape>): ReadonlyArray<Shape> => {
   const keyOf = (member: Shape) =>
-    isNative(member) || kindOf(member) === "Undefined" ? JSON.stringify(member) : member
+    isJsonNative(member) || kindOf(member) === "Undefined" ? JSON.stringify(member) : member
   return [...new Map(members.map((member) => [keyOf(member), member])).values()]
 }
 
@@ -41,11 +41,11 @@ export const mayGetTypeTag = (
   members: ReadonlyArray<Shape>
 ): boolean => {
   // Another JSON-native member of a kind that the union has already, such as one more string, causes no new type tag.
-  if (isNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
+  if (isJsonNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
   const looksLike = (own: Shape, theirs: Shape): boolean => {
     const [type, otherType] = [jsonTypeOf(own), jsonTypeOf(theirs)]
     if (mayBeNaN(own) && (otherType === "String" || otherType === "json")) return true
-    if (isNative(member)) return false
+    if (isJsonNative(member)) return false
     if (type === "json" || otherType === "json") return true
     if (type !== otherType) return false
     const isCompound = own.t === theirs.t && (own.t === "struct" || own.t === "array")

@@ -9,20 +9,20 @@ export const maxRowFields = 30
 
 /** The layouts of the nodes of some shapes. */
 export class Layouts {
-  private readonly targets = new Map<Shape, Shape>()
+  private readonly refTargets = new Map<Shape, Shape>()
 
   constructor(...roots: ReadonlyArray<Shape>) {
     for (const root of roots) this.findTargets(root, [])
   }
 
   private findTargets(shape: Shape, above: ReadonlyArray<Shape>): void {
-    if (shape.t === "ref") this.targets.set(shape, above[shape.depth] ?? shape)
+    if (shape.t === "ref") this.refTargets.set(shape, above[shape.depth] ?? shape)
     for (const child of childrenOf(shape)) this.findTargets(child, [...above, shape])
   }
 
   /** The node itself, or the one that it refers to. */
   resolve(shape: Shape): Shape {
-    return this.targets.get(shape) ?? shape
+    return this.refTargets.get(shape) ?? shape
   }
 
   /** A union, and all unions in it, with their members. Any other shape is its own single member. */
@@ -113,21 +113,21 @@ export class Layouts {
     if (kindOf(first) === "json" || kindOf(other) === "json") return true
     if (first.t === "struct") return this.structMayAccept(first, other)
     if (first.t === "literal" && other.t === "literal") return first.value === other.value
-    return kindOf(first) === kindOf(other) && !this.haveOtherTags(first, other)
+    return kindOf(first) === kindOf(other) && !this.haveConflictingTags(first, other)
   }
 
   private structMayAccept(first: ShapeOf<"struct">, other: Shape): boolean {
     const required = Object.keys(first.fields).filter((name) => !first.fields[name]!.optional)
     if (other.t === "struct") {
       const hasField = (name: string) => other.index.length > 0 || Object.hasOwn(other.fields, name)
-      return required.every(hasField) && !this.haveOtherTags(first, other)
+      return required.every(hasField) && !this.haveConflictingTags(first, other)
     }
     if (other.t !== "declared") return false
     const tag = this.tags(first).get("_tag")
     return required.every((name) => builtInFields.test(name)) && (tag === undefined || builtInTags.test(tag))
   }
 
-  private haveOtherTags(a: Shape, b: Shape): boolean {
+  private haveConflictingTags(a: Shape, b: Shape): boolean {
     const tags = this.tags(b)
     return [...this.tags(a)].some(([name, value]) => (tags.get(name) ?? value) !== value)
   }
@@ -184,7 +184,7 @@ export const childrenOf = (shape: Shape): ReadonlyArray<Shape> => {
   }
 }
 
-const sameKinds: Readonly<Record<string, string>> = {
+const kindAliases: Readonly<Record<string, string>> = {
   Any: "json",
   Unknown: "json",
   ObjectKeyword: "json",
@@ -199,7 +199,7 @@ export const kindOf = (shape: Shape): string => {
   if (shape.t !== "leaf" && shape.t !== "declared") return shape.t
   const name = shape.t === "leaf" ? shape.kind : shape.id
   if (name.startsWith("template ")) return "String"
-  return Object.hasOwn(sameKinds, name) ? sameKinds[name]! : name
+  return Object.hasOwn(kindAliases, name) ? kindAliases[name]! : name
 }
 
 const literalKind = (text: string): string => {

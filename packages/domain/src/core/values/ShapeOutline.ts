@@ -68,23 +68,23 @@ const addFacts = (level: Level, layouts: Layouts, [path, shapes]: PathShapes): R
   }
   const structs = [...nodes].filter((node) => node.t === "struct")
   if (structs.length === 0) return []
-  const isStruct = `${path}{}`
-  add(isStruct)
+  const structFact = `${path}{}`
+  add(structFact)
   const all = structs.flatMap(({ fields }) => Object.entries(fields))
   return Array.from(
     Map.groupBy(all, ([name]) => path + JSON.stringify(name)),
-    ([inner, fields]) => {
-      add(inner)
-      if (fields.some(([, { optional }]) => optional)) add(`${inner}?`)
-      else if (fields.length === structs.length) level.required.set(inner, isStruct)
-      return [inner, fields.map(([, { shape }]) => shape)]
+    ([fieldPath, fields]) => {
+      add(fieldPath)
+      if (fields.some(([, { optional }]) => optional)) add(`${fieldPath}?`)
+      else if (fields.length === structs.length) level.required.set(fieldPath, structFact)
+      return [fieldPath, fields.map(([, { shape }]) => shape)]
     }
   )
 }
 
-const isWithin = (old: Level, next: Level): boolean => {
+const mayLevelBeCompatible = (old: Level, next: Level): boolean => {
   for (const [fact, wider] of old.facts) if (!next.facts.has(fact) && !next.facts.has(wider)) return false
-  for (const [field, isStruct] of next.required) if (!old.facts.has(field) && old.facts.has(isStruct)) return false
+  for (const [field, structFact] of next.required) if (!old.facts.has(field) && old.facts.has(structFact)) return false
   return true
 }
 
@@ -92,7 +92,7 @@ const isWithin = (old: Level, next: Level): boolean => {
 export const mayBeCompatible = (old: Shape, next: Shape): boolean => {
   if (versionOf(next) < versionOf(old)) return false
   const { levels } = outlineOf(next)
-  return outlineOf(old).levels.every((level, i) => i >= levels.length || isWithin(level, levels[i]!))
+  return outlineOf(old).levels.every((level, i) => i >= levels.length || mayLevelBeCompatible(level, levels[i]!))
 }
 
 /** Two shapes that are compatible with each other have the same hash. */

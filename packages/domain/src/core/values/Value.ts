@@ -12,14 +12,14 @@
 import { encodeNumber, encodeString, headerBytes, maxSchemaNumber, writeNumber } from "./ValueCodec.ts"
 
 /** A codec whose values can be encoded lazily. */
-export interface LateEncoder {
+export interface LazyEncoder {
   readonly bytesOf: (decoded: unknown, schema: number) => Uint8Array
   /** Writes the same bytes into `target`, without allocating. */
   readonly writeTo?: (decoded: unknown, schema: number, target: Uint8Array, at: number) => void
 }
 
 /** The maximum size, in bytes, of an object that is encoded lazily. */
-export const maxLateBytes = 0x7fff
+export const maxLazyBytes = 0x7fff
 
 /** In `header`: the value has an expiry time or other metadata (`ValueMetadata.ts`). */
 const headerWithMetadata = -1
@@ -42,7 +42,7 @@ export class Value {
   /** For a number or an ASCII text. Its bytes are made when needed. */
   constructor(bytes: undefined, codec: object, decoded: number | string, schema: number)
   /** For an object of `size` bytes, at most `maxLazyBytes`. */
-  constructor(bytes: undefined, codec: LateEncoder, decoded: object, schema: number, size: number)
+  constructor(bytes: undefined, codec: LazyEncoder, decoded: object, schema: number, size: number)
   constructor(bytes: Uint8Array | undefined, codec?: object, decoded?: unknown, schema = 0, size = 0) {
     this.encoded = bytes
     this.codec = codec
@@ -103,17 +103,17 @@ export class Value {
   copyTo(target: Uint8Array, at: number): void {
     if (this.encoded === undefined && typeof this.decoded === "number" && this.codec !== counterTag)
       return writeNumber(target, at, this.decoded, this.header)
-    const late =
-      this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LateEncoder) : undefined
-    if (late?.writeTo === undefined) target.set(this.bytes, at)
-    else late.writeTo(this.decoded, this.header & maxSchemaNumber, target, at)
+    const lazyEncoder =
+      this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LazyEncoder) : undefined
+    if (lazyEncoder?.writeTo === undefined) target.set(this.bytes, at)
+    else lazyEncoder.writeTo(this.decoded, this.header & maxSchemaNumber, target, at)
   }
 
   private encode(): Uint8Array {
     const { codec, decoded, header } = this
     if (typeof decoded === "string") return (this.encoded = encodeString(decoded, header))
     if (typeof decoded !== "number")
-      return (this.encoded = (codec as LateEncoder).bytesOf(decoded, header & maxSchemaNumber))
+      return (this.encoded = (codec as LazyEncoder).bytesOf(decoded, header & maxSchemaNumber))
     return (this.encoded = codec === counterTag ? counterBytes(decoded) : encodeNumber(decoded, header))
   }
 }

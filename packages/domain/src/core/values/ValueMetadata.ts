@@ -18,11 +18,11 @@ export interface DeliveryHistory {
   readonly error: string | undefined
 }
 
-const timedFlag = 0x80
+const expiryFlag = 0x80
 const deliveredFlag = 0x40
 const failedFlag = 0x20
-const flags = timedFlag | deliveredFlag | failedFlag
-const timedBytes = 8
+const flags = expiryFlag | deliveredFlag | failedFlag
+const expiryBytes = 8
 /** Bytes that the number of deliveries adds to a value. */
 export const deliveredBytes = 4
 /** The greatest counts that can be stored. A count that reaches its maximum stays there. */
@@ -41,7 +41,7 @@ const decoder = new TextDecoder()
 /**
  * A shared buffer for `expiryOf`, which runs at each read of a value. Copying 8 bytes is cheaper than a new `DataView`.
  */
-const scratch = new DataView(new ArrayBuffer(timedBytes))
+const scratch = new DataView(new ArrayBuffer(expiryBytes))
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
@@ -52,8 +52,8 @@ export const hasMetadata = (bytes: Uint8Array): boolean => (bytes[0]! & flags) !
 export const expiryOf = (value: Value): number | undefined => {
   if (!value.mayHaveMetadata) return undefined
   const { bytes } = value
-  if ((bytes[0]! & timedFlag) === 0) return undefined
-  for (let i = 0; i < timedBytes; i++) scratch.setUint8(i, bytes[bytes.length - timedBytes + i]!)
+  if ((bytes[0]! & expiryFlag) === 0) return undefined
+  for (let i = 0; i < expiryBytes; i++) scratch.setUint8(i, bytes[bytes.length - expiryBytes + i]!)
   return scratch.getFloat64(0)
 }
 
@@ -67,7 +67,7 @@ const countsOf = (value: Value): number => {
   if (!value.mayHaveMetadata) return 0
   const { bytes } = value
   if ((bytes[0]! & deliveredFlag) === 0) return 0
-  const end = bytes.length - ((bytes[0]! & timedFlag) === 0 ? 0 : timedBytes)
+  const end = bytes.length - ((bytes[0]! & expiryFlag) === 0 ? 0 : expiryBytes)
   return viewOf(bytes).getUint32(end - deliveredBytes)
 }
 
@@ -82,7 +82,7 @@ export const interruptionsOf = (value: Value): number => countsOf(value) >>> 28
 
 /** Where the stored error ends, including its length. */
 const failureEnd = (bytes: Uint8Array): number =>
-  bytes.length - (bytes[0]! & timedFlag ? timedBytes : 0) - (bytes[0]! & deliveredFlag ? deliveredBytes : 0)
+  bytes.length - (bytes[0]! & expiryFlag ? expiryBytes : 0) - (bytes[0]! & deliveredFlag ? deliveredBytes : 0)
 
 /** The error of the last delivery, or `undefined`. */
 export const failureOf = (value: Value): string | undefined => {
@@ -113,7 +113,7 @@ const withMetadata = (value: Value, counts: number, failure: string | undefined,
   const text = failure === undefined ? undefined : encoder.encode(failure.slice(0, maxFailureCharacters))
   const failed = text === undefined ? 0 : text.length + lengthBytes
   const delivered = counts === 0 ? 0 : deliveredBytes
-  const bytes = new Uint8Array(body.length + failed + delivered + (expiry === undefined ? 0 : timedBytes))
+  const bytes = new Uint8Array(body.length + failed + delivered + (expiry === undefined ? 0 : expiryBytes))
   bytes.set(body)
   if (text !== undefined) {
     bytes[0]! |= failedFlag
@@ -125,7 +125,7 @@ const withMetadata = (value: Value, counts: number, failure: string | undefined,
     viewOf(bytes).setUint32(body.length + failed, counts)
   }
   if (expiry !== undefined) {
-    bytes[0]! |= timedFlag
+    bytes[0]! |= expiryFlag
     viewOf(bytes).setFloat64(body.length + failed + delivered, expiry)
   }
   return new Value(bytes)
@@ -165,15 +165,15 @@ export const withInterruptions = (value: Value, interruptions: number): Value =>
   withMetadata(value, joinCounts(deliveriesOf(value), interruptions), failureOf(value), expiryOf(value))
 
 /** Whether `reader`, the digest of a client's Schema, has failed to decode the value since its last failed delivery. */
-export const hasReader = (value: Value, reader: number | undefined): boolean =>
+export const isUnreadableFor = (value: Value, reader: number | undefined): boolean =>
   reader !== undefined && failureOf(value)?.includes(` #${reader};`) === true
 
 /**
  * Notes that clients whose Schema has the digest `reader` can't decode the value. The note goes before the last error,
  * where operators see it.
  */
-export const withReader = (value: Value, reader: number): Value => {
-  if (hasReader(value, reader)) return value
+export const withUnreadableFor = (value: Value, reader: number): Value => {
+  if (isUnreadableFor(value, reader)) return value
   const last = failureOf(value) ?? readersPrefix
   const rest = last.startsWith(readersPrefix) ? last.slice(readersPrefix.length) : ` last error: ${last}`
   return withDeliveries(value, deliveriesOf(value), `${readersPrefix} #${reader};${rest}`)

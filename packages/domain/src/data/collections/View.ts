@@ -126,22 +126,22 @@ export const make = <A, R, Id = Store>(
     const { engine } = shape
     // Opens when the check for `maxAge` (`confirm`) finds that the store has changed, although the stream of changes
     // has not reported that.
-    const missed = Latch.makeUnsafe()
+    const missedChange = Latch.makeUnsafe()
     const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
-      const asked = computed
-      return Effect.tap(isCurrent(asked), (isSame) => (isSame || asked !== computed ? Effect.void : missed.open))
+      const checkedCopy = computed
+      return Effect.tap(isCurrent(checkedCopy), (isSame) => (isSame || checkedCopy !== computed ? Effect.void : missedChange.open))
     })
     const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
-    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
+    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), toComputedView))
     let computed: ComputedView<A> = yield* despiteOutages(store, compute)
     let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
     const untilChanged = Effect.suspend(() =>
-      failure === undefined ? Effect.raceFirst(untilOutdated(computed), missed.await) : Effect.void
+      failure === undefined ? Effect.raceFirst(untilOutdated(computed), missedChange.await) : Effect.void
     )
     const refresh = Effect.flatMap(Effect.andThen(untilChanged, compute), (next) => {
       computed = next
-      missed.closeUnsafe()
+      missedChange.closeUnsafe()
       failure = undefined
       return SubscriptionRef.set(ref, { value: next.value, version: next.version })
     })
@@ -161,10 +161,10 @@ export const make = <A, R, Id = Store>(
     // version of the application can read, and an exception in `read`.
     const reported = Effect.tapError(Effect.mapError(untraced(Effect.sandbox(refresh)), errorOf), report)
     yield* Effect.forkScoped(Effect.catch(Effect.forever(engine.outages.retry(reported, () => true)), report))
-    const unlessFailed = Effect.suspend(() =>
+    const valueUnlessFailed = Effect.suspend(() =>
       failure?.isOutage === false ? Effect.fail(failure) : Effect.succeed(computed.value)
     )
-    const current = Effect.andThen(unlessFailed, Effect.andThen(age.untilRecent, unlessFailed))
+    const current = Effect.andThen(valueUnlessFailed, Effect.andThen(age.untilRecent, valueUnlessFailed))
     const getFromCopy = inAttempt((attempt) =>
       // In a transaction of another store, `read` reports the mistake.
       attempt.engine === engine && useCopy(attempt, computed) ? { value: computed.value } : undefined
@@ -177,7 +177,7 @@ export const make = <A, R, Id = Store>(
   })
 }
 
-const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): ComputedView<A> => ({
+const toComputedView = <A>({ attempt, clock, value, version }: QueryResult<A>): ComputedView<A> => ({
   // The value is frozen, because all readers of the view share it.
   value: deepFreeze(value),
   version,

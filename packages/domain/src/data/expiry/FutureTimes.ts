@@ -34,11 +34,11 @@ class FutureTimes {
 
   /** Implements `nowMillisAfter`. `now` is the time of the attempt, and `clock` that of its fiber. */
   after(limit: Key, storedMillis: number, now: number, clock: Clock.Clock): number {
-    const known = this.offsets.get(limit)
-    if (known === undefined && !(storedMillis > now)) return now
+    const offset = this.offsets.get(limit)
+    if (offset === undefined && !(storedMillis > now)) return now
     const monotonic = monotonicMillis(clock)
-    const carried = known === undefined ? now : Math.floor(known + monotonic)
-    if (storedMillis > Math.max(carried, now)) {
+    const extrapolatedMillis = offset === undefined ? now : Math.floor(offset + monotonic)
+    if (storedMillis > Math.max(extrapolatedMillis, now)) {
       this.offsets.delete(limit)
       // The fraction keeps a rounding error from giving a time before the stored one.
       this.offsets.set(limit, storedMillis + 0.01 - monotonic)
@@ -46,8 +46,8 @@ class FutureTimes {
       this.report(storedMillis, clock)
       return storedMillis
     }
-    if (carried <= now) this.offsets.delete(limit)
-    return Math.max(carried, now)
+    if (extrapolatedMillis <= now) this.offsets.delete(limit)
+    return Math.max(extrapolatedMillis, now)
   }
 
   /** Logs a warning about clock skew if a time that was stored as "now" is far in the future. */

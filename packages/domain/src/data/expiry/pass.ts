@@ -47,14 +47,14 @@ interface Pass {
 }
 
 /** Stands for "never". A `Pass` is stored as JSON, which has no infinity. */
-const never = Number.MAX_VALUE
+const neverMillis = Number.MAX_VALUE
 
-const beginning: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: never, steps: 0 }
+const initialPass: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: neverMillis, steps: 0 }
 
 /** A search reads all index cells of a map. So all requests of a day share one search. In milliseconds. */
 const searchEveryMillis = 86_400_000
 
-const requestsOf = ({ meta }: Collection<any>): Key => meta + encodePart("search")
+const searchRequestPrefix = ({ meta }: Collection<any>): Key => meta + encodePart("search")
 
 /** Asks for a search, because the transaction removes an entry and leaves its index cells. Reads nothing. */
 export const requestSearch = (tx: TxView, base: Collection<any>): void => {
@@ -62,13 +62,13 @@ export const requestSearch = (tx: TxView, base: Collection<any>): void => {
   // `remind` is missing only in the `Collection` that `sweep.ts` makes. The pass of that sweep searches anyway.
   if (remind === undefined) return
   const millis = Math.ceil((tx.nowMillis() + graceMillis) / searchEveryMillis) * searchEveryMillis
-  tx.add(requestsOf(base) + encodePart(millis), 1)
+  tx.add(searchRequestPrefix(base) + encodePart(millis), 1)
   remind(tx, millis)
 }
 
 /** Returns the first requests for a search, the earliest first. */
-const requestsIn = (tx: TxView, base: Collection<any>, limit: number) => {
-  const start = requestsOf(base)
+const searchRequestsIn = (tx: TxView, base: Collection<any>, limit: number) => {
+  const start = searchRequestPrefix(base)
   const cells = tx.peek({ start, end: prefixEnd(start), limit })
   return cells.map(({ key }) => ({ key, millis: Number(decodePart(key, start.length).part) }))
 }
@@ -95,10 +95,10 @@ const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number)
   const { cells, from } = pageOf(tx, layout.indexCells, pass, limit)
   const items = cells.map(layout.itemOf)
   tx.prefetch(items, [])
-  const left = cells.filter((_, i) => tx.get(items[i]!) === undefined).map(({ key }) => key)
+  const orphanCells = cells.filter((_, i) => tx.get(items[i]!) === undefined).map(({ key }) => key)
   // Another item may take over the cell of a unique key, so each cell is read before it is removed.
-  tx.prefetch(left, [])
-  for (const key of left) {
+  tx.prefetch(orphanCells, [])
+  for (const key of orphanCells) {
     const value = tx.get(key)
     if (value !== undefined && tx.get(layout.itemOf({ key, value })) === undefined) tx.delete(key)
   }
@@ -109,18 +109,18 @@ const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number)
  * Begins a pass, and deletes the search requests that are due. If there are any, the pass searches the indexes even if
  * it removes no item.
  */
-const begin = (tx: TxView, requests: ReturnType<typeof requestsIn>): Pass => {
+const beginPass = (tx: TxView, requests: ReturnType<typeof searchRequestsIn>): Pass => {
   const due = requests.filter(({ millis }) => millis <= tx.nowMillis())
   for (const { key } of due) tx.delete(key)
-  return { ...beginning, hasRemoved: due.length > 0 }
+  return { ...initialPass, hasRemoved: due.length > 0 }
 }
 
 /** Does the next step of a collection's pass. Returns when more is due, or `Infinity`. */
 export const continuePass = (tx: TxView, base: Collection<unknown>, limit: number, layout: Layout): number => {
   const key = base.meta + encodePart("pass")
   const stored = tx.get(key)
-  const requests = requestsIn(tx, base, limit)
-  let pass = stored === undefined ? begin(tx, requests) : (jsonOf(stored) as Pass)
+  const requests = searchRequestsIn(tx, base, limit)
+  let pass = stored === undefined ? beginPass(tx, requests) : (jsonOf(stored) as Pass)
   if (pass.phase === "items") pass = removeItems(tx, layout, pass, limit)
   if (pass.phase === "indexCells") pass = removeIndexCells(tx, layout, pass, limit)
   const steps = pass.steps + 1
@@ -137,5 +137,5 @@ export const continuePass = (tx: TxView, base: Collection<unknown>, limit: numbe
   if (stored !== undefined && pass.hasRemoved) return earliestMillis
   const requested = requests.filter((each) => !tx.hasWritten(each.key)).map(({ millis }) => millis)
   const nextMillis = Math.min(pass.nextMillis, ...requested)
-  return nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(nextMillis, earliestMillis)
+  return nextMillis === neverMillis ? Number.POSITIVE_INFINITY : Math.max(nextMillis, earliestMillis)
 }

@@ -173,7 +173,7 @@ export const idleUntilItem = (
   )
 
 /** Takes items under the session of this process, one for each caller. */
-const sourceOf = <H extends LeasedItem>({
+const groupTakeSourceOf = <H extends LeasedItem>({
   awaitItem,
   base,
   cancel,
@@ -233,7 +233,7 @@ export const takeFrom = <H extends LeasedItem>(
   provider: ItemProvider<H>,
   handlers: LeasedHandlers<H>
 ): Effect.Effect<H, StoreError, any> => {
-  const { takeOne } = new GroupTakes(provider.base, sourceOf(provider))
+  const { takeOne } = new GroupTakes(provider.base, groupTakeSourceOf(provider))
   const take: Effect.Effect<H, StoreError, any> = Effect.flatMap(
     retryingInOutages(provider.base.store, takeOne),
     (taken) => (isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(handlers.handleMissing(taken), take))
@@ -315,9 +315,9 @@ export class LeasedHandlers<H extends LeasedItem> {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(this.take(take, restore), (held) =>
         Effect.flatMap(exitWithinGrace(aroundRun(held, runWhileLeased(held, handler)), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
-            Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
+            Effect.flatMap(this.finish(held, ended, end, restore), (isFinal): Effect.Effect<B, E | StoreError, any> => {
               const refusal = refusalOf?.(held)
-              return refusal === undefined ? (isOver ? exit : next) : Effect.fail(refusal)
+              return refusal === undefined ? (isFinal ? exit : next) : Effect.fail(refusal)
             })
           )
         )
@@ -355,9 +355,9 @@ export class LeasedHandlers<H extends LeasedItem> {
       Effect.gen({ self: this }, function* () {
         const held = yield* this.take(take, restore)
         const count = beginHandler(yield* Effect.context(), base)
-        yield* Effect.addFinalizer((ofScope) => {
+        yield* Effect.addFinalizer((scopeExit) => {
           if (held.state === "done") return Effect.void
-          const exit = needsDone ? failWithoutDone(ofScope) : ofScope
+          const exit = needsDone ? failWithoutDone(scopeExit) : scopeExit
           count?.(exit)
           const finished = this.finish(held, exit, () => end(held, exit, false), restore)
           return Exit.isSuccess(exit) ? failUnlessGone(finished, `${label}: ${held.label}`) : Effect.ignore(finished)
@@ -418,7 +418,7 @@ export class LeasedHandlers<H extends LeasedItem> {
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
     return Effect.flatMap(
       releaseAndConfirm(this.provider.base.store, unlessDropped(end(held, exit)), restore),
-      (isOurs) => (isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held)))
+      (isStillLeased) => (isStillLeased ? Effect.succeed(true) : restore(this.warnOfLostItem(held)))
     )
   }
 
@@ -433,10 +433,10 @@ export class LeasedHandlers<H extends LeasedItem> {
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
       return Effect.as(this.warnOfLostItem(held), false)
-    let isOurs = true
-    const endDelivery = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
+    let isStillLeased = true
+    const endDelivery = Effect.map(end(held, exit), (wasLeased) => void (isStillLeased = wasLeased))
     return Effect.flatMap(releaseInBackground(this.provider.base.store, endDelivery), () =>
-      isOurs
+      isStillLeased
         ? Effect.succeed(true)
         : Effect.map(
             this.warnOfLostItem(held),

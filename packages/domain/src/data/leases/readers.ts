@@ -13,14 +13,14 @@
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { withReader } from "../../core/values/ValueMetadata.ts"
+import { withUnreadableFor } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 
 /** Notes that a reader can't decode the item or tuple at a key. Returns `false` if it is gone, or the note does not fit. */
 export const noteReader = (tx: TxView, key: Key, reader: number): boolean => {
   const value = tx.get(key)
-  const noted = value && withReader(value, reader)
+  const noted = value && withUnreadableFor(value, reader)
   if (noted === undefined || noted.size > limitsOf(tx).valueBytes) return false
   tx.set(key, noted)
   return true

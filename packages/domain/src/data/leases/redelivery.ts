@@ -29,7 +29,7 @@ export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean):
 }
 
 /** The settings that decide what follows the failure of one delivery. */
-interface Terms {
+interface FailureLimits {
   readonly maxDeliveries: number
   readonly backoffMillis: number
 }
@@ -41,7 +41,7 @@ type Next = number | "dead"
 export const afterDelivery = (
   history: DeliveryHistory,
   end: DeliveryEnd,
-  { backoffMillis, maxDeliveries }: Terms
+  { backoffMillis, maxDeliveries }: FailureLimits
 ): { readonly history: DeliveryHistory; readonly next: Next } => {
   if (typeof end === "object")
     return { history: { ...history, ...end }, next: history.deliveries < maxDeliveries ? backoffMillis : "dead" }
@@ -61,7 +61,7 @@ export const afterStoredDelivery = (
   tx: TxView,
   stored: Value,
   end: DeliveryEnd,
-  terms: Terms
+  terms: FailureLimits
 ): { readonly value: Value; readonly next: Next } => {
   const { deliveriesOf, failureOf, interruptionsOf, withDeliveries, withInterruptions, withoutExpiry } = ValueMetadata
   const before = { deliveries: deliveriesOf(stored), interruptions: interruptionsOf(stored), error: failureOf(stored) }

@@ -48,13 +48,13 @@ import * as lockOps from "./internal/lockOps.ts"
 import { withDeadline } from "./internal/RequestDeadline.ts"
 import { claimNames, requestOptionNames, treeOptionNames } from "./internal/optionNames.ts"
 import {
-  type Asking,
+  type AcquireOptions,
   enqueue,
   limitWait,
   checkingOnce,
   type Requester,
   requestUnderSession,
-  waitingOf
+  waitOptionsOf
 } from "./internal/requestUnderSession.ts"
 import * as Lock from "./LockTree.ts"
 import { type SchemaContext, synchronousEncoder } from "../schema/synchronous.ts"
@@ -119,7 +119,7 @@ export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | und
   ) as Effect.Effect<ReadonlyArray<string>, StoreError.StoreError, Id>
 }
 
-type LockRequest = Asking & Pick<Lock.RequestOptions, "owner">
+type LockRequest = AcquireOptions & Pick<Lock.RequestOptions, "owner">
 
 type Failure = Lock.LockError | StoreError.StoreError
 
@@ -163,13 +163,13 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     checkOptions("A request for paths", claims, claimNames)
     checkDeclaration("A lock", options, requestOptionNames)
     // Cached, since a lock may be used many times. A path's Schema may give other nodes in another store.
-    let known: ReadonlyArray<NodeMode> | StoreError.StoreError | undefined
-    let knownIn: SchemaContext | undefined
+    let cachedNodes: ReadonlyArray<NodeMode> | StoreError.StoreError | undefined
+    let cachedFor: SchemaContext | undefined
     const wanted = (fiber: AnyFiber) => {
       const { schemaContext } = engineOf(fiber, this.store)
-      if (knownIn !== schemaContext) known = this.nodesOf(claims, schemaContext)
-      knownIn = schemaContext
-      return known!
+      if (cachedFor !== schemaContext) cachedNodes = this.nodesOf(claims, schemaContext)
+      cachedFor = schemaContext
+      return cachedNodes!
     }
     const { owner, timeout } = options
     const take = (restore: Restore) =>
@@ -184,7 +184,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       )
     let name: string | undefined
     // The name of the lock in reports. It is known once the claims have been expanded.
-    const nameOf = () => (name ??= Array.isArray(known) ? lockName(this.name, decode(known.at(-1).node)) : undefined)
+    const nameOf = () => (name ??= Array.isArray(cachedNodes) ? lockName(this.name, decode(cachedNodes.at(-1).node)) : undefined)
     const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
       withLock: (self) =>
         Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
@@ -257,13 +257,13 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       // For the search for deadlocks, the cleanup action of a waiting request lists all locks that its caller holds.
       // That includes locks held in a scope or by a client of a server, which may be many. A request that is granted
       // immediately can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
-      const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
+      const waitingCleanup = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const queues = localQueuesOf(requester, cleanup)
       const request = checkingOnce(
         (tx, checks) =>
           checks
             ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
-            : lockOps.request(tx, requester.session, waiting, undefined),
+            : lockOps.request(tx, requester.session, waitingCleanup, undefined),
         !hasLocalWriter(requester.session, queues)
       )
       return Effect.flatMap(
@@ -276,7 +276,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
             held.recordGrant(queued.version)
             return Effect.succeed(held)
           }
-          const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
+          const deadlockCheck = waitingCleanup.holding.length === 0 ? Effect.void : held.failOnDeadlock()
           const granted = retryingInOutages(store, held.awaitGrant(this.maxWaiters))
           return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
         }
@@ -340,7 +340,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     return requestUnderSession(
       store,
       `lock.${name}`,
-      waitingOf(options),
+      waitOptionsOf(options),
       (requester, fiber) => {
         const { engine, nonce, session } = requester
         const holding = requester.client === undefined ? stampsOf(engine, fiber.getRef(Lock.Holding)) : []

@@ -82,7 +82,7 @@ export class KeyOf<K> {
   private readonly declared: SchemaAST.AST
   /** The number of parts of a whole key, if keys are tuples. */
   private readonly wholeLength: number
-  private encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
+  private encodeBeginning: ReturnType<typeof prefixEncoderOf> | undefined = undefined
   /** Whether a valid key may be stored in a form that `decode` refuses. */
   private readonly mayFailOnRead: boolean
 
@@ -178,7 +178,7 @@ export class KeyOf<K> {
 
   /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */
   encodePrefix(prefix: Key, given: unknown, context: SchemaContext): Key {
-    const beginning = (this.encodeBeginning ??= beginningEncoderOf(this.declared, this.label))(given, context)
+    const beginning = (this.encodeBeginning ??= prefixEncoderOf(this.declared, this.label))(given, context)
     try {
       // A string is encoded without its end byte, so that longer strings match. That selects no wrong keys, because no
       // encoded character is the beginning of another.
@@ -253,7 +253,7 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
  * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin
  * like this, or if the Schema transforms whole keys, so that stored keys may begin differently.
  */
-const beginningEncoderOf = (ast: SchemaAST.AST, label: string) => {
+const prefixEncoderOf = (ast: SchemaAST.AST, label: string) => {
   const strings = membersOf(ast).filter(isString)
   const transformsStrings = membersOf(sortable({ ast }).ast).some(
     (member) => member.encoding !== undefined && membersOf(SchemaAST.toEncoded(member)).some(isString)

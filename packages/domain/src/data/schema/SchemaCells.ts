@@ -121,15 +121,15 @@ const rangeOf = (root: Key, name: string) => keysBelow(root + encodePart(name))
  * Reads the schema cells below a key, and groups them by the name of their collection. Ignores cells with malformed
  * keys.
  */
-const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
+const readByName = (tx: TxView, prefix: Key) => groupByCollection(readUnlessRestoring(tx, keysBelow(prefix)))
 
-const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
+const groupByCollection = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
   const named = cells.flatMap(({ key, value }): ReadonlyArray<SchemaCell> => {
     const [, , name, first, subSchema, last] = partsOf(key)
     if (typeof name !== "string") return []
-    const isOfSubSchema = first === true && typeof subSchema === "string"
+    const inSubSchema = first === true && typeof subSchema === "string"
     return [
-      { key, value, name, subSchema: isOfSubSchema ? subSchema : undefined, number: isOfSubSchema ? last : first }
+      { key, value, name, subSchema: inSubSchema ? subSchema : undefined, number: inSubSchema ? last : first }
     ]
   })
   const byName = Map.groupBy(named, ({ name }) => name)
@@ -191,7 +191,7 @@ export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<K
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
-  byNameOf(cells).get(name) ?? noSchemas
+  groupByCollection(cells).get(name) ?? noSchemas
 
 /**
  * Reads the schemas below a key, without those that were dropped. The schemas of each collection are sorted from old to

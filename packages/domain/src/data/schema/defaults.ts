@@ -24,7 +24,7 @@ export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaCon
 }
 
 /** Returns the shape of a Schema, and its fields that may have a default, at any depth. */
-const defaultedIn = memoize((root: SchemaAST.AST) => {
+const fieldsWithDefaults = memoize((root: SchemaAST.AST) => {
   const { properties, shape } = Shape.withLinks({ ast: root })
   const fields = [...properties]
     .filter(([field]) => field.optional && field.shape.t === "coded")
@@ -32,7 +32,7 @@ const defaultedIn = memoize((root: SchemaAST.AST) => {
   return { shape, fields }
 })
 
-export const hasDefault = (ast: SchemaAST.AST): boolean => defaultedIn(ast).fields.length > 0
+export const hasDefault = (ast: SchemaAST.AST): boolean => fieldsWithDefaults(ast).fields.length > 0
 
 export interface Default {
   /** The name of its field. Several structs of a Schema may have a field of that name. */
@@ -47,7 +47,7 @@ export interface Default {
 
 /** Computes the defaults of a Schema, at any depth. */
 export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<Default> => {
-  const { fields, shape } = defaultedIn(ast)
+  const { fields, shape } = fieldsWithDefaults(ast)
   const missingIn = memoize((stored: Shape.Shape) => missingFields(stored, shape))
   return fields.flatMap(({ field, inStruct, property }) => {
     const compute = () => Option.getOrUndefined(defaultOf(inStruct, context))

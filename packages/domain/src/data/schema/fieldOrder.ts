@@ -33,13 +33,13 @@ export const ordererOf = (ast: AST): Orderer => {
 const make = (ast: AST): Orderer => {
   switch (ast._tag) {
     case "Objects":
-      return ofStruct(ast)
+      return structOrderer(ast)
     case "Arrays":
-      return ofArray(ast)
+      return arrayOrderer(ast)
     case "Union":
-      return ofUnion(ast)
+      return unionOrderer(ast)
     case "Declaration":
-      return ofContainer(ast)
+      return containerOrderer(ast)
     case "Suspend":
       return (decoded) => ordererOf(ast.thunk())(decoded)
     default:
@@ -50,16 +50,16 @@ const make = (ast: AST): Orderer => {
 const isPlain = (decoded: unknown): boolean =>
   typeof decoded === "object" && decoded !== null && Object.getPrototypeOf(decoded) === Object.prototype
 
-const ofStruct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Orderer => {
+const structOrderer = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Orderer => {
   const fields = propertySignatures.map(({ name, type }) => [name, ordererOf(type)] as const)
-  const ofEntry = indexSignatures.length === 1 ? ordererOf(indexSignatures[0]!.type) : identity
-  if (fields.length === 0 && ofEntry === identity) return identity
+  const orderEntry = indexSignatures.length === 1 ? ordererOf(indexSignatures[0]!.type) : identity
+  if (fields.length === 0 && orderEntry === identity) return identity
   const declared = new Set(fields.map(([name]) => String(name)))
   return (decoded) => {
     if (!isPlain(decoded)) return decoded
     const ordered: Record<PropertyKey, unknown> = {}
     for (const [name, order] of fields) if (Object.hasOwn(decoded, name)) assign(ordered, name, order(decoded[name]))
-    for (const name in decoded) if (!declared.has(name)) assign(ordered, name, ofEntry(decoded[name]))
+    for (const name in decoded) if (!declared.has(name)) assign(ordered, name, orderEntry(decoded[name]))
     return ordered
   }
 }
@@ -70,7 +70,7 @@ const assign = (to: Record<PropertyKey, unknown>, name: PropertyKey, value: unkn
   else Object.defineProperty(to, name, { value, enumerable: true, writable: true, configurable: true })
 }
 
-const ofArray = ({ elements, rest }: SchemaAST.Arrays): Orderer => {
+const arrayOrderer = ({ elements, rest }: SchemaAST.Arrays): Orderer => {
   const [first, further] = [elements.map(ordererOf), rest.map(ordererOf)]
   if ([...first, ...further].every((order) => order === identity)) return identity
   const ordererAt = (i: number, length: number) =>
@@ -90,7 +90,7 @@ const kindTestOf = (ast: AST): ((decoded: unknown) => boolean) | undefined =>
   ast._tag === "Objects" ? isPlain : ast._tag === "Arrays" ? Array.isArray : containers[typeIdOf(ast)]?.is
 
 /** As in `SchemaBinary`, the kind and the tags of a value choose its member. */
-const ofUnion = (ast: SchemaAST.Union): Orderer => {
+const unionOrderer = (ast: SchemaAST.Union): Orderer => {
   const members = membersOf(ast)
     .flatMap((member) => {
       const is = kindTestOf(member)
@@ -119,7 +119,7 @@ const containers: Readonly<
   "effect/schema/Exit": { is: Exit.isExit, map: (exit, value) => Exit.map(exit, value) }
 }
 
-const ofContainer = (ast: SchemaAST.Declaration): Orderer => {
+const containerOrderer = (ast: SchemaAST.Declaration): Orderer => {
   const container = containers[typeIdOf(ast)]
   const orderers = container === undefined ? [] : ast.typeParameters.map(ordererOf)
   if (orderers.every((order) => order === identity)) return identity

@@ -72,9 +72,9 @@ export const viewIfSufficient = (
   get: (name: string) => unknown,
   use: (view: any) => unknown
 ) => {
-  let isEnough = true
+  let isSufficient = true
   const refuse = (): never => {
-    isEnough = false
+    isSufficient = false
     throw new Error("A migration has changed this field")
   }
   const read = (_: object, name: string | symbol) => {
@@ -93,7 +93,7 @@ export const viewIfSufficient = (
     { get: read, has, ownKeys: refuse, getPrototypeOf: refuse, getOwnPropertyDescriptor: refuse }
   )
   Result.try(() => use(view))
-  return isEnough ? view : undefined
+  return isSufficient ? view : undefined
 }
 
 /** Whether the stored fields are those of the decoded value. A transformation to a type of the user's may change them. */

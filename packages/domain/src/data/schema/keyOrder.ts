@@ -43,7 +43,7 @@ const Decimal = Schema.Tuple([Schema.Int, Schema.Int, Schema.String.check(Schema
 )
 
 /** The encodings that keep the order of a declared type. The first one is the default. */
-const forms: Readonly<Record<string, ReadonlyArray<Schema.Constraint>>> = {
+const orderedEncodings: Readonly<Record<string, ReadonlyArray<Schema.Constraint>>> = {
   "effect/schema/Date": [Schema.DateFromMillis],
   "effect/schema/DateTimeUtc": [Schema.DateTimeUtcFromMillis],
   "effect/schema/Duration": [Schema.DurationFromMillis, Schema.DurationFromNanos],
@@ -54,7 +54,7 @@ const forms: Readonly<Record<string, ReadonlyArray<Schema.Constraint>>> = {
 export const hasOrder = (ast: AST): boolean => {
   switch (ast._tag) {
     case "Declaration":
-      return typeIdOf(ast) in forms || typeIdOf(ast) === "effect/schema/Uint8Array" || isStamp(ast)
+      return typeIdOf(ast) in orderedEncodings || typeIdOf(ast) === "effect/schema/Uint8Array" || isStamp(ast)
     case "Union":
       return ast.types.every(hasOrder)
     case "Arrays":
@@ -77,7 +77,7 @@ const normalizing = (ast: AST) => {
 }
 
 const rewrite = (ast: AST): AST => {
-  const links = forms[typeIdOf(ast)]?.map((form) => form.ast.encoding![0])
+  const links = orderedEncodings[typeIdOf(ast)]?.map((form) => form.ast.encoding![0])
   if (ast.encoding !== undefined) {
     const last = ast.encoding.at(-1)!
     const isKnown = links?.some(({ transformation }) => transformation === last.transformation) === true
@@ -104,12 +104,12 @@ const rewrite = (ast: AST): AST => {
   }
 }
 
-const known = new WeakMap<AST, AST>()
+const rewritten = new WeakMap<AST, AST>()
 
 /** `rewrite` with a cache. A recursive Schema must come back to the same node, or its shape would have no end. */
 const rewriteOnce = (ast: AST): AST => {
-  if (!known.has(ast)) known.set(ast, rewrite(ast))
-  return known.get(ast)!
+  if (!rewritten.has(ast)) rewritten.set(ast, rewrite(ast))
+  return rewritten.get(ast)!
 }
 
 /** Returns a Schema of the same keys, whose encoded form is what the store gets. */

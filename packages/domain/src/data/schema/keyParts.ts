@@ -43,34 +43,34 @@ const tuplesOf = (ast: AST): ReadonlyArray<SchemaAST.Arrays> =>
   })
 
 /** Returns the Schema of the prefixes of a tuple that have at least `minParts` parts. */
-const beginningsOf = ({ elements, rest }: SchemaAST.Arrays, least: number): Schema.Codec<unknown, unknown> => {
-  const parts = elements.map((element, i) => (i < least ? element : Schema.optionalKey(schemaOf(element)).ast))
+const prefixesOf = ({ elements, rest }: SchemaAST.Arrays, minParts: number): Schema.Codec<unknown, unknown> => {
+  const parts = elements.map((element, i) => (i < minParts ? element : Schema.optionalKey(schemaOf(element)).ast))
   const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
   return schemaOf(new SchemaAST.Arrays(false, parts, further))
 }
 
 /** Returns the Schema of the first parts of keys, or `undefined` if no key is a tuple. */
 export const firstPartsOf = (ast: AST): Schema.Codec<unknown, unknown> | undefined => {
-  const tuples = tuplesOf(ast).map((tuple) => beginningsOf(tuple, 0))
+  const tuples = tuplesOf(ast).map((tuple) => prefixesOf(tuple, 0))
   return tuples.length > 1 ? Schema.Union(tuples) : tuples[0]
 }
 
 /**
  * Returns the minimum number of parts of a complete tuple key, or 0 if range bounds can't be prefixes of this member.
  */
-const wholePartsOf = (member: AST): number =>
+const fullLengthOf = (member: AST): number =>
   member._tag === "Arrays" && member.encoding === undefined && member.elements.length > 0
     ? member.elements.length + Math.max(0, member.rest.length - 1)
     : 0
 
 /** Returns the minimum length at which a bound is a whole key. */
-export const wholeLengthOf = (ast: AST): number => Math.max(0, ...membersOf(ast).map(wholePartsOf))
+export const wholeLengthOf = (ast: AST): number => Math.max(0, ...membersOf(ast).map(fullLengthOf))
 
 /** Returns the Schema of the bounds of a range: whole keys, and one or more first parts of tuples. */
 export const boundsOf = (ast: AST): Schema.Codec<unknown, unknown> => {
   if (wholeLengthOf(ast) < 2) return schemaOf(ast)
   const members = membersOf(ast).map((member) =>
-    member._tag === "Arrays" && wholePartsOf(member) > 1 ? beginningsOf(member, 1) : schemaOf(member)
+    member._tag === "Arrays" && fullLengthOf(member) > 1 ? prefixesOf(member, 1) : schemaOf(member)
   )
   return members.length > 1 ? Schema.Union(members) : members[0]!
 }

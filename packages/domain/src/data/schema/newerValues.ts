@@ -123,10 +123,10 @@ class NewerReads {
   note(tx: TxView, key: Key, seen: Omit<PartialRead, "isCopied" | "isRemoved">): void {
     this.isAny = true
     partialReaders.add(tx.root)
-    const sightings = this.byAttempt.get(tx.root) ?? new Map<Key, PartialRead>()
-    this.byAttempt.set(tx.root, sightings)
+    const partialReads = this.byAttempt.get(tx.root) ?? new Map<Key, PartialRead>()
+    this.byAttempt.set(tx.root, partialReads)
     // A transaction that reads a value again may have copied it already.
-    sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
+    partialReads.set(key, { isRemoved: false, isCopied: false, ...partialReads.get(key), ...seen })
   }
 
   /** Returns a transaction's partial reads by key, or `undefined` if it has none. */
@@ -137,20 +137,20 @@ class NewerReads {
   /** Call this when a transaction removes the value of a key. Throws `StoreError` (`Undecodable`). */
   noteRemoval(tx: TxView, key: Key): void {
     const seen = this.of(tx)?.get(key)
-    if (seen !== undefined) noteHalfOfMove(seen, "isRemoved")
+    if (seen !== undefined) noteMoveStep(seen, "isRemoved")
   }
 
   /** Returns a transaction's partial reads of the keys with a prefix. */
   below(tx: TxView, prefix: Key): ReadonlyArray<PartialRead> {
-    const sightings = this.of(tx)
-    return sightings === undefined
+    const partialReads = this.of(tx)
+    return partialReads === undefined
       ? []
-      : [...sightings].flatMap(([key, seen]) => (key.startsWith(prefix) ? [seen] : []))
+      : [...partialReads].flatMap(([key, seen]) => (key.startsWith(prefix) ? [seen] : []))
   }
 
   /** Like `noteRemoval`, for all keys with a prefix. */
   noteRemovalBelow(tx: TxView, prefix: Key): void {
-    for (const seen of this.below(tx, prefix)) noteHalfOfMove(seen, "isRemoved")
+    for (const seen of this.below(tx, prefix)) noteMoveStep(seen, "isRemoved")
   }
 }
 
@@ -160,7 +160,7 @@ export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
  * Records that the transaction has removed a value, or has written a possible copy of it. Throws `StoreError`
  * (`Undecodable`) if it has now done both, because that move would lose the unseen part.
  */
-export const noteHalfOfMove = (seen: PartialRead, half: "isRemoved" | "isCopied"): void => {
+export const noteMoveStep = (seen: PartialRead, half: "isRemoved" | "isCopied"): void => {
   if (half === "isRemoved" ? seen.isCopied : seen.isRemoved) throw seen.loss()
   seen[half] = true
 }
@@ -171,7 +171,7 @@ const wouldLose = (key: Key, number: number, what: string, advice: string): Stor
     { ...atKey(key), newerSchema: number }
   )
 
-const toDiscard = "To discard the rest, remove the value, or set it without reading it first"
+const discardAdvice = "To discard the rest, remove the value, or set it without reading it first"
 
 export const wouldLoseFields = (key: Key, number: number): StoreError =>
   wouldLose(
@@ -179,7 +179,7 @@ export const wouldLoseFields = (key: Key, number: number): StoreError =>
     number,
     "An update or a move would lose a field that this process does not know",
     "If that release is newer, as during a deploy or after a rollback, update the value with it. " +
-      `If this release has dropped the field, add a Migrations.migration from the Schema that has it. ${toDiscard}`
+      `If this release has dropped the field, add a Migrations.migration from the Schema that has it. ${discardAdvice}`
   )
 
 export const mayLoseParts = (key: Key, number: number): StoreError =>
@@ -192,13 +192,13 @@ export const mayLoseParts = (key: Key, number: number): StoreError =>
   )
 
 /** The error for a value that this process reads through a reverse migration. */
-export const wouldLoseByMigration = (key: Key, number: number, hasWayUp: boolean): StoreError =>
-  hasWayUp
+export const wouldLoseByMigration = (key: Key, number: number, hasUp: boolean): StoreError =>
+  hasUp
     ? wouldLose(
         key,
         number,
         "It does not survive the reverse migration and `up`, so an update or a move would lose a part of it",
-        `Use the newer version, or give the reverse migration \`allowLoss: true\`. ${toDiscard}`
+        `Use the newer version, or give the reverse migration \`allowLoss: true\`. ${discardAdvice}`
       )
     : wouldLose(
         key,

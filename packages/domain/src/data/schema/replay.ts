@@ -94,18 +94,18 @@ const encodingTwice = (original: Transformation): Transformation =>
 type Located = readonly [path: string, coded: Shape.ShapeOf<"coded">]
 
 /** Lists the transformations in a shape. The members of a union and the elements of an array share a path. */
-const codedIn = (shape: Shape.Shape, path = ""): ReadonlyArray<Located> => {
-  const inAll = (parts: ReadonlyArray<Shape.Shape>) => parts.flatMap((part) => codedIn(part, path))
+const transformationsIn = (shape: Shape.Shape, path = ""): ReadonlyArray<Located> => {
+  const inAll = (parts: ReadonlyArray<Shape.Shape>) => parts.flatMap((part) => transformationsIn(part, path))
   switch (shape.t) {
     case "coded": {
       const { encoded, type } = shape
       // A class has the bytes of its struct, and a release may turn one into the other.
-      if (encoded.t === "struct" && Shape.isClassShape(shape)) return codedIn(encoded, path)
-      return [[path, shape], ...codedIn(type, `${path}<`), ...codedIn(encoded, `${path}>`)]
+      if (encoded.t === "struct" && Shape.isClassShape(shape)) return transformationsIn(encoded, path)
+      return [[path, shape], ...transformationsIn(type, `${path}<`), ...transformationsIn(encoded, `${path}>`)]
     }
     case "struct":
       return [
-        ...Object.entries(shape.fields).flatMap(([name, field]) => codedIn(field.shape, `${path}.${name}`)),
+        ...Object.entries(shape.fields).flatMap(([name, field]) => transformationsIn(field.shape, `${path}.${name}`)),
         ...inAll(shape.index.flat())
       ]
     case "array":
@@ -121,11 +121,11 @@ const codedIn = (shape: Shape.Shape, path = ""): ReadonlyArray<Located> => {
 /** Returns the transformations of a Schema that may decode to something else in a newer shape. */
 const changedTransformations = (schema: Schema.Constraint, newer: Shape.Shape): ReadonlySet<unknown> => {
   const { links, shape } = Shape.withLinks(schema)
-  const [own, theirs] = [codedIn(shape), codedIn(newer)]
+  const [own, newerOnes] = [transformationsIn(shape), transformationsIn(newer)]
   const typesAt = (all: ReadonlyArray<Located>, path: string) =>
     [...new Set(all.flatMap(([at, { type }]) => (at === path ? [JSON.stringify(type)] : [])))].sort().join()
   const isChanged = ([path]: Located) => {
-    const types = typesAt(theirs, path)
+    const types = typesAt(newerOnes, path)
     // A recursive type changes with the ancestor to which it refers.
     return types !== typesAt(own, path) || types.includes('"t":"ref"')
   }
@@ -165,11 +165,11 @@ const codecs = new WeakMap<Shape.Shape, WeakMap<Codec<any>, Codec<Visibility>>>(
 export const replayCodec = (codec: Codec<any>, whole: Schema.Constraint, newer: Shape.Shape): Codec<Visibility> => {
   const known = codecs.get(newer) ?? new WeakMap<Codec<any>, Codec<Visibility>>()
   if (known.has(codec)) return known.get(codec)!
-  const mayDrop = changedTransformations(whole, newer)
+  const notReplayed = changedTransformations(whole, newer)
   const wrap = (link: SchemaAST.Link) => {
     const original = link.transformation
     if (original._tag === "Middleware") return link
-    return copy(link, { transformation: mayDrop.has(original) ? encodingTwice(original) : replaying(original) })
+    return copy(link, { transformation: notReplayed.has(original) ? encodingTwice(original) : replaying(original) })
   }
   const ast = rewriteAll(codec.schema.ast, (node) => changed(node, { encoding: node.encoding?.map(wrap) }))
   const schema = Schema.make<Schema.Top>(ast)

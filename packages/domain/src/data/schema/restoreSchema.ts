@@ -57,11 +57,11 @@ interface Ancestor {
 class Builder {
   readonly references: Record<string, Representation> = {}
   isExact = true
-  private readonly runs: Checks
+  private readonly checkMode: Checks
   private nodes = 0
 
-  constructor(runs: Checks) {
-    this.runs = runs
+  constructor(checkMode: Checks) {
+    this.checkMode = checkMode
   }
 
   build(shape: Shape.Shape, path: ReadonlyArray<Ancestor>): Representation {
@@ -166,7 +166,7 @@ class Builder {
   private checks(texts: ReadonlyArray<string> = []): ReadonlyArray<SchemaRepresentation.Check> {
     const width = texts.find((text) => text.startsWith(Shape.widthPrefix))
     const checks = texts.filter((text) => text !== width).map(representationOf)
-    const known = checks.filter(({ id }) => knownIds.has(id) && (this.runs === "all" || !unboundedIds.has(id)))
+    const known = checks.filter(({ id }) => knownIds.has(id) && (this.checkMode === "all" || !unboundedIds.has(id)))
     if (known.length < checks.length) this.isExact = false
     // The fixed width of a number is stored among its checks. It decides the number's bytes, so it is restored as an
     // annotation.

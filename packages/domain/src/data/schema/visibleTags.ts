@@ -18,7 +18,7 @@ type Codec<A, RD, RE> = Schema.Codec<A, unknown, RD, RE>
 /** Takes a codec of `SchemaBinary`, and returns one with the same bytes and values. Most come back unchanged. */
 export const withVisibleTags = memoize(<A, RD, RE>(codec: Codec<A, RD, RE>): Codec<A, RD, RE> => {
   const ast = rewriteAll(codec.ast, (node) =>
-    node._tag === "Union" ? changed(node, { types: mapOrSame(node.types, withoutNote) }) : node
+    node._tag === "Union" ? changed(node, { types: mapOrSame(node.types, withoutMarkerLink) }) : node
   )
   if (ast === codec.ast) return codec
   // Only the decoder can do without the links.
@@ -30,7 +30,7 @@ export const withVisibleTags = memoize(<A, RD, RE>(codec: Codec<A, RD, RE>): Cod
   })(Schema.Unknown)
 })
 
-const withoutNote = (member: SchemaAST.AST): SchemaAST.AST => {
+const withoutMarkerLink = (member: SchemaAST.AST): SchemaAST.AST => {
   const links = member.encoding ?? []
   const last = links.at(-1)
   if (last?.to !== Schema.Unknown.ast) return member

@@ -41,11 +41,11 @@ export const Current = Context.Reference<ClientRequest | undefined>("@weft/domai
   defaultValue: () => undefined
 })
 
-const kind = encodePart("request")
+const requestKeyPart = encodePart("request")
 
 /** Returns the range that holds the cell of a series. */
 export const rangeOf = (session: SessionRef, { series }: RequestId): Range => {
-  const start = cleanupPrefix(session.id) + kind + encodePart(series)
+  const start = cleanupPrefix(session.id) + requestKeyPart + encodePart(series)
   return { start, end: prefixEnd(start), limit: 1 }
 }
 

@@ -52,7 +52,7 @@ export const ended = (): StoreError =>
   denied("The session of this call has ended. Nothing was done. Open another one", { code: "SessionEnded" })
 
 /** What one server knows of the clients' sessions in one store. */
-interface Known {
+interface ServerSessions {
   readonly sessions: Map<string, AttachedSession>
   /**
    * The sessions that are being opened. A client sends its first call without waiting for the response to `open`, so
@@ -61,9 +61,9 @@ interface Known {
   readonly opening: Map<string, Deferred.Deferred<void>>
 }
 
-const known = sharedByCopies("clientSessions", () => new WeakMap<Engine, Known>())
+const known = sharedByCopies("clientSessions", () => new WeakMap<Engine, ServerSessions>())
 
-const knownOf = (engine: Engine): Known => {
+const sessionsOf = (engine: Engine): ServerSessions => {
   let found = known.get(engine)
   if (found === undefined) known.set(engine, (found = { sessions: new Map(), opening: new Map() }))
   return found
@@ -81,11 +81,11 @@ export const open = <Id, R>(
   name?: string
 ): Effect.Effect<Opened, StoreError, Id | R> =>
   Effect.flatMap(store, (shape: StoreShape) => {
-    const { opening } = knownOf(shape.engine)
+    const { opening } = sessionsOf(shape.engine)
     const done = Deferred.makeUnsafe<void>()
     return Effect.acquireUseRelease(
       Effect.sync(() => opening.set(id, done)),
-      () => Effect.andThen(permit, write(store, shape, id, givenMillis, name)),
+      () => Effect.andThen(permit, writeOpen(store, shape, id, givenMillis, name)),
       () =>
         Effect.suspend(() => {
           opening.delete(id)
@@ -94,7 +94,7 @@ export const open = <Id, R>(
     )
   })
 
-const write = Effect.fnUntraced(function* <Id>(
+const writeOpen = Effect.fnUntraced(function* <Id>(
   store: StoreKey<Id>,
   shape: StoreShape,
   id: string,
@@ -115,7 +115,7 @@ const write = Effect.fnUntraced(function* <Id>(
     sessionOps.open(tx, id, leaseMillis, name, shape.engine.nowMillis(clock))
     return undefined
   })
-  observeAll(store, shape)
+  startWatch(store, shape)
   return { version: earlier ?? version, leaseMillis } satisfies Opened
 })
 
@@ -123,7 +123,7 @@ const write = Effect.fnUntraced(function* <Id>(
  * Makes this server watch all sessions, and remove those that have expired. Clients have no engine, so they can't clean
  * up after each other.
  */
-const observeAll = <Id>(store: StoreKey<Id>, { engine }: StoreShape): void => watchOf(engine, store).whileAnyExists()
+const startWatch = <Id>(store: StoreKey<Id>, { engine }: StoreShape): void => watchOf(engine, store).whileAnyExists()
 
 /**
  * Writes a heartbeat for a client. The session may have ended, and a late copy of `open` may have made a new session
@@ -139,7 +139,7 @@ export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Eff
       return sessionOps.heartbeat(tx, id, Cells.heartbeatOf(last) + 1, shape.engine.nowMillis())
     })
     return Effect.map(heartbeat, ({ value: isOpen, version }) => {
-      if (isOpen) observeAll(store, shape)
+      if (isOpen) startWatch(store, shape)
       if (epochOf(version) > epochOf(opened)) return "outdated"
       return isOpen ? "open" : "gone"
     })
@@ -179,7 +179,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session
 /** Returns this server's object for a client's session. Loads it from the store at its first use. */
 const attach = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(store, (shape: StoreShape) => {
-    const { opening, sessions } = knownOf(shape.engine)
+    const { opening, sessions } = sessionsOf(shape.engine)
     const cached = sessions.get(id)
     if (cached !== undefined) return cached.isLost() ? Effect.fail(ended()) : Effect.succeed(cached)
     const opened = opening.get(id)
@@ -192,11 +192,11 @@ const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, shape: StoreS
   const { value: stored, version } = yield* versioned(store, "session.attach", (tx) => read(tx, id))
   if (stored === undefined || epochOf(stored.version) !== epochOf(version)) return yield* ended()
   const namePrefix = yield* yield* SessionNames
-  const { sessions } = knownOf(engine)
+  const { sessions } = sessionsOf(engine)
   const session = sessions.get(id) ?? new AttachedSession(id, engine, stored, namePrefix)
   if (sessions.has(id)) return session
   sessions.set(id, session)
-  observeAll(store, shape)
+  startWatch(store, shape)
   engine.fork(inBackground(Effect.provideService(evictAtEnd(store, engine, session), store, shape)))
   return session
 })
@@ -232,7 +232,7 @@ const evictAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedSe
   ]).pipe(
     Effect.ensuring(
       Effect.sync(() => {
-        knownOf(engine).sessions.delete(session.id)
+        sessionsOf(engine).sessions.delete(session.id)
         session.end("its client closed it, or did not renew it for a lease")
       })
     )

@@ -131,10 +131,10 @@ export abstract class SessionEnd {
   /** Waits until the session has not been in use for a lease. That is noticed up to half a lease late. */
   untilUnused(leaseMillis: number): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      for (let unusedHalves = 0; unusedHalves < 2;) {
+      for (let idleHalfLeases = 0; idleHalfLeases < 2;) {
         this.#wasUsed = false
         yield* Effect.sleep(leaseMillis / 2)
-        unusedHalves = this.isInUse() ? 0 : unusedHalves + 1
+        idleHalfLeases = this.isInUse() ? 0 : idleHalfLeases + 1
       }
     })
   }

@@ -51,7 +51,7 @@ const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
 const defaultLeaseMillis = timeoutsOf().leaseMillis
 
 /** The number of ticks between two searches for leftovers. */
-const ticksPerSearch = 16
+const ticksPerLeftoverSearch = 16
 
 /**
  * The maximum number of suspects that a process watches concurrently, and of one user's sessions that it removes
@@ -67,7 +67,7 @@ const maxSuspects = 64
 const watchMillisAtClose = ({ silentMillis }: Suspect): number =>
   Math.min(Math.max(checkMillis, Math.floor(silentMillis / 30)), defaultLeaseMillis)
 
-interface Seen extends Suspect {
+interface ObservedSession extends Suspect {
   /**
    * The session is known to have sent a heartbeat after this time, by this process's monotonic clock. `-Infinity` if
    * this process has never seen the heartbeat change.
@@ -80,7 +80,7 @@ interface SessionScan {
   /** By the monotonic clock. */
   readonly atMillis: number
   readonly version: Version
-  readonly sessions: ReadonlyMap<string, Seen>
+  readonly sessions: ReadonlyMap<string, ObservedSession>
   readonly suspects: ReadonlyArray<Suspect>
   readonly mayHaveLeftovers: boolean
 }
@@ -96,13 +96,13 @@ class SessionWatch {
   private isNeeded = false
   /** Set while a fiber runs the ticks. That fiber stops when this is replaced by another object. */
   private running: { readonly leaseMillis: number } | undefined
-  private ignored: string | undefined
+  private ignoredSid: string | undefined
   private last: SessionScan | undefined
-  private hasSearched = false
-  private readonly hasNoTicks = Latch.makeUnsafe(true)
+  private hasSearchedLeftovers = false
+  private readonly ticksStopped = Latch.makeUnsafe(true)
   /** How many callers run `onCall`, and the one fiber that waits for all of them. */
-  private callers = 0
-  private waiter: Fiber.Fiber<unknown> | undefined
+  private onCallCount = 0
+  private onCallFiber: Fiber.Fiber<unknown> | undefined
   /**
    * The monotonic time before which a leftover does not start the ticks. A leftover that this process can't handle stays,
    * and would otherwise start them again immediately.
@@ -112,7 +112,7 @@ class SessionWatch {
   constructor(engine: Engine, store: StoreKey<any>) {
     this.engine = engine
     this.store = store
-    engine.dueWork.lastStep = this.provided(Effect.ignore(this.atClose()))
+    engine.dueWork.lastStep = this.withStore(Effect.ignore(this.atClose()))
   }
 
   /** Watches until the scope of one of this process's sessions closes. */
@@ -129,7 +129,7 @@ class SessionWatch {
    * which cost reads.
    */
   ignore(sid: string): void {
-    this.ignored = sid
+    this.ignoredSid = sid
   }
 
   /**
@@ -139,13 +139,13 @@ class SessionWatch {
    */
   disown(sid: string, clock: Clock.Clock, hasLeftNothing = false): void {
     this.own.delete(sid)
-    if (hasLeftNothing && this.callers > 0) return
-    if (this.ignored === sid) this.ignored = undefined
+    if (hasLeftNothing && this.onCallCount > 0) return
+    if (this.ignoredSid === sid) this.ignoredSid = undefined
     this.whileAnyExists(clock)
   }
 
   private isIgnored(key: Key): boolean {
-    const sid = this.ignored
+    const sid = this.ignoredSid
     return sid !== undefined && (key === Cells.existsKey(sid) || key.startsWith(Cells.cleanupPrefix(sid)))
   }
 
@@ -164,12 +164,12 @@ class SessionWatch {
   /** Keeps this process on call until it is interrupted. Any number of callers share one wait. */
   readonly onCall: Effect.Effect<never> = Effect.clockWith((clock) =>
     Effect.callback<never>(() => {
-      if (this.callers++ === 0) {
+      if (this.onCallCount++ === 0) {
         const context = Context.add(this.engine.context, Clock.Clock, clock)
-        this.waiter = this.engine.forkWith(context, inBackground(this.provided(this.tickWhenNeeded(clock))))
+        this.onCallFiber = this.engine.forkWith(context, inBackground(this.withStore(this.tickWhenNeeded(clock))))
       }
       return Effect.sync(() => {
-        if (--this.callers === 0) this.waiter?.interruptUnsafe()
+        if (--this.onCallCount === 0) this.onCallFiber?.interruptUnsafe()
       })
     })
   )
@@ -195,7 +195,7 @@ class SessionWatch {
     // If the wait fails, the ticks take its place.
     const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))
     const tick = Effect.sync(() => this.whileAnyExists(clock))
-    return Effect.forever(Effect.all([this.hasNoTicks.await, waited, tick], { discard: true }))
+    return Effect.forever(Effect.all([this.ticksStopped.await, waited, tick], { discard: true }))
   }
 
   /**
@@ -230,7 +230,7 @@ class SessionWatch {
     })
   }
 
-  private provided(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
+  private withStore(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
     const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
     // The cast is right: the watch needs no service but the store.
     return Effect.provideService(work, this.store, shape) as Effect.Effect<void>
@@ -243,8 +243,8 @@ class SessionWatch {
   private start(leaseMillis: number, clock: Clock.Clock): void {
     if (this.running !== undefined && this.running.leaseMillis <= leaseMillis) return
     this.running = { leaseMillis }
-    this.hasNoTicks.closeUnsafe()
-    const ticks = inBackground(outsideTimeSlices(this.provided(this.ticks(this.running))))
+    this.ticksStopped.closeUnsafe()
+    const ticks = inBackground(outsideTimeSlices(this.withStore(this.ticks(this.running))))
     this.engine.fork(Effect.provideService(ticks, Clock.Clock, clock))
   }
 
@@ -274,17 +274,17 @@ class SessionWatch {
           })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
-        if (tick % ticksPerSearch !== 0 && isWanted()) continue
-        this.nextSearchMillis = scan.atMillis + (ticksPerSearch * run.leaseMillis) / 4
+        if (tick % ticksPerLeftoverSearch !== 0 && isWanted()) continue
+        this.nextSearchMillis = scan.atMillis + (ticksPerLeftoverSearch * run.leaseMillis) / 4
         yield* Effect.ignore(this.searchLeftovers(scan, cleanUpFor))
       }
       if (this.running !== run) return
       this.running = undefined
-      if (!this.engine.isClosing) this.hasNoTicks.openUnsafe()
+      if (!this.engine.isClosing) this.ticksStopped.openUnsafe()
     })
   }
 
-  private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.provided(work))
+  private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.withStore(work))
 
   private recentScan(clock: Clock.Clock): SessionScan | undefined {
     const maxAgeMillis = (this.running?.leaseMillis ?? 0) / 2
@@ -305,7 +305,7 @@ class SessionWatch {
       const now = engine.nowMillis(clock)
       const atMillis = monotonicMillis(clock)
       const leases = new Map(withSids(ranges[1]!, exists).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
-      const all = withSids(ranges[0]!, heartbeats).map(({ sid, value }): Seen => {
+      const all = withSids(ranges[0]!, heartbeats).map(({ sid, value }): ObservedSession => {
         const { atMillis: sentMillis = now, count = -1 } = Cells.decodeHeartbeat(value) ?? {}
         const leaseMillis = leases.get(sid) ?? this.running?.leaseMillis ?? defaultLeaseMillis
         const before = this.last?.sessions.get(sid) ?? { heartbeat: count, aliveMillis: Number.NEGATIVE_INFINITY }
@@ -316,7 +316,7 @@ class SessionWatch {
       // If the store has no clock of its own, heartbeats have the time of their process. A living process with a wrong
       // clock then always looks silent. So a session is not a suspect if this process has seen its heartbeat change
       // within a lease.
-      const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
+      const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: ObservedSession) =>
         Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.own.has(sid)
       const sessions = new Map(all.map((each) => [each.sid, each]))
       return (this.last = { atMillis, version, sessions, suspects: all.filter(isSuspect), mayHaveLeftovers })
@@ -353,7 +353,7 @@ class SessionWatch {
       })
       const isAnyBelow = (prefix: Key) => ranges.flat().some(({ key }) => key.startsWith(prefix))
       if (isAnyBelow(cleanup)) yield* cleanUpOrphans(this.store, Cells.rangeOf(cleanup, engine.user), forUser)
-      this.hasSearched = true
+      this.hasSearchedLeftovers = true
       if (!isAnyBelow(shared.reminders)) return
       if (engine.isClosing) yield* handlingReminders(this.store).step
       else engine.dueWork.schedule(handlingReminders(this.store), now, clock, "foreignWrite")
@@ -372,10 +372,10 @@ class SessionWatch {
   private atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
       const { grace } = this.engine
-      const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
-      const scan = this.last ?? (yield* briefly(this.scan()))
+      const withCloseTimeout = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
+      const scan = this.last ?? (yield* withCloseTimeout(this.scan()))
       if (scan === undefined || grace.isOver) return
-      const search = this.hasSearched ? Effect.void : briefly(this.searchLeftovers(scan))
+      const search = this.hasSearchedLeftovers ? Effect.void : withCloseTimeout(this.searchLeftovers(scan))
       const longestMillis = Math.max(0, ...scan.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
       const watch = Effect.timeout(this.watchAll(scan.suspects, watchMillisAtClose), longestMillis + closeMillis)
       yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })

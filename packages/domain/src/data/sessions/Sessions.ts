@@ -220,8 +220,8 @@ const keepOpen = <Id>(
     // after its lease.
     yield* Effect.addFinalizer(() => {
       if (session.isRemoved) return Effect.void
-      const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
-      return engine.grace.waitUnlessDown(closing)
+      const runClosingTransaction = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
+      return engine.grace.waitUnlessDown(runClosingTransaction)
     })
     // With `HolderSessions`, a heartbeat stops waiting for the outcome of its commit once the session has ended.
     const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
@@ -292,7 +292,7 @@ const sendHeartbeats = <Id>(
 export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<void, never, Id> =>
   Effect.map(store, ({ engine }: StoreShape) => {
     if (SessionEnd.is(session)) session.end("another process removed it")
-    const sharedSession = shared.get(engine)
+    const sharedSession = sharedSessions.get(engine)
     if (sharedSession?.session === session) sharedSession.session = undefined
   })
 
@@ -313,12 +313,12 @@ interface SharedSession {
   hasFailed?: boolean
 }
 
-const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
+const sharedSessions = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
 
 const sharedOf = (engine: Engine): SharedSession => {
-  if (!shared.has(engine))
-    shared.set(engine, { session: undefined, changing: undefined, close: undefined, opening: undefined })
-  return shared.get(engine)!
+  if (!sharedSessions.has(engine))
+    sharedSessions.set(engine, { session: undefined, changing: undefined, close: undefined, opening: undefined })
+  return sharedSessions.get(engine)!
 }
 
 const endChange = (sharedSession: SharedSession, changing: Latch.Latch): void => {
@@ -341,14 +341,14 @@ export const ofWorker = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreE
 /** Closes the shared session in the background, if only workers have used it and it holds nothing. */
 export const closeAfterActivePeriod = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
   Effect.map(store, ({ engine }: StoreShape) => {
-    const session = shared.get(engine)?.session
+    const session = sharedSessions.get(engine)?.session
     if (session?.isOnlyOfWorkers === true) session.activePeriodEnded.openUnsafe()
   })
 
 /** Returns the lease that the shared session has, or would get now. */
 export const sharedLeaseMillis = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
   const { engine }: StoreShape = yield* store
-  const session = shared.get(engine)?.session
+  const session = sharedSessions.get(engine)?.session
   if (session?.isLost() === false) return session.leaseMillis
   return yield* leaseOf(yield* Lease, engine.backend.capabilities.failoverMillis)
 })
@@ -396,7 +396,7 @@ export const withOpening = <A, Id>(
       if (changing !== undefined) return restore(Effect.andThen(changing.await, withOpening(store, use)))
       if (hasFailed || opening !== undefined || session?.isLost() === false || engine.isClosing)
         return restore(Effect.flatMap(ofWorker(store), use))
-      const own = (sharedSession.changing = Latch.makeUnsafe())
+      const ownLatch = (sharedSession.changing = Latch.makeUnsafe())
       const watch = watchOf(engine, store)
       let unconfirmed: SessionDraft | undefined
       const run = Effect.flatMap(makeDraft(engine), (draft) => {
@@ -408,14 +408,14 @@ export const withOpening = <A, Id>(
             unconfirmed = undefined
             const kept = Effect.tap(keepOpen(store, draft, version), (it) => Effect.sync(() => it.countJobs(jobs)))
             const opened = (sharedSession.opening = openShared(engine, store, sharedSession, context, kept))
-            endChange(sharedSession, own)
+            endChange(sharedSession, ownLatch)
             return opened
           })
         return use({ id: draft.id, existsKey: draft.existsKey, open: draft.open, confirm })
       })
       return Effect.onExit(restore(run), (exit) => {
         if (Exit.isFailure(exit) && unconfirmed !== undefined) sharedSession.hasFailed = true
-        endChange(sharedSession, own)
+        endChange(sharedSession, ownLatch)
         if (Exit.isSuccess(exit) || unconfirmed?.written === undefined) return Effect.void
         watch.disown(unconfirmed.id, Context.get(context, Clock.Clock))
         return releaseInBackground(
@@ -445,9 +445,9 @@ export const withClosing = <A, Id>(
     const sharedSession = sharedOf(engine)
     const { session } = sharedSession
     if (session?.id !== id) return transact(() => {})
-    const ifLast = (closeIf: CloseIf) =>
+    const closeIfLastJobs = (closeIf: CloseIf) =>
       transact((tx, isWanted) => closeIf(tx, isWanted && session.holdsAtMost(ownJobs)))
-    return closing(sharedSession, session, ownJobs, ifLast, () => retire(sharedSession, session))
+    return runClosingTransaction(sharedSession, session, ownJobs, closeIfLastJobs, () => retire(sharedSession, session))
   })
 
 /**
@@ -464,32 +464,32 @@ const retire = (sharedSession: SharedSession, session: OpenSession): void => {
  * Runs a transaction that may close the session. Calls `onUnknownOutcome` if its closing commit fails, because that
  * commit may still have taken effect.
  */
-const closing = <A, Id>(
+const runClosingTransaction = <A, Id>(
   sharedSession: SharedSession,
   session: OpenSession,
   ownJobs: number,
   transact: (closeIf: CloseIf) => Effect.Effect<A, StoreError, Id>,
-  onDoubt: () => void
+  onUnknownOutcome: () => void
 ) => {
-  const own = Latch.makeUnsafe()
+  const ownLatch = Latch.makeUnsafe()
   let isClosing = false
   const closeIf = (tx: TxView, isWanted: boolean): void => {
     // A read below may end this run of the function early.
     isClosing = false
     isClosing =
       isWanted &&
-      (sharedSession.changing ?? own) === own &&
+      (sharedSession.changing ?? ownLatch) === ownLatch &&
       session.mayClose() &&
       sessionOps.closeIfEmpty(tx, session.id, session.holdsAtMost(ownJobs))
-    if (isClosing) sharedSession.changing = own
+    if (isClosing) sharedSession.changing = ownLatch
   }
   return Effect.onExit(transact(closeIf), (exit) =>
     Effect.sync(() => {
       if (isClosing && Exit.isSuccess(exit)) {
         session.isRemoved = true
         session.stop()
-      } else if (isClosing) onDoubt()
-      endChange(sharedSession, own)
+      } else if (isClosing) onUnknownOutcome()
+      endChange(sharedSession, ownLatch)
     })
   )
 }
@@ -502,9 +502,9 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   session: OpenSession,
   scope: Scope.Closeable
 ) {
-  const closeAlone = (closeIf: CloseIf) => Operation.make(store, "session.rest", (tx) => closeIf(tx, true))
+  const closeInOwnCommit = (closeIf: CloseIf) => Operation.make(store, "session.rest", (tx) => closeIf(tx, true))
   const tryClose = Effect.ignore(
-    Effect.suspend(() => closing(sharedSession, session, 0, closeAlone, () => session.stop()))
+    Effect.suspend(() => runClosingTransaction(sharedSession, session, 0, closeInOwnCommit, () => session.stop()))
   )
   const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.activePeriodEnded.await)
   const untilClosed = Effect.forever(Effect.all([unused, session.activePeriodEnded.close, tryClose]))
@@ -528,9 +528,9 @@ const openShared = <Id>(
   const open = Effect.flatMap(Scope.fork(engine.scope), (scope) =>
     Effect.onExit(Scope.provide(opened, scope), (exit) => {
       if (exit._tag === "Failure") return Scope.close(scope, Exit.void)
-      const closeLost = sharedSession.close
+      const closePrevious = sharedSession.close
       sharedSession.close = Effect.andThen(exit.value.awaitWork, Scope.close(scope, Exit.void))
-      if (closeLost !== undefined) engine.fork(closeLost)
+      if (closePrevious !== undefined) engine.fork(closePrevious)
       return Effect.forkIn(inBackground(closeWhenUnused(store, engine, sharedSession, exit.value, scope)), scope)
     })
   ).pipe(

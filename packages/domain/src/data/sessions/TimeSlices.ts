@@ -55,7 +55,7 @@ export class TimeSlices {
   /** The present slice, from when a handler first ran in it. */
   private slice: { readonly beganMillis: number } | undefined
   /** Set while the handlers wait for a heartbeat. Cancels the time limit of that wait. */
-  private endHold: (() => void) | undefined
+  private cancelHeartbeatWait: (() => void) | undefined
   /** Whether the next slice begins by starting a handler, instead of resuming one (see `release`). */
   private isStartNext = false
 
@@ -74,20 +74,20 @@ export class TimeSlices {
 
   /** Call this when a heartbeat was acknowledged. */
   noteHeartbeat(): void {
-    if (this.endHold === undefined || this.isHeartbeatDue()) return
-    this.endHold()
+    if (this.cancelHeartbeatWait === undefined || this.isHeartbeatDue()) return
+    this.cancelHeartbeatWait()
     // The handlers can continue now. But the caller is the fiber of a heartbeat, which must not run them. So the wait
     // continues, without a timer, until the end of this iteration.
-    this.endHold = () => {}
-    const hold = this.endHold
+    this.cancelHeartbeatWait = () => {}
+    const currentWait = this.cancelHeartbeatWait
     this.loop.afterIteration(() => {
-      if (this.endHold === hold) this.release()
+      if (this.cancelHeartbeatWait === currentWait) this.release()
     })
   }
 
   /** Whether a handler that wants to run now must wait. If no slice is running, this begins one. */
   mustWait(): boolean {
-    if (this.endHold !== undefined) return true
+    if (this.cancelHeartbeatWait !== undefined) return true
     const now = this.loop.nowMillis()
     if (this.slice !== undefined) return now - this.slice.beganMillis > longSliceMillis
     this.slice = { beganMillis: now }
@@ -126,7 +126,7 @@ export class TimeSlices {
       const millis = this.loop.nowMillis() - slice.beganMillis
       // The heartbeat may get no response: the store is unreachable, or a waiting handler has the connection that it
       // needs. So the handlers wait only for as long as the slice has taken.
-      if (millis > longSliceMillis && this.isHeartbeatDue()) this.endHold = this.loop.after(millis, this.release)
+      if (millis > longSliceMillis && this.isHeartbeatDue()) this.cancelHeartbeatWait = this.loop.after(millis, this.release)
       else this.release()
     })
   }
@@ -137,7 +137,7 @@ export class TimeSlices {
    * that new handlers don't starve.
    */
   private readonly release = (): void => {
-    this.endHold = undefined
+    this.cancelHeartbeatWait = undefined
     const [starts, resumptions] = [this.starts, this.resumptions]
     for (let isFirst = true; starts.length + resumptions.length > 0 && !this.mustWait(); isFirst = false) {
       const isStart = starts.length > 0 && (resumptions.length === 0 || (isFirst && this.isStartNext))
@@ -147,7 +147,7 @@ export class TimeSlices {
   }
 }
 
-const hostLoop: EventLoop = {
+const realEventLoop: EventLoop = {
   nowMillis: () => performance.now(),
   afterIteration: (task) =>
     typeof setImmediate === "function"
@@ -159,7 +159,7 @@ const hostLoop: EventLoop = {
   }
 }
 
-const hostSlices = /* @__PURE__ */ sharedByCopies("timeSlices", () => new TimeSlices(hostLoop))
+const hostSlices = /* @__PURE__ */ sharedByCopies("timeSlices", () => new TimeSlices(realEventLoop))
 
 /** Replaces the time slices of the host's event loop, for a simulation. */
 export const SimulatedTimeSlices = Context.Reference<TimeSlices | undefined>(
@@ -184,7 +184,7 @@ class HandlerScheduler implements Scheduler.Scheduler {
   readonly slices: TimeSlices
   private newestFiberId: number
   /** Whether `shouldYield` has just stopped a fiber. The next task that is scheduled continues it. */
-  private hasStopped = false
+  private hasPreempted = false
 
   constructor(slices: TimeSlices, inner: Scheduler.Scheduler, newestFiberId: number) {
     this.inner = inner
@@ -199,7 +199,7 @@ class HandlerScheduler implements Scheduler.Scheduler {
     if (fiber.currentOpCount === 1) {
       if (fiber.id > this.newestFiberId) this.newestFiberId = fiber.id
       else if (!isInterrupted(fiber) && this.slices.mustWait()) {
-        this.hasStopped = true
+        this.hasPreempted = true
         return true
       }
     }
@@ -210,9 +210,9 @@ class HandlerScheduler implements Scheduler.Scheduler {
     const [inner, slices] = [this.inner.makeDispatcher(), this.slices]
     return {
       scheduleTask: (task, priority) => {
-        const hasStopped = this.hasStopped
-        this.hasStopped = false
-        if (hasStopped) slices.resumeLater(task)
+        const hasPreempted = this.hasPreempted
+        this.hasPreempted = false
+        if (hasPreempted) slices.resumeLater(task)
         else inner.scheduleTask(() => (slices.mustWait() ? slices.resumeLater(task) : task()), priority)
       },
       flush: () => inner.flush()

@@ -67,13 +67,13 @@ export const runCleanup = <Id>(
         if (!isDataFailure(cause)) return Effect.failCause(cause)
         // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and
         // finally each action alone.
-        return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
+        return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runActionsSingly(store, sid)
       }
     }
   )
 
 /** Runs each action of an ended session in a transaction of its own. */
-const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: string) {
+const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: string) {
   const prefix = Cells.cleanupPrefix(sid)
   let failure: Cause.Cause<StoreError> | undefined
   for (let start = prefix; ;) {

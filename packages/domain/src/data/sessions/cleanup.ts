@@ -34,7 +34,7 @@ type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
 const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
 const Keys = Schema.Array(StoredKey)
 
-const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
+const sessionEndedMessage = "the process that handled it ended, or sent no heartbeat for its lease"
 
 /**
  * Makes the backoff of an item or a tuple random, between 0 and twice its length. If one item kills its process, the
@@ -51,7 +51,7 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
-const endOf = (tx: TxView, key: Key): DeliveryEnd => (isPlanned(tx, key) ? "cancelled" : { error: sessionEnded })
+const deliveryEndFor = (tx: TxView, key: Key): DeliveryEnd => (isPlanned(tx, key) ? "cancelled" : { error: sessionEndedMessage })
 
 const kinds: Kinds = {
   // Requeues an item of a queue that was being handled.
@@ -68,7 +68,7 @@ const kinds: Kinds = {
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
     run: (tx, action, key) => {
       const backoff = { ...action.backoff, millis: randomBackoff(action.backoff.millis, key) }
-      requeue(tx, { ...action, backoff }, endOf(tx, key))
+      requeue(tx, { ...action, backoff }, deliveryEndFor(tx, key))
     }
   },
   // Moves the reserved items of a two-phase take back into their queue.
@@ -127,7 +127,7 @@ const kinds: Kinds = {
     ],
     run: (tx, { delivery: terms, ...action }, key) => {
       const delivery = terms && { ...terms, backoffMillis: randomBackoff(terms.backoffMillis, key) }
-      requeueTuple(tx, { ...action, delivery }, endOf(tx, key))
+      requeueTuple(tx, { ...action, delivery }, deliveryEndFor(tx, key))
     }
   },
   // Ends the runs of the session's active jobs in one queue.

@@ -21,11 +21,11 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
   tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0, atMillis))
 }
 
-const anySessionOf = (tx: TxView) => ({ ...Cells.rangeOf(Cells.prefixes.exists, restrictedTo(tx)), limit: 1 })
+const firstSessionRange = (tx: TxView) => ({ ...Cells.rangeOf(Cells.prefixes.exists, restrictedTo(tx)), limit: 1 })
 
 /** Fetches in one round trip what `tokenOrigin` and `refuseDuringRestore` read, and the caller's own keys and ranges. */
 export const prefetchOpening = (tx: TxView, keys: ReadonlyArray<Key> = [], ranges: ReadonlyArray<Range> = []): void =>
-  tx.prefetch([TokenRules.originKey, restoreMarker, ...keys], [anySessionOf(tx), ...ranges])
+  tx.prefetch([TokenRules.originKey, restoreMarker, ...keys], [firstSessionRange(tx), ...ranges])
 
 /**
  * Returns the *origin* of the fencing tokens for a session that is about to open. Tokens are counted from that origin,
@@ -38,13 +38,13 @@ export const prefetchOpening = (tx: TxView, keys: ReadonlyArray<Key> = [], range
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
   const user = restrictedTo(tx)
-  const anySession = anySessionOf(tx)
+  const anySession = firstSessionRange(tx)
   prefetchOpening(tx)
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
   const version = tx.version
-  const isOfEpoch = before !== undefined && epochOf(before.version) === epochOf(version)
-  if (isOfEpoch && (user !== undefined || tx.range(anySession).length > 0)) return before
+  const isCurrentEpoch = before !== undefined && epochOf(before.version) === epochOf(version)
+  if (isCurrentEpoch && (user !== undefined || tx.range(anySession).length > 0)) return before
   if (user !== undefined) throw retry
   const origin = TokenRules.nextOrigin(before, version, nowMicros)
   tx.set(TokenRules.originKey, TokenRules.originValue(origin))

@@ -57,19 +57,19 @@ const noteUnchanged = (tx: TxView, { heartbeat, sid }: Suspect, epoch: number, m
 export const watchSuspect = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, suspect: Suspect, maxMillis: number) {
   const { epoch, isClosing } = (yield* store).engine
   const { heartbeat, leaseMillis, sid } = suspect
-  const note = (millis: number) => {
+  const recordUnchanged = (millis: number) => {
     const noted = Operation.make(store, "session.watch", (tx) => noteUnchanged(tx, suspect, epoch, millis))
     // No time counts during an outage, so a process that is about to end would wait in vain.
     return isClosing ? Effect.timeoutOrElse(noted, { duration: closeMillis, orElse: () => Effect.undefined }) : noted
   }
-  let stillMillis = yield* note(0)
-  for (let leftMillis = maxMillis; stillMillis !== undefined && stillMillis < leaseMillis;) {
+  let unchangedMillis = yield* recordUnchanged(0)
+  for (let leftMillis = maxMillis; unchangedMillis !== undefined && unchangedMillis < leaseMillis;) {
     if (leftMillis <= 0) return
-    const millis = Math.min(checkMillis, leaseMillis / 4, leaseMillis - stillMillis, leftMillis)
+    const millis = Math.min(checkMillis, leaseMillis / 4, leaseMillis - unchangedMillis, leftMillis)
     // A timer may fire a little early.
     yield* Effect.sleep(millis + 1)
     leftMillis -= millis
-    stillMillis = yield* note(stillMillis + millis)
+    unchangedMillis = yield* recordUnchanged(unchangedMillis + millis)
   }
-  if (stillMillis !== undefined) yield* remove(store, sid, heartbeat)
+  if (unchangedMillis !== undefined) yield* remove(store, sid, heartbeat)
 })

@@ -23,7 +23,7 @@ import { MessageOrder } from "./MessageOrder.ts"
 
 type StoredRequest = Requests.StoredRequest
 
-const Json = Schema.Struct({ id: Schema.String, json: Schema.String })
+const JsonMessage = Schema.Struct({ id: Schema.String, json: Schema.String })
 const StoredRequest = Schema.Struct({
   shard: Schema.String,
   entityType: Schema.String,
@@ -33,10 +33,10 @@ const StoredRequest = Schema.Struct({
   deliverAtMillis: Schema.NullOr(Schema.Number),
   chunks: Schema.Int,
   acknowledged: Schema.Int,
-  acknowledgement: Schema.NullOr(Json),
-  interrupts: Schema.Array(Json),
-  exit: Schema.NullOr(Json),
-  late: Schema.Array(Json)
+  acknowledgement: Schema.NullOr(JsonMessage),
+  interrupts: Schema.Array(JsonMessage),
+  exit: Schema.NullOr(JsonMessage),
+  late: Schema.Array(JsonMessage)
 })
 
 export type Mailbox = ReturnType<typeof make>
@@ -62,7 +62,7 @@ export const make = (name: string) => {
   })
   const chunks = DMap.make(`${name}/chunks`, {
     key: Schema.Tuple([Schema.BigInt, Schema.Int]),
-    value: Json,
+    value: JsonMessage,
     partitionBy: "local"
   })
   const order = new MessageOrder(`${name}/order`)

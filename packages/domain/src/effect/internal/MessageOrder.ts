@@ -133,12 +133,12 @@ export class MessageOrder {
   }
 
   private append(tx: TxView, header: Header, isOpen: boolean): void {
-    const since = encodePart(this.firstSaveMillis(tx))
+    const firstSavePart = encodePart(this.firstSaveMillis(tx))
     const own = this.prefix("request", header.requestId)
     const prefixes = isOpen ? [own, this.queueOf(tx, header)] : [own]
     const value = this.base.values.encode(tx, header, own)
     const index = tx.nextIndex()
-    for (const prefix of prefixes) tx.append(prefix + since, index, suffixOf(header), value)
+    for (const prefix of prefixes) tx.append(prefix + firstSavePart, index, suffixOf(header), value)
     tx.add(this.base.sizeKey, prefixes.length)
   }
 
@@ -199,35 +199,35 @@ export class MessageOrder {
       shards.has(header.shard) && (header.deliverAtMillis ?? now) <= now && isWanted(header)
     const due = { start: this.prefix("scheduled"), end: prefixEnd(this.prefix("scheduled", now)) }
     // Usually one page has the messages of all shards. Only a backlog needs a range for each shard.
-    const everything = [keysWithin(this.prefix("ready"))]
+    const allReady = [keysWithin(this.prefix("ready"))]
     return Effect.gen({ self: this }, function* () {
       let found: Array<Entry> = []
-      let spans = everything
+      let spans = allReady
       while (spans.length > 0) {
         const pages = yield* this.pagesOf(spans, due)
         if (pages === undefined) {
           // These messages may be older than those found so far, so the search starts over.
           yield* Effect.repeat(this.promote(due), { while: (count) => count === maxPromoted })
           found = []
-          spans = everything
+          spans = allReady
           continue
         }
         found = found.concat(pages.flat().filter(isChosen)).sort(byRank).slice(0, limit)
         const newest = found[limit - 1]
-        const lasts = pages.flatMap((page) => page[messagesPerPage - 1] ?? [])
+        const lastOfFullPages = pages.flatMap((page) => page[messagesPerPage - 1] ?? [])
         spans =
-          spans === everything
-            ? lasts.flatMap((last) => [...shards].flatMap((shard) => this.restOf(shard, last)))
-            : lasts
+          spans === allReady
+            ? lastOfFullPages.flatMap((last) => [...shards].flatMap((shard) => this.remainingSpanOf(shard, last)))
+            : lastOfFullPages
                 .filter((last) => newest === undefined || last.rank < newest.rank)
-                .flatMap((last) => this.restOf(last.header.shard, last))
+                .flatMap((last) => this.remainingSpanOf(last.header.shard, last))
       }
       return found.map(({ header }) => header)
     })
   }
 
   /** The keys of a shard's ready messages that come after `last`, if there can be any. */
-  private restOf(shard: string, last: Item): Array<KeySpan> {
+  private remainingSpanOf(shard: string, last: Item): Array<KeySpan> {
     const { end, start } = keysWithin(this.prefix("ready", shard))
     return end <= last.key ? [] : [{ start: start > last.key ? start : successor(last.key), end }]
   }

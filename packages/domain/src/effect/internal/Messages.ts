@@ -165,9 +165,9 @@ export class Messages {
     const stored = { id: reply.id, json: JSON.stringify(reply) }
     return this.mailbox.change(id, (request) =>
       Effect.gen({ self: this }, function* () {
-        const same = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
-        if (same?.id === reply.id) return undefined
-        if (same !== null || request.exit !== null) return yield* notStored(reply, "another reply already exists")
+        const existing = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
+        if (existing?.id === reply.id) return undefined
+        if (existing !== null || request.exit !== null) return yield* notStored(reply, "another reply already exists")
         if ((yield* this.locks.heldShards([request.shard])).length === 0) {
           const why = `this runner has lost the shard ${request.shard}. The runner that holds it now will respond to the request`
           return yield* notStored(reply, why)

@@ -29,7 +29,7 @@ type Storage = MessageStorage.MessageStorage["Service"]
 type Step = Effect.Effect<unknown, unknown>
 
 /** What one run of a handler has saved in the storage. */
-interface Saved {
+interface SavedCalls {
   /** The calls that saved its durable timers. */
   readonly timers: Array<Step>
   /** The call that saved its response. */
@@ -38,12 +38,12 @@ interface Saved {
   setback?: { readonly cause: Cause.Cause<unknown> | undefined } | undefined
 }
 
-const CurrentSaved = Context.Reference<Saved | undefined>("@weft/domain/WeftCluster/Saved", {
+const CurrentSavedCalls = Context.Reference<SavedCalls | undefined>("@weft/domain/WeftCluster/Saved", {
   defaultValue: () => undefined
 })
 
 /** Returns why an activity has not succeeded, if the response says so. */
-const setbackOf = (reply: Reply.Reply<any>): Saved["setback"] => {
+const activityFailureOf = (reply: Reply.Reply<any>): SavedCalls["setback"] => {
   const result: unknown = reply._tag === "WithExit" && Exit.isSuccess(reply.exit) ? reply.exit.value : undefined
   if (!Workflow.isResult(result)) return undefined
   if (result._tag === "Suspended") return { cause: result.cause }
@@ -62,13 +62,13 @@ const refusePromise = (given: Reply.ReplyWithContext<any>): Reply.ReplyWithConte
  * Runs one attempt of a handler. `later` collects the notifications that Effect sends after the commit. Each attempt
  * has its own list and scope. Otherwise a caller could get the response of an attempt that was not committed.
  */
-const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A, E, R>) {
-  const saved: Saved = { timers: [] }
+const runAttempt = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A, E, R>) {
+  const saved: SavedCalls = { timers: [] }
   let later: Array<Step> = []
   let value: A
   const run = Effect.scoped(handler).pipe(
     watchTries,
-    Effect.provideService(CurrentSaved, saved),
+    Effect.provideService(CurrentSavedCalls, saved),
     Effect.provideService(AfterCommit, later),
     Effect.flatMap((result) => {
       value = result
@@ -115,7 +115,7 @@ export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.S
   // If Effect can't encode a handler's result, it saves a defect instead. The caller then sees a failure, so the
   // handler's writes must be undone, too.
   const saveReply: typeof encoded.saveReply = (reply) =>
-    CurrentSaved.use((saved) => {
+    CurrentSavedCalls.use((saved) => {
       if (saved !== undefined && reply._tag === "WithExit" && reply.exit._tag === "Failure")
         saved.setback ??= { cause: Cause.die("The result can't be encoded") }
       return encoded.saveReply(reply)
@@ -134,19 +134,19 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
   },
   repliesFor: (requests) => untraced(storage.repliesFor(requests)),
   saveRequest: (message) =>
-    CurrentSaved.use((saved) => {
+    CurrentSavedCalls.use((saved) => {
       if (message.envelope.address.entityType === clockEntity) saved?.timers.push(storage.saveRequest(message))
       return storage.saveRequest(message)
     }),
   saveReply: (given) =>
-    CurrentSaved.use((saved) => {
+    CurrentSavedCalls.use((saved) => {
       const reply = refusePromise(given)
-      if (saved !== undefined) [saved.reply, saved.setback] = [storage.saveReply(reply), setbackOf(reply.reply)]
+      if (saved !== undefined) [saved.reply, saved.setback] = [storage.saveReply(reply), activityFailureOf(reply.reply)]
       return storage.saveReply(reply)
     }),
   withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
     AfterCommit.use((outer) => {
-      const committed = transact(attemptOf(handler), Store, { participant: { aroundWait }, refuse: refuseRepeat }).pipe(
+      const committed = transact(runAttempt(handler), Store, { participant: { aroundWait }, refuse: refuseRepeat }).pipe(
         independently,
         Effect.provideService(Store, store),
         Effect.catchIf(StoreError.is, Effect.die)

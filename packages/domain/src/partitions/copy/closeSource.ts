@@ -28,7 +28,7 @@ const refusal = (problem: string, advice: string): StoreError =>
   invalidInput(`${problem}. The copy is not complete. ${advice}, and run the copy again`)
 
 /** SQL adds jobs without a commit, also to a queue that no process has opened. So `survey.ts` does not find them. */
-const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
+const failIfInboxHasJobs = (tx: TxView, leave: ReadonlyArray<string>): void => {
   for (let { start } = InboxCells.all; ;) {
     const [row] = tx.range({ start, end: InboxCells.all.end, limit: 1 })
     if (row === undefined) return
@@ -43,7 +43,7 @@ const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
  * The commits of a store in memory check no fence, so this searches its changes for commits that a fence would have
  * rejected. Reports and heartbeats have system keys, and don't count. Neither do evictions by the copy's own client.
  */
-const refuseWrites = ({ engine }: StoreShape, from: Version, upTo: Version, leave: ReadonlyArray<string>) => {
+const failIfWritten = ({ engine }: StoreShape, from: Version, upTo: Version, leave: ReadonlyArray<string>) => {
   const isCopied = ({ key }: { readonly key: string }) => {
     const { part } = decodePart(key, 0)
     return typeof part === "string" && !leave.includes(part)
@@ -91,26 +91,26 @@ export const prepareClose = Effect.fnUntraced(function* (store: StoreShape, leav
     return yield* refusal("The source is being moved", "Finish or cancel that move")
   const { mover, version } = source
   const close = Effect.gen(function* () {
-    yield* explained(source.confirm)
+    yield* asCopyError(source.confirm)
     if (fence?.state !== "closed")
       yield* Effect.addFinalizer((exit) => (Exit.isFailure(exit) ? reopen(source) : Effect.void))
     // `takeOver` would let writers in for a moment.
     source.fence = { move: mover, mover, name: copyName, state: "closed" }
-    yield* explained(source.enter("closed"))
-    if (backend.external !== undefined) yield* Effect.andThen(explained(source.closeInbox), source.notifySql)
-    yield* runIn(store, (tx) => refuseInboxes(tx, leave))
+    yield* asCopyError(source.enter("closed"))
+    if (backend.external !== undefined) yield* Effect.andThen(asCopyError(source.closeInbox), source.notifySql)
+    yield* runIn(store, (tx) => failIfInboxHasJobs(tx, leave))
     return source.fenceVersion !== version + 1
   })
   const confirm = Effect.gen(function* () {
-    const upTo = yield* explained(source.confirm)
-    if (isInMemory(backend) && upTo > source.fenceVersion) yield* refuseWrites(store, source.fenceVersion, upTo, leave)
+    const upTo = yield* asCopyError(source.confirm)
+    if (isInMemory(backend) && upTo > source.fenceVersion) yield* failIfWritten(store, source.fenceVersion, upTo, leave)
     return [{ identity: identityOf(yield* findStore(backend)), upTo }, ...(yield* findPredecessors(backend))]
   })
   return { close, confirm }
 })
 
 /** Rewords the errors of the mover's class `Source`, whose messages refer to a move. */
-const explained = Effect.mapError((cause: StoreError) =>
+const asCopyError = Effect.mapError((cause: StoreError) =>
   isDenial(cause)
     ? cause
     : unavailable(

@@ -40,22 +40,22 @@ const fillAll = Effect.fnUntraced(function* (
   onPage: OnPage
 ) {
   const earlier = yield* Effect.forEach(targets, checkpointsIn, unbounded)
-  const storedOf = (name: string) => earlier.map((each) => each.get(name))
+  const checkpointsOf = (name: string) => earlier.map((each) => each.get(name))
   // An earlier run may have copied a collection that is now empty, or that stays behind.
   const obsolete = new Map(earlier.flatMap((each) => [...each]))
   for (const { name } of [...placed, ...outcomes]) obsolete.delete(name)
-  for (const [name, collection] of obsolete) yield* fill(targets, collection, storedOf(name), Stream.empty)
+  for (const [name, collection] of obsolete) yield* fill(targets, collection, checkpointsOf(name), Stream.empty)
   for (const collection of placed) {
     const { name, route, sources } = collection
     const pages = pagesOf(sources, collection).pipe(
       Stream.tap(({ lines }) => onPage(name, lines.length)),
       Stream.mapEffect((page) => Effect.map(route(page), (indexes) => [page, indexes] as const))
     )
-    yield* fill(targets, collection, storedOf(name), pages)
+    yield* fill(targets, collection, checkpointsOf(name), pages)
   }
   for (const collection of outcomes) {
     const pages = Stream.map(latestPagesOf(allSources, collection), (page) => [page, "all"] as const)
-    yield* fill(targets, collection, storedOf(collection.name), pages)
+    yield* fill(targets, collection, checkpointsOf(collection.name), pages)
   }
 })
 
@@ -106,12 +106,12 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   }
   const routeOf = yield* routesOf(options, count)
   const { close } = yield* Markers.prepareFill(targets)
-  const closings = yield* Effect.forEach(sources, (store) => prepareClose(store, leave), unbounded)
+  const closeSteps = yield* Effect.forEach(sources, (store) => prepareClose(store, leave), unbounded)
   const outcomes = outcomeMaps.filter(({ name }) => !leave.includes(name))
   const check = Effect.suspend(() =>
     survey(sources, routeOf, [...leave, ...outcomes.map(({ name }) => name)], progressOf("check"))
   )
-  const checked = yield* check
+  const firstSurvey = yield* check
 
   yield* close
   yield* raiseEpochs(
@@ -121,11 +121,11 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   // A failure in this scope opens the source again. A failure after the scope must not, because the partitions may be
   // open by then.
   const { left, placed } = yield* Effect.gen(function* () {
-    const hasChanged = yield* Effect.forEach(closings, (each) => each.close, unbounded)
-    const found = hasChanged.includes(true) ? yield* check : checked
+    const hasChanged = yield* Effect.forEach(closeSteps, (each) => each.close, unbounded)
+    const found = hasChanged.includes(true) ? yield* check : firstSurvey
     const total = found.placed.reduce((sum, { entries }) => sum + entries, 0)
     yield* fillAll(sources, targets, found.placed, outcomes, progressOf("copy", total))
-    const inherited = yield* Effect.forEach(closings, ({ confirm }) => confirm, unbounded)
+    const inherited = yield* Effect.forEach(closeSteps, ({ confirm }) => confirm, unbounded)
     // Without the outcomes, a client that continues could make a call take effect twice.
     yield* Markers.inherit(targets, outcomes.length === outcomeMaps.length ? inherited.flat() : [])
     return found

@@ -24,7 +24,7 @@ export const outcomeMaps: ReadonlyArray<Stored> = ["weft.calls", "weft.pipelines
 /**
  * Returns the key of an outcome's first chunk. A long outcome has further chunks, which must come from the same source.
  */
-const headOf = (key: string): string => key.replace(/\.\d+$/, "")
+const firstChunkKeyOf = (key: string): string => key.replace(/\.\d+$/, "")
 
 /**
  * Returns a sort key that is highest for the latest version of an entry. The text begins with the number of the last
@@ -33,7 +33,7 @@ const headOf = (key: string): string => key.replace(/\.\d+$/, "")
  */
 const rankOf = (text: string, expiryMillis = 0) => [Number(/^\d+ /.exec(text) ?? 0), expiryMillis, -text.length]
 
-const isAbove = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
+const ranksHigher = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
   (a.map((part, i) => part - b[i]!).find((difference) => difference !== 0) ?? 0) > 0
 
 /**
@@ -55,10 +55,10 @@ export const latestPagesOf = (sources: ReadonlyArray<StoreShape>, stored: Stored
     return Effect.provideService(ranks, base.store, store)
   }
   const latestOf = Effect.fnUntraced(function* (page: Page) {
-    const cells = page.lines.map((line) => base.items + encodePart(headOf(page.source.layout.keyOf!(line) as string)))
+    const cells = page.lines.map((line) => base.items + encodePart(firstChunkKeyOf(page.source.layout.keyOf!(line) as string)))
     const ranks = yield* Effect.forEach(sources, (store) => ranksIn(store, cells), { concurrency: "unbounded" })
     const isLatest = (_: Line, i: number) =>
-      sources[ranks.reduce((best, each, index) => (isAbove(each[i]!, ranks[best]![i]!) ? index : best), 0)] ===
+      sources[ranks.reduce((best, each, index) => (ranksHigher(each[i]!, ranks[best]![i]!) ? index : best), 0)] ===
       page.store
     return { ...page, lines: page.lines.filter(isLatest) }
   })

@@ -37,13 +37,13 @@ export interface Placed extends Stored {
 }
 
 /** The kinds whose content from several stores can be merged. Counters add up. */
-const joinableKinds = [...divisibleKinds, "DCounter"]
+const mergeableKinds = [...divisibleKinds, "DCounter"]
 
 /** The route of a collection. If it has none, `"local"` says that its `partitionBy` is the reason. */
-type Choice = Route | "local" | undefined
+type RouteChoice = Route | "local" | undefined
 
 /** Returns the route that the `partitionBy` of a collection gives it. */
-const routeByOption = (collection: Collections[number], count: number): Choice => {
+const routeByOption = (collection: Collections[number], count: number): RouteChoice => {
   const description = Description.of(collection)
   const { partitionBy, refusal } = description?.placement ?? {}
   if (refusal !== undefined) return () => refusal
@@ -77,7 +77,7 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
         name,
         asWhole(name, () => wholeNumber("The index of a partition", index, 0, count - 1))
       )
-  return ({ name }: Stored): Choice => {
+  return ({ name }: Stored): RouteChoice => {
     const collection = given.get(name) ?? byName?.(name)
     const byOption = collection?.name === name ? routeByOption(collection, count) : undefined
     return typeof byOption === "function" ? byOption : (local.get(name) ?? byOption)
@@ -96,7 +96,7 @@ const collectionsOf = (store: StoreShape) =>
  * If a collection holds work in progress (jobs or workflows), describes it for the error message. Such work names keys
  * that only its handler understands, and often spans several collections. So no function of the caller may place it.
  */
-const workIn = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
+const describeWorkInProgress = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
   const [, executions] = /^(.*)\/(?:journal|inbox|unsettled|results|ended|watchers|waits|runs\/.*)$/.exec(name) ?? []
   if (executions !== undefined && queues.some((queue) => queue.startsWith(`${executions}/runs/`))) return "workflows"
   return kind === "DJobs" ? "jobs, ended or not, or the controls of their queue" : undefined
@@ -105,7 +105,7 @@ const workIn = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string |
 /** Whether a line of a job queue has only what its workers and relays write again in the new partitions. */
 const isBookkeeping = (line: Line) => ["hasOnDead", "parentQueue", "receipt"].some((field) => field in line)
 
-const measure = Effect.fnUntraced(function* (
+const countEntries = Effect.fnUntraced(function* (
   stores: ReadonlyArray<StoreShape>,
   stored: Stored,
   route: Route | undefined,
@@ -117,7 +117,7 @@ const measure = Effect.fnUntraced(function* (
     const { kind } = page.source.description
     found.entries += page.lines.filter((line) => !isBookkeeping(line)).length
     if (route === undefined) return Effect.void
-    found.canJoin = (first ??= page.store) === page.store || joinableKinds.includes(kind)
+    found.canJoin = (first ??= page.store) === page.store || mergeableKinds.includes(kind)
     return Effect.andThen(route(page), onPage(page.lines.length))
   })
   return found
@@ -128,7 +128,7 @@ const measure = Effect.fnUntraced(function* (
  */
 export const survey = Effect.fnUntraced(function* (
   stores: ReadonlyArray<StoreShape>,
-  routeOf: (stored: Stored) => Choice,
+  routeOf: (stored: Stored) => RouteChoice,
   leave: ReadonlyArray<string>,
   onPage: (collection: string, entries: number) => Effect.Effect<void>
 ) {
@@ -137,26 +137,26 @@ export const survey = Effect.fnUntraced(function* (
   const queues = [...all.values()].flatMap(({ kind, name }) => (kind === "DJobs" ? [name] : []))
   const placed: Array<Placed> = []
   const unplaced = new Map<string, string>()
-  const noteCells = Effect.fnUntraced(function* (name: string, span: KeySpan, what: string) {
+  const noteUnplaced = Effect.fnUntraced(function* (name: string, span: KeySpan, what: string) {
     for (const store of stores)
       if (yield* runIn(store, (tx) => tx.range({ ...span, limit: 1 }).length > 0)) unplaced.set(name, what)
   })
-  yield* noteCells("weft.latches", keysWithin(shared.latches), "latches")
-  yield* noteCells("weft.barriers", keysWithin(shared.barriers), "barriers")
+  yield* noteUnplaced("weft.latches", keysWithin(shared.latches), "latches")
+  yield* noteUnplaced("weft.barriers", keysWithin(shared.barriers), "barriers")
   for (const stored of all.values()) {
     const { kind, name } = stored
     if (kind === "TupleSpace" || leave.includes(name)) {
-      yield* noteCells(name, keysOf(name), `a ${kind}`)
+      yield* noteUnplaced(name, keysOf(name), `a ${kind}`)
       continue
     }
-    const work = workIn(stored, queues)
+    const work = describeWorkInProgress(stored, queues)
     const choice = work === undefined ? routeOf(stored) : undefined
     const route = choice === "local" ? undefined : choice
     const difference = route === everywhere ? yield* differenceIn(stores, stored) : undefined
     if (difference !== undefined)
       unplaced.set(name, `${difference}. For \`everywhere\`, make them equal, with a Schema that is deterministic`)
     const sources = route === everywhere ? stores.slice(0, 1) : stores
-    const { canJoin, entries } = yield* measure(sources, stored, route, (count) => onPage(name, count))
+    const { canJoin, entries } = yield* countEntries(sources, stored, route, (count) => onPage(name, count))
     if (entries === 0) continue
     const why = choice === "local" ? 'is "local", so `collections` and `byName` can\'t place it' : "no option places"
     if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that ${why}`} (entries: ${entries})`)

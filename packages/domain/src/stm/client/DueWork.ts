@@ -63,7 +63,7 @@ export const closeMillis = 2_000
 const stepsAtClose = 4
 const writesPerStep = 16
 
-const never = Number.POSITIVE_INFINITY
+const neverMillis = Number.POSITIVE_INFINITY
 
 interface Entry {
   /**
@@ -113,7 +113,7 @@ export class DueWork {
     }
     if (dueMillis >= entry.dueMillis && !regainsHandle) return
     entry.dueMillis = Math.min(entry.dueMillis, dueMillis)
-    if (entry.alarm !== undefined) this.wait(entry, this.engine.nowMillis(clock))
+    if (entry.alarm !== undefined) this.setAlarm(entry, this.engine.nowMillis(clock))
   }
 
   /** Cancels the tasks whose keys are in a range. */
@@ -130,7 +130,7 @@ export class DueWork {
     this.alarms.set(clock, alarms)
     const entry = {
       task,
-      dueMillis: never,
+      dueMillis: neverMillis,
       delayMillis: foreignDelayMillis,
       isPending: true,
       alarms,
@@ -142,11 +142,11 @@ export class DueWork {
   }
 
   /** Sets the alarm of a task, or drops the task if it is never due again. */
-  private wait(entry: Entry, nowMillis: number): void {
+  private setAlarm(entry: Entry, nowMillis: number): void {
     const { alarm, alarms, task, delayMillis, dueMillis } = entry
-    if (dueMillis === never) return void this.entries.delete(task.key)
-    const letGoMillis = task.withoutHandle === undefined ? never : nowMillis + keepHandleMillis
-    entry.alarm = alarms.set(entry, Math.min(dueMillis + delayMillis, letGoMillis))
+    if (dueMillis === neverMillis) return void this.entries.delete(task.key)
+    const releaseHandleMillis = task.withoutHandle === undefined ? neverMillis : nowMillis + keepHandleMillis
+    entry.alarm = alarms.set(entry, Math.min(dueMillis + delayMillis, releaseHandleMillis))
     if (alarm !== undefined) alarms.cancel(alarm)
   }
 
@@ -155,9 +155,9 @@ export class DueWork {
     // The task is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
     if (nowMillis < entry.dueMillis) {
       entry.task = entry.task.withoutHandle?.() ?? entry.task
-      return this.wait(entry, nowMillis)
+      return this.setAlarm(entry, nowMillis)
     }
-    entry.dueMillis = never
+    entry.dueMillis = neverMillis
     entry.isPending = true
     entry.alarms.fork(this.run(entry))
   }
@@ -167,9 +167,9 @@ export class DueWork {
       const isWanted = () => !this.engine.isClosing && this.entries.get(entry.task.key) === entry
       // On a store in memory, the steps would block all other fibers without the yield.
       while (isWanted() && (yield* this.step(entry))) yield* Effect.yieldNow
-      if (entry.dueMillis < never) yield* Effect.sleep(intervalMillis)
+      if (entry.dueMillis < neverMillis) yield* Effect.sleep(intervalMillis)
       const now = yield* Effect.clockWith((clock) => Effect.succeed(this.engine.nowMillis(clock)))
-      if (isWanted()) this.wait(entry, now)
+      if (isWanted()) this.setAlarm(entry, now)
     })
   }
 
@@ -188,12 +188,12 @@ export class DueWork {
         // After an error, try again later. But give the task up if a retry can't help, as when the user may only read,
         // or when the collection was dropped or migrated. Other processes then do the work.
         Effect.catch((error) =>
-          Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? never : now + retryMillis)
+          Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? neverMillis : now + retryMillis)
         ),
         Effect.catchDefect((defect) =>
-          Effect.as(Effect.logWarning("A cleanup failed. No data is lost", defect), never)
+          Effect.as(Effect.logWarning("A cleanup failed. No data is lost", defect), neverMillis)
         ),
-        Effect.map((millis) => millis ?? never)
+        Effect.map((millis) => millis ?? neverMillis)
       )
       entry.isPending = next <= now
       if (!entry.isPending) entry.dueMillis = Math.min(entry.dueMillis, next)

@@ -66,7 +66,7 @@ export class Grace {
   wait<A, E, R, B, E2>(self: Effect.Effect<A, E, R>, orElse: Effect.Effect<B, E2>): Effect.Effect<A | B, E | E2, R> {
     return Effect.withFiber((fiber: AnyFiber) => {
       const spentMillis = this.spentMillis.get(fiber) ?? 0
-      const expiry = unlessCutOff(this.sleep(this.owner.graceMillis - spentMillis), Effect.void)
+      const expiry = unlessCutOff(this.sleepUntilDeadline(this.owner.graceMillis - spentMillis), Effect.void)
       return Effect.acquireUseRelease(
         Effect.sync(() => this.begin()),
         () => Effect.raceFirst(self, Effect.andThen(expiry, orElse)),
@@ -149,10 +149,10 @@ export class Grace {
   }
 
   /** Sleeps until the shared deadline, which a response may move, but at most for `maxMillis`. */
-  private sleep(maxMillis: number): Effect.Effect<void> {
+  private sleepUntilDeadline(maxMillis: number): Effect.Effect<void> {
     return Effect.suspend(() => {
       const millis = Math.min(maxMillis, this.leftMillis())
-      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.sleep(maxMillis - millis))
+      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.sleepUntilDeadline(maxMillis - millis))
     })
   }
 }

@@ -65,7 +65,7 @@ const hasClientFields = (error: Fields): boolean =>
  * Whether the bare error of a socket comes from a connection to PostgreSQL. `pg` and Postgres.js may pass on such an
  * error as it is. Then only its stack or its address distinguishes it from the error of an HTTP client.
  */
-const isOfSqlSocket = ({ address, port, stack }: Fields): boolean =>
+const isFromSqlSocket = ({ address, port, stack }: Fields): boolean =>
   matches([/node_modules[\\/](pg|pg-pool|postgres)[\\/]/], stack) ||
   matches([/\.s\.PGSQL\.\d+$/], address) ||
   [5432, 6432].includes(port)
@@ -74,11 +74,11 @@ const isOfSqlSocket = ({ address, port, stack }: Fields): boolean =>
  * Whether the cause at `index` comes from a SQL client. Effect's `SqlError` wraps a reason, which wraps that cause, so
  * a `SqlError` would be at `index - 2`.
  */
-const isOfClient = (causes: ReadonlyArray<Fields>, index: number): boolean =>
+const isFromSqlClient = (causes: ReadonlyArray<Fields>, index: number): boolean =>
   causes[index - 2]?.["_tag"] === "SqlError" ||
   hasClientFields(causes[index - 1] ?? {}) ||
   hasClientFields(causes[index]!) ||
-  isOfSqlSocket(causes[index]!)
+  isFromSqlSocket(causes[index]!)
 
 /** Whether an error, or one of its causes, is an outage of a SQL database or of the connection to it. */
 export const isSqlOutage = (error: unknown): boolean =>
@@ -89,7 +89,7 @@ export const isSqlOutage = (error: unknown): boolean =>
       if (matches(connectionMessages, message) || matches(outageStates, originalCode)) return true
       // After a fatal error, the server ends the session.
       if (severity === "FATAL" && matches([/^\d[\dA-Z]{4}$/, /^XX000$/], code)) return true
-      if (!isOfClient(causes, index)) return severity === "ERROR" && matches(outageStates, code)
+      if (!isFromSqlClient(causes, index)) return severity === "ERROR" && matches(outageStates, code)
       return syscall === "connect" || matches([...outageStates, ...connectionCodes], code)
     }
   )

@@ -31,7 +31,7 @@ const maxResendMillis = 250
  * While a batch with more than this many bytes of writes (1 MiB) is in flight, no further batch is sent. It would only
  * wait behind these bytes, and many large batches together could exceed the limits of a server.
  */
-const maxSharingBytes = 1024 * 1024
+const maxPipelinedBytes = 1024 * 1024
 
 /** The result of one commit: the store's reply, or what the engine has concluded without one. */
 export type CommitResponse = Reply | Resolution
@@ -47,13 +47,13 @@ export class Batch {
    * theirs.
    */
   responses: ReadonlyArray<CommitResponse> | undefined = undefined
-  private footprintIfMade: BatchFootprint | undefined
+  private cachedFootprint: BatchFootprint | undefined
 
   constructor(commits: ReadonlyArray<PendingCommit>, knownVersion: Version, footprint?: BatchFootprint) {
     this.commits = commits
     this.knownVersion = knownVersion
-    this.blocksQueue = commits.reduce((sum, { bytes }) => sum + bytes, 0) > maxSharingBytes
-    this.footprintIfMade = footprint
+    this.blocksQueue = commits.reduce((sum, { bytes }) => sum + bytes, 0) > maxPipelinedBytes
+    this.cachedFootprint = footprint
   }
 
   get last(): PendingCommit {
@@ -64,7 +64,7 @@ export class Batch {
    * What the batch reads and writes. Made only when a further batch is ready to be sent while this one is in flight.
    */
   get footprint(): BatchFootprint {
-    return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
+    return (this.cachedFootprint ??= new BatchFootprint(this.commits, this.knownVersion))
   }
 
   /**
@@ -74,7 +74,7 @@ export class Batch {
   hasWritten(responses: ReadonlyArray<CommitResponse>): boolean | undefined {
     for (let i = 0; i < responses.length; i++) {
       const response = responses[i]!
-      if (response._tag === "Committed" && (this.commits[i]!.takesVersion || hasMoved(response.taken))) return true
+      if (response._tag === "Committed" && (this.commits[i]!.takesVersion || hasTakenCells(response.taken))) return true
     }
     return responses.some((response) => response._tag === "Failed" && response.error.isOutage) ? false : undefined
   }
@@ -87,15 +87,15 @@ export class Batch {
     const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<CommitResponse>> =>
       Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(backend.commit(requests))), (exit) => {
         if (Exit.isSuccess(exit) && exit.value.length === requests.length)
-          return this.confirmed(engine, exit.value, isInTime)
+          return this.verifyRejections(engine, exit.value, isInTime)
         const error = Option.getOrUndefined(Exit.findErrorOption(exit))
         if (error !== undefined && isBatchRefused(error))
-          return this.confirmed(
+          return this.verifyRejections(
             engine,
             requests.map(() => refusedCopy),
             isInTime
           )
-        if (isInTime()) return sendAfter(longer(backoffMillis))
+        if (isInTime()) return sendAfter(nextBackoff(backoffMillis))
         return Effect.succeed(this.commits.map((pending) => unknownOutcome(engine, pending, exit)))
       })
     return sendAfter(firstResendMillis)
@@ -106,7 +106,7 @@ export class Batch {
    * although the first copy has taken effect. So this asks the store for the outcome of each such request. This usually
    * happens after a failover, when the lookup may well fail, too. So it is repeated while there is time.
    */
-  private confirmed(
+  private verifyRejections(
     engine: StoreClient,
     replies: ReadonlyArray<Reply>,
     isInTime: () => boolean
@@ -117,7 +117,7 @@ export class Batch {
         if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return Effect.succeed(exit.value)
         if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return Effect.succeed(reply)
         if (Exit.isSuccess(exit) || !isInTime()) return Effect.succeed(unknownOutcome(engine, pending, exit))
-        return Effect.flatMap(Effect.sleep(backoffMillis), () => ask(pending, reply, longer(backoffMillis)))
+        return Effect.flatMap(Effect.sleep(backoffMillis), () => ask(pending, reply, nextBackoff(backoffMillis)))
       })
     }
     return Effect.forEach(this.commits, (pending, i): Effect.Effect<CommitResponse> => {
@@ -129,9 +129,9 @@ export class Batch {
   }
 }
 
-const hasMoved = (taken: Taken | undefined): boolean => taken?.some((moved) => moved.length > 0) === true
+const hasTakenCells = (taken: Taken | undefined): boolean => taken?.some((moved) => moved.length > 0) === true
 
-const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
+const nextBackoff = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
 
 /**
  * A made-up reply for each commit of a batch that the store has refused as a whole when it was sent again. The first

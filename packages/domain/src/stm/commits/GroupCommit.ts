@@ -57,7 +57,7 @@ const overloadBackoffMillis = 50
 const minHalfLength = 4
 
 /** If a batch had to wait because it depended on one in flight, this many batches after it are not halved. */
-const wholeBatches = 256
+const unhalvedBatches = 256
 
 /**
  * The file store syncs on the event loop, and Node accepts only one new connection in each iteration of that loop. If
@@ -105,7 +105,7 @@ export class GroupCommit {
   readonly writingLabels = new Set<string | undefined>()
   onResponse: (() => void) | undefined = undefined
   /** No batch is halved until `stats.batches` has reached this. */
-  private halvesFrom = 0
+  private halvingResumesAt = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
   private isCallerSending = false
   private readonly calls: Calls
@@ -265,7 +265,7 @@ export class GroupCommit {
     }
   }
 
-  private readonly orStop = Effect.catchDefect((defect) => Effect.sync(() => this.stop(defect)))
+  private readonly stopOnDefect = Effect.catchDefect((defect) => Effect.sync(() => this.stop(defect)))
 
   /** Waits until the outcome of a commit is known. */
   awaitOutcome(pending: PendingCommit): Effect.Effect<void> {
@@ -317,7 +317,7 @@ export class GroupCommit {
 
   /** Sends the queue immediately if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
   flush(): void {
-    if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
+    if (this.shouldSendNow && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
       this.isCallerSending = true
       this.stopAtDefect(() => this.sendBatch())
       this.isCallerSending = false
@@ -333,7 +333,7 @@ export class GroupCommit {
    * store and this process would take turns in being idle. But a second batch only pays if it needs no sync, need not
    * wait for the first, and no other process keeps the store busy.
    */
-  private get isComplete(): boolean {
+  private get shouldSendNow(): boolean {
     if (this.gatheringTurns > 0) return false
     const { concurrency } = this.calls
     if (concurrency === 1) return this.openCount === 1 && !this.isSyncSlow
@@ -341,7 +341,7 @@ export class GroupCommit {
     if (length < minHalfLength || length !== Math.ceil(concurrency / 2)) return false
     const { backend, gaps, lastVersion, stats } = this.engine
     const isCallCheap = backend.capabilities.durability === "memory" && backend.hasWriterLease === undefined
-    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - gaps.foreign > 2 * concurrency
+    return isCallCheap && stats.batches >= this.halvingResumesAt && lastVersion - gaps.foreign > 2 * concurrency
   }
 
   /** The fiber that sends the batches which `flush` has not sent immediately. Runs as long as the store is open. */
@@ -353,7 +353,7 @@ export class GroupCommit {
     const send = Effect.suspend(() => (this.unknownOutcomes.mustAsk ? ask : Effect.sync(() => this.sendBatch())))
     return Effect.flatMap(this.waitForCommits, () => (this.mustBackOff ? backOff : send)).pipe(
       Effect.forever({ disableYield: true }),
-      this.orStop,
+      this.stopOnDefect,
       Effect.ensuring(this.calls.interruptAll)
     )
   })
@@ -365,7 +365,7 @@ export class GroupCommit {
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
     if (this.isDue && this.isSyncSlow && this.isWorthWaiting) {
       this.uselessWaits++
-      return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietIterations)
+      return this.waitForNewConnections(monotonicMillis(this.engine.clock), quietIterations)
     }
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
@@ -408,14 +408,14 @@ export class GroupCommit {
    * Yields until `quietIterations` iterations in a row have brought no commit. Iterations are long in a busy process,
    * so this also ends after the time of two batches.
    */
-  private waitWhileAccepting(startMillis: number, iterations: number): Effect.Effect<void> {
+  private waitForNewConnections(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
       const hasGrown = this.queue.length > before
       if (hasGrown) this.uselessWaits = 0
       const left = hasGrown ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
-      return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
+      return left === 0 || isLate ? Effect.void : this.waitForNewConnections(startMillis, left)
     })
   }
 
@@ -428,7 +428,7 @@ export class GroupCommit {
 
   /** Sends the front of the queue as a batch, and does not wait for the reply. */
   private sendBatch(): void {
-    if (this.throttle !== undefined) this.refuseLate(this.throttle)
+    if (this.throttle !== undefined) this.shedLateCommits(this.throttle)
     if (!this.isDue || this.unknownOutcomes.mustAsk) return
     const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
     const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
@@ -437,7 +437,7 @@ export class GroupCommit {
     const earlier = footprint && this.inFlight.findLast((batch) => footprint.dependsOn(batch.footprint))
     if (earlier !== undefined) {
       earlier.blocksQueue = true
-      this.halvesFrom = this.engine.stats.batches + wholeBatches
+      this.halvingResumesAt = this.engine.stats.batches + unhalvedBatches
       return
     }
     const { commits, refused, requests } = this.makeRequests(front)
@@ -452,7 +452,7 @@ export class GroupCommit {
   }
 
   private fork(rest: Effect.Effect<void>): void {
-    this.calls.start(this.orStop(rest))
+    this.calls.start(this.stopOnDefect(rest))
   }
 
   /** Calls the store, and records the responses when they arrive. */
@@ -522,7 +522,7 @@ export class GroupCommit {
     return Effect.forEach(singles, sendSingle, { discard: true })
   }
 
-  private refuseLate(throttle: CommitThrottle): void {
+  private shedLateCommits(throttle: CommitThrottle): void {
     const late = throttle.takeLate(this.queue)
     if (late.length > 0) this.refuse(late, throttle.backlog.tooLate("The commit"))
   }

@@ -23,13 +23,13 @@ const hasFailed = (pending: PendingCommit): boolean => pending.status === "faile
  * Whether the ranges of a commit's takes no longer count as written. That is so if the commit has failed, or if its
  * reply has named the cells that were moved. Those cells count instead.
  */
-const takesNoRange = (pending: PendingCommit): boolean => hasFailed(pending) || pending.effects !== pending.writes
+const areTakeRangesVoid = (pending: PendingCommit): boolean => hasFailed(pending) || pending.effects !== pending.writes
 
 /**
  * Whether the last writer comes after `position`, and is not yet part of the store at `version`. Writers for which
  * `isVoid` holds don't count, and are dropped from the end of the list.
  */
-const isLater = (writers: Writers, isVoid: typeof hasFailed, version: Version, position: number): boolean => {
+const hasLaterWriter = (writers: Writers, isVoid: typeof hasFailed, version: Version, position: number): boolean => {
   while (writers.length > 0 && isVoid(writers.at(-1)!)) writers.pop()
   const last = writers.at(-1)
   return last !== undefined && last.position > position && last.settledAt > version
@@ -91,13 +91,13 @@ export class LastWriters {
    */
   hasWritten(start: Key, end: Key, version: Version, position: number, max: number): boolean | undefined {
     for (const [writers] of this.ranges.DeleteRange.byRange.overlapping(start, end))
-      if (isLater(writers!, hasFailed, version, position)) return true
+      if (hasLaterWriter(writers!, hasFailed, version, position)) return true
     for (const [writers] of this.ranges.Take.byRange.overlapping(start, end))
-      if (isLater(writers!, takesNoRange, version, position)) return true
+      if (hasLaterWriter(writers!, areTakeRangesVoid, version, position)) return true
     let found: boolean | undefined = false
     let left = max
     this.byKey.forEach(start, end, ({ writers }) => {
-      if (isLater(writers, hasFailed, version, position)) found = true
+      if (hasLaterWriter(writers, hasFailed, version, position)) found = true
       else if (--left < 0) found = undefined
       return found === false
     })

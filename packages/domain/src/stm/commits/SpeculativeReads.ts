@@ -408,7 +408,7 @@ export class SpeculativeReads {
     const { lineage } = this
     if (pending.lineage !== undefined && pending.lineage !== lineage) pending.lineage.isBroken = true
     if (version > lineage.version) {
-      if (version !== lineage.version + 1 || !pending.takesVersion || !this.canFollow(pending)) {
+      if (version !== lineage.version + 1 || !pending.takesVersion || !this.canUpdateRows(pending)) {
         lineage.isBroken = true
         this.restart(version)
       } else {
@@ -436,7 +436,7 @@ export class SpeculativeReads {
    * - A later pending commit writes a key that a take has moved. The rows show that later write already, and applying
    *   the move now would undo it.
    */
-  private canFollow(pending: PendingCommit): boolean {
+  private canUpdateRows(pending: PendingCommit): boolean {
     return (
       !pending.effects.some(({ _tag }) => _tag === "DeleteRange" || _tag === "Take") &&
       !movesOf(pending).some((write) => "key" in write && this.unacknowledged.get(write.key) !== undefined)
@@ -463,8 +463,8 @@ export class SpeculativeReads {
   private forgetResolved({ bytes, effects, sentMillis }: PendingCommit): void {
     this.resolvedWriteCount += Math.max(1, effects.length)
     this.resolvedBytes += bytes
-    const isLong = sentMillis !== undefined && sentMillis - (this.firstSentMillis ??= sentMillis) > maxRememberedMillis
-    if (!isLong && this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
+    const spansTooLong = sentMillis !== undefined && sentMillis - (this.firstSentMillis ??= sentMillis) > maxRememberedMillis
+    if (!spansTooLong && this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
     const open = this.recent.findIndex(({ isResolved }) => !isResolved)
     const resolved = this.recent.splice(0, open < 0 ? this.recent.length : open)
     this.forgottenUpTo = resolved.at(-1)?.position ?? this.forgottenUpTo

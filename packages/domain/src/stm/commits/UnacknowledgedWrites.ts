@@ -70,7 +70,7 @@ interface UnknownKeys {
  * A key that always has a pending write would keep its chain of `earlier` writes forever. So one commit in this many
  * unlinks the resolved writes from the chains of its keys.
  */
-const additionsPerCleanup = 64
+const commitsPerCleanup = 64
 
 export class UnacknowledgedWrites {
   private readonly writtenKeys = new OrderedKeys<WrittenKey>()
@@ -78,7 +78,7 @@ export class UnacknowledgedWrites {
   private readonly appends = new OrderedKeys<UnknownKeys>()
   private readonly appendsByRange = new RangeMap<UnknownKeys>()
   /** The ranges in which any key may change, for each pending `DeleteRange` and `Take`. */
-  private readonly openRanges = new RangeMap<PendingCommit>()
+  private readonly pendingRanges = new RangeMap<PendingCommit>()
   private readonly rangeWrites = new Set<Write>()
 
   get size(): number {
@@ -112,7 +112,7 @@ export class UnacknowledgedWrites {
         case "DeleteRange":
         case "Take":
           this.rangeWrites.add(write)
-          for (const { end, start } of rangesOf(write)) this.openRanges.add(start, end, pending)
+          for (const { end, start } of rangesOf(write)) this.pendingRanges.add(start, end, pending)
       }
     }
   }
@@ -149,7 +149,7 @@ export class UnacknowledgedWrites {
     // An addition to a known value has a known sum.
     if (!newest.isKnown && earlier?.isKnown === true && earlier.pending.lineage === pending.lineage)
       addDelta(newest, earlier.cell)
-    if (earlier === undefined || pending.position % additionsPerCleanup !== 0) return
+    if (earlier === undefined || pending.position % commitsPerCleanup !== 0) return
     for (let at: UnacknowledgedWrite | undefined = earlier; at !== undefined; at = at.earlier) {
       at.earlier = firstUnresolved(at.earlier)
     }
@@ -160,7 +160,7 @@ export class UnacknowledgedWrites {
     for (const write of pending.writes) {
       if (write._tag === "Append") this.removeAppends(write.prefix)
       if ((write._tag === "DeleteRange" || write._tag === "Take") && this.rangeWrites.delete(write))
-        for (const { end, start } of rangesOf(write)) this.openRanges.remove(start, end, pending)
+        for (const { end, start } of rangesOf(write)) this.pendingRanges.remove(start, end, pending)
       const writtenKey = "key" in write ? this.writtenKeys.get(write.key) : undefined
       if (writtenKey?.newest.pending !== pending) continue
       const next = firstUnresolved(writtenKey.newest)
@@ -198,7 +198,7 @@ export class UnacknowledgedWrites {
 
   private changesAnyKeyOf(start: Key, end: Key): PendingCommit | undefined {
     let earliest: PendingCommit | undefined
-    for (const [first] of this.openRanges.overlapping(start, end))
+    for (const [first] of this.pendingRanges.overlapping(start, end))
       if (earliest === undefined || first!.position < earliest.position) earliest = first
     return earliest
   }

@@ -80,14 +80,14 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private ticket: Ticket | undefined = undefined
   priority: HeldPriority | undefined = undefined
   /** The attempt that has called `pausePriority`. */
-  private pausedIn: Attempt | undefined = undefined
+  private priorityPausedIn: Attempt | undefined = undefined
   /** Set while the transaction waits in the turn queue. The effect ends when the transaction may continue. */
   wait: Effect.Effect<void> | undefined = undefined
   /** `History` in `nextMove.ts` explains these counts. */
   private local = 0
   private foreign = 0
   private missedTurns = 0
-  private hasOutlastedTurn = false
+  private hasExceededTurn = false
   /**
    * The keys that the transaction queues for: each key on which it has had a conflict, and the bounds of each such
    * range.
@@ -160,7 +160,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const { engine, foreign, limit, local, missedTurns } = this
     const escalatesEarly = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
     const isUrgent = escalatesEarly || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
-    const exceedsTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
+    const exceedsTurn = this.hasExceededTurn && this.bodyMillis >= maxBodyMillis
     return { exceedsTurn, foreign, isUrgent, limit, local, missedTurns }
   }
 
@@ -235,15 +235,15 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.conflictRanges = new Set([...(this.conflictRanges ?? []), ...conflicting.map(({ start }) => start)])
     // A transaction that only reads may stop competing. Its next attempt then holds its snapshot instead.
     if (needsSnapshot(this.engine, attempt, outdated)) {
-      if (outdated._tag === "Conflict") this.count(outdated)
+      if (outdated._tag === "Conflict") this.recordConflict(outdated)
       this.transaction.keepsSnapshot = true
       this.releaseAll()
       return Effect.void
     }
     const move = (backsOff = false) => this.move(attempt, outdated, { conflicting, repeated }, backsOff)
     if (outdated._tag === "StaleRead") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : move()
-    const asked = askPolicies(this.engine, this.transaction, this, this.count(outdated))
-    const refusal = this.refusalOfRetry()
+    const asked = askPolicies(this.engine, this.transaction, this, this.recordConflict(outdated))
+    const refusal = this.priorityTimeError()
     if (asked === undefined) return refusal ?? move(!outdated.local)
     return Effect.flatMap(asked, (delay) => {
       if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? move()
@@ -257,7 +257,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * would delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a
    * pause or an outage can have used up its time, so it gets that time anew instead of an error.
    */
-  private refusalOfRetry(): Effect.Effect<never, StoreError> | undefined {
+  private priorityTimeError(): Effect.Effect<never, StoreError> | undefined {
     const { priority, transaction } = this
     const max = this.engine.options.maxPriorityMillis
     priority?.stopTimer()
@@ -269,7 +269,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** Counts a conflict, and returns it as a policy sees it. */
-  private count(outdated: OutdatedRead): Conflict {
+  private recordConflict(outdated: OutdatedRead): Conflict {
     const now = this.now
     this.startMillis ??= now
     if (outdated.local) this.local++
@@ -295,35 +295,35 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has
     // conflicted on a key that no earlier attempt has read. In these cases the cell covers the whole collections in
     // which the conflict was.
-    const unsure = [
+    const channelsToCover = [
       ...outdated.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
       ...outdated.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
-    addAttempt(reads, contested, attempt, outdated)
+    addToFootprints(reads, contested, attempt, outdated)
     // Whether the transaction was in the turn queue, and another process has still changed one of the ranges that it
     // has waited for.
-    const isBeaten = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
+    const lostDespiteTurn = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can commit. It can after a conflict within this process. It also can
     // if `lostDespiteTurn` holds and the turn has a priority cell, because the other process has learned of that cell
     // from the reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
-    const canWinInTurn = turn?.isOpen === true && (outdated.local || (isBeaten && turn.sharedKey !== undefined))
+    const canWinInTurn = turn?.isOpen === true && (outdated.local || (lostDespiteTurn && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.missTurn()
-    const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
+    const rangesToHeat = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
     const mayWait = this.isWriter && obeysTurns(engine, transaction)
-    if (mayWait) for (const range of heated) engine.turnQueue.heat(range)
-    const hotRanges = mayWait ? this.hotRangesOf(attempt, heated) : []
+    if (mayWait) for (const range of rangesToHeat) engine.turnQueue.heat(range)
+    const hotRanges = mayWait ? this.hotRangesOf(attempt, rangesToHeat) : []
     const keysBefore = this.conflictKeys?.size
     const move = nextMove(this.strategy, {
       ...this.history,
       isSlow: this.isSlow,
       canWinInTurn,
       isStaleRead: outdated._tag === "StaleRead",
-      isHot: hotRanges.some((range) => range.isWorthTurns || heated.length > 0),
+      isHot: hotRanges.some((range) => range.isWorthTurns || rangesToHeat.length > 0),
       needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
       conflictKeys: this.addConflictKeys(outdated)
     })
     if (move === "stay") return Effect.void
-    if (move === "turn") return this.joinTurnQueue(hotRanges, engine.trialRunOf(attempt).reads, isBeaten)
+    if (move === "turn") return this.joinTurnQueue(hotRanges, engine.trialRunOf(attempt).reads, lostDespiteTurn)
     this.strategy = move
     return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
       if (move === "queued") return this.queueForKeys(keysBefore)
@@ -332,7 +332,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       if (move === "optimistic") return Effect.void
       this.priority ??= new HeldPriority(engine)
       if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
-      for (const channel of unsure) reads.widen(channel)
+      for (const channel of channelsToCover) reads.widen(channel)
       const { exceedsTurn } = this.history
       const noticeMillis = exceedsTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
       return this.priority.acquireShared(reads, contested, noticeMillis, exceedsTurn || this.missedTurns > 0)
@@ -405,7 +405,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return this.joinTurnQueue(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
   }
 
-  private joinTurnQueue(hotRanges: ReadonlyArray<HotRange>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+  private joinTurnQueue(hotRanges: ReadonlyArray<HotRange>, reads: Reads, lostDespiteTurn = false): Effect.Effect<void> {
     const { engine, transaction } = this
     const attempt = transaction.attempt!
     this.releaseAll()
@@ -419,7 +419,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       Deferred.doneUnsafe(resumed, Effect.void)
     }
     const onExpiry = (isExcused: boolean) => {
-      this.hasOutlastedTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
+      this.hasExceededTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
     }
     const changed = attempt.active
       ? undefined
@@ -431,7 +431,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       changed,
       reads,
       holdMillis,
-      needsCell: isBeaten && this.escalate !== false,
+      needsCell: lostDespiteTurn && this.escalate !== false,
       resume,
       onExpiry
     }
@@ -521,14 +521,14 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** Lets other writers continue while the attempt waits for long work. The priority returns if the attempt restarts. */
   pausePriority(): void {
     if (!this.isPrioritized) return
-    this.pausedIn = this.transaction.attempt
+    this.priorityPausedIn = this.transaction.attempt
     this.priority!.release()
   }
 
   beforeRestart(first: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     const { transaction } = this
     const awaited = Effect.updateContext(first, (context: Context.Context<never>) => awaitedBy(context, transaction))
-    if (this.pausedIn !== transaction.attempt) return awaited
+    if (this.priorityPausedIn !== transaction.attempt) return awaited
     const { contested, reads } = this.footprints!
     return Effect.flatMap(awaited, () =>
       this.strategy === "sharedPriority"
@@ -547,7 +547,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.releaseAll()
     this.strategy = "optimistic"
     this.local = this.foreign = this.missedTurns = 0
-    this.hasOutlastedTurn = false
+    this.hasExceededTurn = false
     this.policyStep = this.footprints = this.priority = this.ticket = this.conflictRanges = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
@@ -558,7 +558,7 @@ export const addReads = (reads: Footprint, { journal }: Attempt): void => {
   for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
 }
 
-const addAttempt = (reads: Footprint, contested: Footprint, attempt: Attempt, { keys, ranges }: OutdatedRead): void => {
+const addToFootprints = (reads: Footprint, contested: Footprint, attempt: Attempt, { keys, ranges }: OutdatedRead): void => {
   addReads(reads, attempt)
   for (const { key } of keys) contested.addKey(key)
   for (const { end, start } of ranges) contested.addRange(start, end)

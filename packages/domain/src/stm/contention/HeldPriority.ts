@@ -60,15 +60,15 @@ export class HeldPriority implements Priority {
   ): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
     // If the transaction still has a cell from its last attempt, the other processes know of it already.
-    const isKnown = this.releaseCell()
+    const isCellKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)
-    const givesNotice = !isKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
-    if (isKnown) localPriority.wakeBlocked()
+    const sleepsFirst = !isCellKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
+    if (isCellKnown) localPriority.wakeBlocked()
     const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(this, reads, contested))
     return Effect.flatMap(acquired, () => {
       this.hadCell = this.sharedKey !== undefined
       this.startTimer()
-      return givesNotice ? Effect.sleep(Math.min(noticeMillis, slowMillis)) : Effect.void
+      return sleepsFirst ? Effect.sleep(Math.min(noticeMillis, slowMillis)) : Effect.void
     })
   }
 

@@ -17,13 +17,13 @@ import { isSystemKey } from "../../core/SystemKeys.ts"
 import { fewConflicts } from "./nextMove.ts"
 
 /** How long a key stays hot before its first turn, in milliseconds. */
-const firstHeatMillis = 100
+const initialHotMillis = 100
 
 /**
  * If another process has changed a range since the last turn, the range stays hot for this many times the turn's
  * duration. If writes are rarer than that, they mostly commit without a turn.
  */
-const hotTurns = 16
+const heatFactor = 16
 
 /** Moving averages cover about this many transactions. */
 export const averageWindow = 16
@@ -80,7 +80,7 @@ export class HotRange {
   noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
     let left = Math.max(this.untilMillis - nowMillis, 0)
-    if (wasNeeded) left += hotTurns * (nowMillis - askedMillis)
+    if (wasNeeded) left += heatFactor * (nowMillis - askedMillis)
     else if (this.needlessTurns >= fewConflicts) left /= this.needlessTurns
     this.untilMillis = nowMillis + Math.min(left, maxTurnWaitMillis)
   }
@@ -124,7 +124,7 @@ export class HotRanges {
     if (range.end > hotRange.end) hotRange.end = range.end
     // A store enforces turns only on keys. If a process let a range cool too early, it would commit without a turn, and
     // make the members of other processes' turns conflict. So a range stays hot for a whole lease.
-    const millis = hotRange.end === successor(hotRange.start) ? firstHeatMillis : turnLeaseMillis
+    const millis = hotRange.end === successor(hotRange.start) ? initialHotMillis : turnLeaseMillis
     hotRange.untilMillis = Math.max(hotRange.untilMillis, nowMillis + millis)
     this.ranges.set(hotRange.start, hotRange)
     return hotRange

@@ -20,7 +20,7 @@ export class LastWait implements Participant {
   static readonly is = typeId(this, "LastWait")
   private readonly transaction: RunningTransaction
   /** By the monotonic clock. `Infinity` during a wait. */
-  private endMillis = -Infinity
+  private waitEndMillis = -Infinity
 
   private constructor(transaction: RunningTransaction) {
     this.transaction = transaction
@@ -33,8 +33,8 @@ export class LastWait implements Participant {
 
   aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: AbortReason): Effect.Effect<void, unknown> {
     if (_tag !== "Wait") return wait
-    this.endMillis = Infinity
-    return Effect.onExitPrimitive(wait, () => void (this.endMillis = this.now()))
+    this.waitEndMillis = Infinity
+    return Effect.onExitPrimitive(wait, () => void (this.waitEndMillis = this.now()))
   }
 
   /**
@@ -42,7 +42,7 @@ export class LastWait implements Participant {
    * wait would not learn of a change then.
    */
   isWaiting(timeoutMillis: number): boolean {
-    const awakeMillis = this.now() - this.endMillis
+    const awakeMillis = this.now() - this.waitEndMillis
     return awakeMillis <= Math.min(maxAwakeMillis, timeoutMillis / 2) && !this.transaction.engine.outages.isDown
   }
 

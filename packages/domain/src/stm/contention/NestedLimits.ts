@@ -59,7 +59,7 @@ export class NestedLimits implements Participant {
   private readonly lastWait: LastWait
   private readonly calls = new Map<string, NestedCall>()
   /** The calls of the current attempt, by `callKeyOf`. */
-  private readonly begun = new Map<string, Array<NestedCall>>()
+  private readonly currentCalls = new Map<string, Array<NestedCall>>()
 
   constructor(transaction: RunningTransaction) {
     this.transaction = transaction
@@ -69,11 +69,11 @@ export class NestedLimits implements Participant {
 
   /** The calls of the current attempt that have not reached a limit. */
   get open(): ReadonlyArray<NestedCall> {
-    return [...this.begun.values()].flat().filter(({ failure }) => failure === undefined)
+    return [...this.currentCalls.values()].flat().filter(({ failure }) => failure === undefined)
   }
 
   beforeBody(): undefined {
-    this.begun.clear()
+    this.currentCalls.clear()
   }
 
   /** Resets the retry policies of all calls. Each begins anew after the transaction has waited for a change. */
@@ -115,9 +115,9 @@ export class NestedLimits implements Participant {
   }
 
   private begin(options: Options, millis: number): NestedCall {
-    const kind = kindOf(options)
-    const begun = this.begun.get(kind) ?? []
-    const id = `${begun.length} ${kind}`
+    const kind = callKeyOf(options)
+    const currentCalls = this.currentCalls.get(kind) ?? []
+    const id = `${currentCalls.length} ${kind}`
     const deadlineMillis = monotonicMillis(this.clock) + millis
     const call = this.calls.get(id) ?? {
       options,
@@ -128,8 +128,8 @@ export class NestedLimits implements Participant {
       policyStep: undefined,
       failure: undefined
     }
-    begun.push(call)
-    this.begun.set(kind, begun)
+    currentCalls.push(call)
+    this.currentCalls.set(kind, currentCalls)
     this.calls.set(id, call)
     return call
   }
@@ -154,5 +154,5 @@ export class NestedLimits implements Participant {
  * Returns what identifies a call across attempts, besides its number. That includes which options the call has.
  * Otherwise a call without `timeout` could inherit a `TransactionTimeout`, which is not in its type.
  */
-const kindOf = ({ label, retry, timeout }: Options): string =>
+const callKeyOf = ({ label, retry, timeout }: Options): string =>
   `${retry !== undefined} ${timeout !== undefined} ${label}`

@@ -57,10 +57,10 @@ export class SharedPriority {
   private readonly localPriority: LocalPriority
   /** Commits a journal. Returns the version of the commit, or `undefined` after a conflict. */
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
-  private readonly cells: KeySpan
-  private seen = new Map<Key, SeenCell>()
+  private readonly cellRange: KeySpan
+  private seenCells = new Map<Key, SeenCell>()
   /** Like `seenCells`, but a failed read does not empty it. Otherwise no cell would become overdue on a lossy link. */
-  private lastSeen = this.seen
+  private lastSeenCells = this.seenCells
   /** The turns that other processes have or want by a cell. */
   private foreignTurns: ReadonlyArray<Footprint> = []
   /** The store's version when the cells were last read. */
@@ -69,14 +69,14 @@ export class SharedPriority {
   /** When `refreshAfter` has last read the cells, by the monotonic clock. */
   private refreshedMillis = -Infinity
   /** The cells of this engine. */
-  private readonly own = new Map<Key, "inUse" | "beingRemoved">()
+  private readonly ownCells = new Map<Key, "inUse" | "beingRemoved">()
 
   constructor(engine: Engine, localPriority: LocalPriority, commit: SharedPriority["commit"]) {
     this.engine = engine
     this.localPriority = localPriority
     this.commit = commit
     const start = priorityPrefixOf(engine.user)
-    this.cells = { start, end: prefixEnd(start) }
+    this.cellRange = { start, end: prefixEnd(start) }
   }
 
   /** For stores in memory: reads the cells if another engine has committed since the last time. */
@@ -86,8 +86,8 @@ export class SharedPriority {
     const version = sync.version
     if (version === engine.lastVersion || version === this.lastReadVersion) return
     this.lastReadVersion = version
-    const entries = sync.range(this.cells)
-    if (entries.length > 0 || this.seen.size > 0) this.updateSeen(entries, engine.clock.monotonicTimeNanosUnsafe())
+    const entries = sync.range(this.cellRange)
+    if (entries.length > 0 || this.seenCells.size > 0) this.updateSeen(entries, engine.clock.monotonicTimeNanosUnsafe())
   }
 
   /** For other stores: called when another process has committed. Watches the cells, unless it already does. */
@@ -95,7 +95,7 @@ export class SharedPriority {
     if (this.watching) return
     // The reply that has shown the foreign commit has also updated the read cache. If the cache knows that there are no
     // priority cells, the store needn't be asked.
-    if (this.seen.size === 0 && this.engine.backend.readCache?.range(this.cells)?.length === 0) return
+    if (this.seenCells.size === 0 && this.engine.backend.readCache?.range(this.cellRange)?.length === 0) return
     this.watching = true
     this.engine.fork(this.watch)
   }
@@ -120,12 +120,12 @@ export class SharedPriority {
   private readonly watch: Effect.Effect<void> = Effect.suspend(() =>
     Effect.matchEffect(this.readCells(), {
       onSuccess: (): Effect.Effect<void> => {
-        if (this.seen.size > 0) return Effect.flatMap(Effect.sleep(pollMillis), () => this.watch)
+        if (this.seenCells.size > 0) return Effect.flatMap(Effect.sleep(pollMillis), () => this.watch)
         this.watching = false
         return Effect.void
       },
       onFailure: (): Effect.Effect<void> => {
-        this.seen = new Map()
+        this.seenCells = new Map()
         this.publishFootprints()
         this.watching = false
         return Effect.void
@@ -140,7 +140,7 @@ export class SharedPriority {
   readCells(request: ReadRequest = noReads): Effect.Effect<ReadReply, StoreError> {
     const before = this.lastReadVersion
     const { backend } = this.engine
-    const read = backend.read({ ...request, ranges: [this.cells, ...request.ranges] })
+    const read = backend.read({ ...request, ranges: [this.cellRange, ...request.ranges] })
     return Effect.tap(tracedCall(read, backend, "read"), (reply) => {
       // The response to a later call has come first.
       if (this.lastReadVersion > Math.max(before, reply.version)) return Effect.void
@@ -150,7 +150,7 @@ export class SharedPriority {
       this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
-      const overdue = [...this.seen.values()].filter((seen) => Number(now - seen.sinceNanos) / 1e6 > this.leaseOf(seen))
+      const overdue = [...this.seenCells.values()].filter((seenCells) => Number(now - seenCells.sinceNanos) / 1e6 > this.leaseOf(seenCells))
       return Effect.forEach(overdue, (other) => this.remove(other.key, other.cell), { discard: true })
     })
   }
@@ -165,22 +165,22 @@ export class SharedPriority {
   }
 
   private updateSeen(entries: ReadonlyArray<Entry>, now: bigint): void {
-    const seen = new Map<Key, SeenCell>()
+    const seenCells = new Map<Key, SeenCell>()
     for (const { cell, key } of entries) {
-      const before = this.lastSeen.get(key)
-      if (before?.cell.version === cell.version) seen.set(key, before)
+      const before = this.lastSeenCells.get(key)
+      if (before?.cell.version === cell.version) seenCells.set(key, before)
       else {
         const content = fromValue(cell.value)
-        if (content !== undefined) seen.set(key, { key, cell, ...content, sinceNanos: now })
+        if (content !== undefined) seenCells.set(key, { key, cell, ...content, sinceNanos: now })
       }
     }
-    this.seen = this.lastSeen = seen
+    this.seenCells = this.lastSeenCells = seenCells
     this.publishFootprints()
-    if (seen.size > 0) this.startWatching()
+    if (seenCells.size > 0) this.startWatching()
   }
 
   private publishFootprints(): void {
-    const foreign = [...this.seen.values()].filter(({ client }) => client !== this.engine.clientId)
+    const foreign = [...this.seenCells.values()].filter(({ client }) => client !== this.engine.clientId)
     const priorities = foreign.filter(({ footprint }) => !footprint.isTurn)
     this.foreignTurns = foreign.map(({ footprint }) => footprint).filter(({ isTurn }) => isTurn)
     this.localPriority.setForeign(priorities.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
@@ -242,13 +242,13 @@ export class SharedPriority {
       if (this.engine.isClosed) return resume(Exit.fail(this.engine.closedError()))
       const writing = Effect.gen({ self: this }, function* () {
         const journal = new Journal()
-        const prefix = this.cells.start
+        const prefix = this.cellRange.start
         journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)
         // This commit reads nothing, so the store rejects it only if a new epoch has begun. The second try uses the new
         // epoch.
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
         const key = prefix + stampBytes(version, 0)
-        this.own.set(key, "inUse")
+        this.ownCells.set(key, "inUse")
         this.engine.fork(this.renew(key, { value, version }))
         onWritten(key)
         return key
@@ -267,7 +267,7 @@ export class SharedPriority {
    */
   private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<void, StoreError> {
     const countEarlier = () =>
-      [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
+      [...this.seenCells.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
     return Effect.gen({ self: this }, function* () {
       for (let polls = 0; ; polls++) {
         // The first poll brings all of `reads` into the read cache. Each later poll keeps that cache up to date, so it
@@ -275,7 +275,7 @@ export class SharedPriority {
         yield* this.readCells(
           polls === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
-        if (countEarlier() === 0 || this.own.get(key) !== "inUse") return
+        if (countEarlier() === 0 || this.ownCells.get(key) !== "inUse") return
         yield* Effect.sleep(Math.min(Math.floor(polls / pollMillis), pollMillis))
         while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
       }
@@ -285,13 +285,13 @@ export class SharedPriority {
   /** Renews a cell, which shows other processes that its owner is alive. */
   private renew(key: Key, cell: Cell): Effect.Effect<void, StoreError> {
     return Effect.flatMap(Effect.sleep(this.engine.options.priorityLeaseMillis / 4), () => {
-      if (this.own.get(key) !== "inUse") return Effect.void
+      if (this.ownCells.get(key) !== "inUse") return Effect.void
       const journal = new Journal()
       journal.addRead(key, cell)
       journal.set(key, cell.value)
       return Effect.flatMap(this.commit(journal), (version) => {
         if (version !== undefined) return this.renew(key, { value: cell.value, version })
-        this.own.delete(key)
+        this.ownCells.delete(key)
         return Effect.void
       })
     })
@@ -299,14 +299,14 @@ export class SharedPriority {
 
   /** Removes a cell of this engine in the background, so that the transaction need not wait for that commit. */
   release(key: Key): void {
-    this.own.set(key, "beingRemoved")
+    this.ownCells.set(key, "beingRemoved")
     this.engine.fork(this.remove(key), true)
   }
 
   /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLease`. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { grace, options } = this.engine
-    const removals = Effect.forEach([...this.own.keys()], (key) => this.remove(key))
+    const removals = Effect.forEach([...this.ownCells.keys()], (key) => this.remove(key))
     return Effect.ignore(grace.waitUnlessDown(Effect.timeoutOption(removals, options.priorityLeaseMillis)))
   })
 
@@ -320,7 +320,7 @@ export class SharedPriority {
     if (overdue !== undefined) journal.addRead(key, overdue)
     journal.delete(key)
     return Effect.map(Effect.ignore(this.commit(journal)), () => {
-      if (overdue === undefined) this.own.delete(key)
+      if (overdue === undefined) this.ownCells.delete(key)
     })
   }
 }

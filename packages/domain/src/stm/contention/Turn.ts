@@ -30,7 +30,7 @@ import type { HotRange } from "./HotRanges.ts"
  * Members may begin only within this many milliseconds after the start of the turn. Transactions that have not begun by
  * then stay in the turn queue.
  */
-const sliceMillis = turnLeaseMillis / 10
+const admissionMillis = turnLeaseMillis / 10
 
 /** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
 export const maxBodyMillis = turnLeaseMillis * 0.65
@@ -39,7 +39,7 @@ export const maxBodyMillis = turnLeaseMillis * 0.65
  * A turn is slow if its bodies take longer than this factor times the commit latency, or if the time since its request
  * exceeds the factor squared times that latency.
  */
-const slowCommits = 6
+const slowTurnFactor = 6
 
 /** The maximum number of members of a turn, and of keys and ranges that it fetches for them. */
 export const maxMembers = 256
@@ -126,7 +126,7 @@ export class Turn {
   private readonly blocked = new Map<Ticket, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
   /** Completed when the last member has left. */
-  private readonly served = Deferred.makeUnsafe<void>()
+  private readonly allLeft = Deferred.makeUnsafe<void>()
   private readonly askedMillis: number
   private startMillis = Infinity
   private isStarting = false
@@ -141,7 +141,7 @@ export class Turn {
 
   /** Whether a body may still begin. */
   get isOpen(): boolean {
-    return this.admitted.length > 0 && this.now < this.startMillis + sliceMillis
+    return this.admitted.length > 0 && this.now < this.startMillis + admissionMillis
   }
 
   /**
@@ -152,7 +152,7 @@ export class Turn {
     return Effect.gen({ self: this }, function* () {
       const { engine } = this
       if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
-      else yield* this.serve()
+      else yield* this.runMembers()
       const last = this.commits.at(-1)
       // No member has written anything, as when a product is sold out. The remaining waiters will probably not write
       // either, so they continue immediately instead of waiting for further turns.
@@ -163,7 +163,7 @@ export class Turn {
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       // If no commit has ended the turn in the store, a separate call must end it.
       if (this.isInStore && !hasEnded)
-        yield* Effect.exit(inTime(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
+        yield* Effect.exit(withTurnTimeout(engine.backend.read({ ...noReads, turn: this.requestFor([]) })))
     })
   }
 
@@ -173,15 +173,15 @@ export class Turn {
    */
   noteIfSlow(): void {
     const { askedMillis, engine, now, startMillis } = this
-    const millis = slowCommits * engine.groupCommit!.batchMillis
-    if (now - startMillis > millis || now - askedMillis > slowCommits * millis)
+    const millis = slowTurnFactor * engine.groupCommit!.batchMillis
+    if (now - startMillis > millis || now - askedMillis > slowTurnFactor * millis)
       for (const range of this.hotRanges) range.slowUntilMillis = now + turnLeaseMillis
   }
 
   private acquire(): Effect.Effect<void, unknown> {
     return Effect.gen({ self: this }, function* () {
       const { backend, groupCommit, sharedPriority } = this.engine
-      const tickets = this.coveredWaiters()
+      const tickets = this.eligibleWaiters()
       if (tickets[0] !== undefined) tickets[0].wasOldest = true
       const reads = backend.readCache === undefined ? noReads : readsOf(tickets)
       backend.readCache?.expectTurn?.(reads)
@@ -190,7 +190,7 @@ export class Turn {
         this.isInStore = true
         // The request for the turn also reads the priority cells. Otherwise the members could violate a priority that
         // began during the wait.
-        const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) }))
+        const reply = yield* withTurnTimeout(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) }))
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
       }
@@ -205,7 +205,7 @@ export class Turn {
   }
 
   /** Returns the oldest waiters whose ranges all belong to this turn. */
-  private coveredWaiters(): ReadonlyArray<Ticket> {
+  private eligibleWaiters(): ReadonlyArray<Ticket> {
     const covered: Array<Ticket> = []
     for (const ticket of this.waiters)
       if (ticket.hotRanges.every((range) => this.hotRanges.has(range)) && covered.push(ticket) === maxMembers) break
@@ -213,16 +213,16 @@ export class Turn {
   }
 
   /** Starts the members, and waits until all have left or the time of the turn is over. */
-  private serve(): Effect.Effect<void> {
+  private runMembers(): Effect.Effect<void> {
     const contested = [...this.hotRanges].filter((range) => this.hasChangedElsewhere(range))
     this.engine.stats.turns++
     this.engine.groupCommit!.gatheringTurns++
-    this.admitted = this.coveredWaiters()
+    this.admitted = this.eligibleWaiters()
     this.startMillis = this.now
     this.startMembers()
     // Some members have skipped their trial run, because earlier transactions with their label were fast. If such a
     // member is slow after all, it leaves the turn early, and its attempt counts as the trial run.
-    const first = this.expireAfter(sliceMillis, ({ changed }) => changed === undefined)
+    const first = this.expireAfter(admissionMillis, ({ changed }) => changed === undefined)
     return Effect.map(
       Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
       () => {
@@ -238,7 +238,7 @@ export class Turn {
    */
   private expireAfter(millis: number, isDue: (ticket: Ticket) => boolean): Effect.Effect<void> {
     if (this.members.size === 0) return Effect.void
-    return Effect.map(Effect.timeoutOption(Deferred.await(this.served), millis), () => {
+    return Effect.map(Effect.timeoutOption(Deferred.await(this.allLeft), millis), () => {
       this.admitted = []
       for (const ticket of [...this.members].filter(isDue)) {
         ticket.onExpiry(this.blocked.has(ticket) || this.now > this.startMillis + turnLeaseMillis)
@@ -316,7 +316,7 @@ export class Turn {
     for (let ticket = this.next(); ticket !== undefined; ticket = this.next()) {
       const { changed, holdMillis } = ticket
       if (this.blocked.has(ticket) || changed === undefined || holdMillis !== undefined) this.holders.add(ticket)
-      if (holdMillis !== undefined && holdMillis < sliceMillis)
+      if (holdMillis !== undefined && holdMillis < admissionMillis)
         this.engine.fork(Effect.map(Effect.sleep(holdMillis), () => this.holders.delete(ticket) && this.startMembers()))
       if (!this.waiters.delete(ticket)) this.unblock(ticket)
       else {
@@ -346,7 +346,7 @@ export class Turn {
     }
     if (this.sharedKey !== undefined) this.engine.sharedPriority.release(this.sharedKey)
     this.engine.groupCommit!.gatheringTurns--
-    Deferred.doneUnsafe(this.served, Effect.void)
+    Deferred.doneUnsafe(this.allLeft, Effect.void)
   }
 
   private get now(): number {
@@ -354,7 +354,7 @@ export class Turn {
   }
 }
 
-const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurnWaitMillis + turnLeaseMillis)
+const withTurnTimeout = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurnWaitMillis + turnLeaseMillis)
 
 /**
  * A transaction whose body has outlasted a turn writes a priority cell, and then sleeps so that other processes can
@@ -363,7 +363,7 @@ const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurn
  * wasted turn and the sleep together block others for at most about one run of the body.
  */
 export const noticeAfterTurn = ({ groupCommit }: TurnEngine, bodyMillis: number): number =>
-  Math.max(slowCommits * groupCommit!.batchMillis, (bodyMillis - sliceMillis - maxBodyMillis) / 2)
+  Math.max(slowTurnFactor * groupCommit!.batchMillis, (bodyMillis - admissionMillis - maxBodyMillis) / 2)
 
 const changesRangeOf = ({ changed, hotRanges }: Ticket, other: Ticket): boolean =>
   (changed ?? hotRanges).some((range) => other.hotRanges.includes(range))

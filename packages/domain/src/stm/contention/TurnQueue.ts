@@ -23,7 +23,7 @@ const maxLabels = 1024
  * taken long. `plan` adds this range to each waiter that has no slow range, and waiters with a common range share a
  * turn. In a benchmark of orders, a separate turn for each warehouse took twice the CPU time.
  */
-const allFast = /* @__PURE__ */ new HotRange({ start: "", end: "" })
+const fastGroupRange = /* @__PURE__ */ new HotRange({ start: "", end: "" })
 
 export class TurnQueue {
   readonly hotRanges = new HotRanges()
@@ -38,7 +38,7 @@ export class TurnQueue {
    * For each label of transactions: by how many round trips such a transaction would delay its turn on average, if it
    * made no trial run.
    */
-  private readonly costs = new Map<string, number>()
+  private readonly costsByLabel = new Map<string, number>()
 
   constructor(engine: TurnEngine) {
     this.engine = engine
@@ -68,14 +68,14 @@ export class TurnQueue {
    * result is false only if earlier transactions with this label would not have delayed a turn.
    */
   needsTrialRun(label: string | undefined): boolean {
-    return label === undefined || Math.round(this.costs.get(label) ?? 1) > 0
+    return label === undefined || Math.round(this.costsByLabel.get(label) ?? 1) > 0
   }
 
   noteCost(label: string | undefined, cost: number): void {
     if (label === undefined) return
-    if (this.costs.size >= maxLabels) this.costs.clear()
-    const before = this.costs.get(label) ?? cost
-    this.costs.set(label, before + (cost - before) / averageWindow)
+    if (this.costsByLabel.size >= maxLabels) this.costsByLabel.clear()
+    const before = this.costsByLabel.get(label) ?? cost
+    this.costsByLabel.set(label, before + (cost - before) / averageWindow)
   }
 
   /** The caller must call `leave`, also after an interruption. */
@@ -124,15 +124,15 @@ export class TurnQueue {
     for (const ticket of sorted) waiters.add(ticket)
     for (const turn of turns.keys()) turn.noteIfSlow()
     const now = monotonicMillis(engine.clock)
-    const linked = (hotRanges: ReadonlyArray<HotRange>) =>
+    const withFastGroup = (hotRanges: ReadonlyArray<HotRange>) =>
       hotRanges.length === maxTurnKeys || hotRanges.some((range) => now < range.slowUntilMillis)
         ? hotRanges
-        : [...hotRanges, allFast]
-    const wanted = sorted.map(({ hotRanges }) => linked(hotRanges))
-    const busy = [...turns.keys()].flatMap(({ hotRanges }) => linked([...hotRanges]))
+        : [...hotRanges, fastGroupRange]
+    const wanted = sorted.map(({ hotRanges }) => withFastGroup(hotRanges))
+    const busy = [...turns.keys()].flatMap(({ hotRanges }) => withFastGroup([...hotRanges]))
     const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
     for (const hotRanges of groupsOf(wanted, busy, max - turns.size)) {
-      hotRanges.delete(allFast)
+      hotRanges.delete(fastGroupRange)
       // The store tells the turns of one client apart by their numbers. This finds the lowest free one.
       const used = new Set([...turns.keys()].map(({ turnNumber }) => turnNumber))
       let turnNumber = 0

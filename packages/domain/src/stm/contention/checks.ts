@@ -55,12 +55,12 @@ export const beforeCommit = (
   writes: ReadonlyArray<Write>
 ): NeedsTurn | undefined => {
   const { turnQueue, sharedPriority } = engine
-  const taken = sharedPriority.takenRangeOf(writes)
-  if (taken === undefined && turnQueue.hotRanges.isEmpty) return undefined
+  const foreignTurnRange = sharedPriority.takenRangeOf(writes)
+  if (foreignTurnRange === undefined && turnQueue.hotRanges.isEmpty) return undefined
   const { transaction } = attempt
   const { fetched, reads } = engine.trialRunOf(attempt)
   const hotRanges = turnQueue.hotRangesAmong(reads)
-  if (taken === undefined && hotRanges.length === 0) return undefined
+  if (foreignTurnRange === undefined && hotRanges.length === 0) return undefined
   const { bodyMillis = 0, turn } = contenderIn(transaction) ?? {}
   const isMember = turn !== undefined
   if (transaction.number === 1) {
@@ -68,12 +68,12 @@ export const beforeCommit = (
     // Estimate how long a transaction with this label would delay a turn if it had no trial run: by its round trips, by
     // a slow body, or by taking part without writing. `TurnQueue.needsTrialRun` uses that cost. One round trip does not
     // count if it has fetched the hot data, because a turn brings that data anyway.
-    const saved = Number(!isMember && (transaction.isOneOperation || turnQueue.hotRangesAmong(fetched).length > 0))
+    const savedRoundTrips = Number(!isMember && (transaction.isOneOperation || turnQueue.hotRangesAmong(fetched).length > 0))
     const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
-    turnQueue.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
+    turnQueue.noteCost(transaction.label, Math.max(transaction.roundTrips - savedRoundTrips, waits, Number(writes.length === 0)))
   }
   if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
-  if (taken !== undefined) return { _tag: "NeedsTurn", hotRanges: [taken] }
+  if (foreignTurnRange !== undefined) return { _tag: "NeedsTurn", hotRanges: [foreignTurnRange] }
   const mustWait = hotRanges.some((range) => range.isWorthTurns || (range.users > 0 && changes(attempt, range)))
   return mustWait ? { _tag: "NeedsTurn", hotRanges } : undefined
 }
@@ -95,7 +95,7 @@ export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: At
 }
 
 /** Whether the writes change what the current attempt of another transaction has read. */
-const wouldOutdate = (writes: ReadonlyArray<Write>, { attempt }: RunningTransaction): boolean => {
+const wouldInvalidate = (writes: ReadonlyArray<Write>, { attempt }: RunningTransaction): boolean => {
   if (attempt === undefined) return false
   const reads = new Footprint()
   addReads(reads, attempt)
@@ -111,7 +111,7 @@ const isBlockedByPriority = (engine: ContendedEngine, { journal, transaction }: 
   const writes = journal.writes()
   const isBlockedAs = (donor: RunningTransaction) =>
     engine.localPriority.blocks(contenderIn(donor)!.priority, writes) ||
-    (Context.get(transaction.context, IsUserWork) && wouldOutdate(writes, donor))
+    (Context.get(transaction.context, IsUserWork) && wouldInvalidate(writes, donor))
   const isBlocked =
     engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, writes) &&
     donorsOf(transaction).every(isBlockedAs)

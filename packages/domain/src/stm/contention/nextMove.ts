@@ -83,21 +83,21 @@ export const mayWaitForTurn = (strategy: Strategy, { exceedsTurn, isUrgent, limi
 export const nextMove = (strategy: Strategy, facts: Facts): Move => {
   const { foreign, limit, local } = facts
   if (facts.canWinInTurn) return "stay"
-  const isServed = mayWaitForTurn(strategy, facts)
-  if (isServed && facts.isHot) return facts.needsTrialRun ? "optimistic" : "turn"
+  const canTakeTurns = mayWaitForTurn(strategy, facts)
+  if (canTakeTurns && facts.isHot) return facts.needsTrialRun ? "optimistic" : "turn"
   if (limit === "optimistic" || limit === "turn") return "optimistic"
   const hasPriority = strategy === "localPriority" || strategy === "sharedPriority"
   const hasManyKeys = facts.conflictKeys > maxTurnKeys
   const withoutPriority = hasManyKeys ? "optimistic" : "queued"
   // A stale read earns no priority, but the transaction does queue for its keys. All writers of a process have the
   // same outdated cache. Without a queue, they would all fetch the new value together, and then conflict.
-  if (facts.isStaleRead && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
+  if (facts.isStaleRead && (canTakeTurns || hasPriority)) return hasPriority ? "stay" : withoutPriority
   const needsLocal = hasPriority || local >= (hasManyKeys ? urgentConflicts : fewConflicts)
   // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
   // shared one immediately: only a few of its attempts fit into the time limit of a priority, so it can't afford a
   // conflict with another process.
   const needsShared =
-    !isServed || foreign >= (facts.isUrgent ? urgentConflicts : manyConflicts) || (needsLocal && facts.isSlow)
+    !canTakeTurns || foreign >= (facts.isUrgent ? urgentConflicts : manyConflicts) || (needsLocal && facts.isSlow)
   if (needsShared && limit === "sharedPriority") return "sharedPriority"
   return needsLocal ? "localPriority" : withoutPriority
 }

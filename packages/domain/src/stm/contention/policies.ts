@@ -59,8 +59,8 @@ export const askPolicies = (
     const own = policy === undefined ? Option.some(Duration.zero) : yield* nextDelay(state, policy, conflict)
     if (Option.isNone(own)) {
       const cause = new RetriesExhausted({ label: transaction.label, conflict })
-      const isInType = transaction.options.retry !== undefined
-      return yield* Effect.fail(isInType ? cause : unavailable(cause.message, { cause, code: "Contended" }))
+      const isErrorInType = transaction.options.retry !== undefined
+      return yield* Effect.fail(isErrorInType ? cause : unavailable(cause.message, { cause, code: "Contended" }))
     }
     let delay = own.value
     for (const call of nested) {

@@ -27,7 +27,7 @@ const minLifetimeMillis = 100
 export const lifetimeOption = (lifetime: Duration.Input | undefined): number | undefined =>
   lifetime === undefined ? undefined : Math.max(minLifetimeMillis, millisOption("The lifetime of a query", lifetime))
 
-const endAfter = (millis: number, fiber: Fiber<unknown, unknown>, clock: Clock.Clock): void => {
+const expireResultAfter = (millis: number, fiber: Fiber<unknown, unknown>, clock: Clock.Clock): void => {
   const attempt = attemptOf(fiber)
   attempt?.wakeAt(storeMillis(attempt.engine.backend.capabilities, clock) + millis)
 }
@@ -35,22 +35,22 @@ const endAfter = (millis: number, fiber: Fiber<unknown, unknown>, clock: Clock.C
 const observedClocks = sharedByCopies("observedClocks", () => new WeakMap<Clock.Clock, Clock.Clock>())
 
 /** Returns a clock that gives the default lifetime to each attempt that reads it. A clock is wrapped only once. */
-const observed = (clock: Clock.Clock): Clock.Clock => {
+const trackingClockOf = (clock: Clock.Clock): Clock.Clock => {
   const known = observedClocks.get(clock)
   if (known !== undefined) return known
-  const made = observedClock(clock, (fiber) => endAfter(defaultLifetimeMillis, fiber, clock))
+  const made = observedClock(clock, (fiber) => expireResultAfter(defaultLifetimeMillis, fiber, clock))
   observedClocks.set(clock, made).set(made, made)
   return made
 }
 
 /** Gives a body the default lifetime if it reads Effect's clock. */
 export const withObservedClock = (context: Context.Context<never>): Context.Context<never> =>
-  Context.add(context, Clock.Clock, observed(Context.get(context, Clock.Clock)))
+  Context.add(context, Clock.Clock, trackingClockOf(Context.get(context, Clock.Clock)))
 
 /** Gives the body of a query a lifetime. Without `millis`, it gets the default one if it reads Effect's clock. */
 export const withLifetime = <A, E, R>(body: Effect.Effect<A, E, R>, millis?: number): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const clock = unobservedClock(fiber.getRef(Clock.Clock))
-    if (millis !== undefined) endAfter(millis, fiber, clock)
-    return Effect.provideService(body, Clock.Clock, millis === undefined ? observed(clock) : clock)
+    if (millis !== undefined) expireResultAfter(millis, fiber, clock)
+    return Effect.provideService(body, Clock.Clock, millis === undefined ? trackingClockOf(clock) : clock)
   })

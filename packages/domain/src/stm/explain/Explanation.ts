@@ -65,7 +65,7 @@ const distinct = <A>(all: ReadonlyArray<A>): ReadonlyArray<A> => [...new Set(all
  * Returns a test for the cells that Weft reads for itself, for example to check that no migration or restore has
  * changed a collection. Users can neither see nor change those cells, so an explanation leaves them out.
  */
-const bookkeepingOf = (kinds: Kinds): ((key: Key) => boolean) => {
+const bookkeepingTestOf = (kinds: Kinds): ((key: Key) => boolean) => {
   const own = new Set([...kinds.keys()].flatMap((name) => [encode([name]), generationsKey(encode([name, null]))]))
   const prefixes = [perCollection.schemas, perCollection.freed, shared.reminders]
   return (key) => own.has(key) || key === restoreMarker || prefixes.some((prefix) => key.startsWith(prefix))
@@ -107,7 +107,7 @@ const maxListed = 8
 const listed = (all: ReadonlyArray<string>): string =>
   all.slice(0, maxListed).join("; ") + (all.length > maxListed ? `; and ${all.length - maxListed} more` : "")
 
-const onSnapshot =
+const keepsSnapshotText =
   "It reads so much that it keeps its snapshot while others write, and delays none of them. Meanwhile its process follows their changes."
 
 const textOf = ({
@@ -126,11 +126,11 @@ const textOf = ({
       `It conflicts with writers of ${listed(reads)}.`,
       ...remedies.map((remedy) => `  ${remedy}`)
     ]),
-    ...(conflicts.length > 0 ? [] : [keepsSnapshot ? onSnapshot : "It reads nothing, so no commit makes it run again."])
+    ...(conflicts.length > 0 ? [] : [keepsSnapshot ? keepsSnapshotText : "It reads nothing, so no commit makes it run again."])
   ].join("\n")
 
 export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> => {
-  const isBookkeeping = bookkeepingOf(kinds)
+  const isBookkeeping = bookkeepingTestOf(kinds)
   const words = (key: Key) => keyInWords(format(key), kinds)
   const readSet = [
     ...trace.keys.filter((key) => !isBookkeeping(key)).map((key) => ({ key, text: words(key) })),

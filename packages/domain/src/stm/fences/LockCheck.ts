@@ -25,20 +25,20 @@ export class LockCheck implements Participant {
    */
   beforeBody(attempt: Attempt): Work {
     const { fences } = this
-    const ofBody = attempt.transaction.directOperation?.firstReads
+    const bodyFirstReads = attempt.transaction.directOperation?.firstReads
     const check = Effect.suspend(() =>
       attempt.performAlone({
         firstReads:
-          ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ actionKey }) => actionKey), ranges: [] })),
+          bodyFirstReads && ((tx) => concat(bodyFirstReads(tx), { keys: fences.map(({ actionKey }) => actionKey), ranges: [] })),
         opening: undefined,
         run: (tx) => firstLost(tx, fences)
       })
     )
-    return Effect.flatMap(check, (lost) => (lost === undefined ? Effect.void : stopWithout(lost)))
+    return Effect.flatMap(check, (lost) => (lost === undefined ? Effect.void : stopAfterLockLoss(lost)))
   }
 }
 
-const stopWithout = (lost: Fence): Effect.Effect<never> => {
+const stopAfterLockLoss = (lost: Fence): Effect.Effect<never> => {
   if (lost.isReleased())
     return Effect.die(
       new Error(

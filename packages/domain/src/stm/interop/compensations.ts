@@ -89,7 +89,7 @@ const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
  * Matches the source text of a compensation's frame, whatever names a minifier has chosen: `(value) =>
  * addFinalizer((exit) => isSuccess(exit) ? void : compensation(value, exit.cause))`
  */
-const frameForm = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: ?[\w$]+\(\1, ?\2\.cause\)\)$/
+const framePattern = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: ?[\w$]+\(\1, ?\2\.cause\)\)$/
 
 /** Recognizes the compensations of each copy of Effect that `learnCopyOf` has sampled. */
 export class Recognizer {
@@ -109,7 +109,7 @@ export class Recognizer {
    * Whether a frame looks like a compensation, even if minified, but comes from a copy of Effect that was not sampled.
    */
   readonly isOfOtherCopy = (frame: Frame): boolean =>
-    !this.isCompensation(frame) && frameForm.test(String(frame.payload))
+    !this.isCompensation(frame) && framePattern.test(String(frame.payload))
 
   /**
    * Whether a finalizer was added by `Workflow.addFinalizer`. Any other finalizer only releases a resource of one run.

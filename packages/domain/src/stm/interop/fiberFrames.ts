@@ -22,18 +22,18 @@ import {
   startOf
 } from "./samples.ts"
 
-const signaturesOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, missed: string) =>
+const signaturesOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, whatIsMissed: string) =>
   sharedByCopies(
     name,
-    () => new FiberSignatures<Kind>(`With this version of Effect, Weft can't notice ${missed}, and upgrade Weft.`)
+    () => new FiberSignatures<Kind>(`With this version of Effect, Weft can't notice ${whatIsMissed}, and upgrade Weft.`)
   ).add(sampler)
 
-const sharedWork =
+const sharedWorkWarning =
   "every cache or resolver that uses a transaction of its caller. Make sure that yours use Tx.outside or Tx.resolver"
 
-const firstFrames = signaturesOf("firstFrames", sampleFirstFrames, sharedWork)
-const lastFrames = signaturesOf("lastFrames", sampleLastFrames, sharedWork)
-const starts = signaturesOf("fiberStarts", sampleStarts, sharedWork)
+const firstFrames = signaturesOf("firstFrames", sampleFirstFrames, sharedWorkWarning)
+const lastFrames = signaturesOf("lastFrames", sampleLastFrames, sharedWorkWarning)
+const starts = signaturesOf("fiberStarts", sampleStarts, sharedWorkWarning)
 const observers = signaturesOf(
   "fiberObservers",
   sampleObservers,

@@ -115,7 +115,7 @@ const finalizers: ReadonlyArray<Start> = [
     )
 ]
 
-const ordinary: ReadonlyArray<Start> = [
+const ordinaryStarts: ReadonlyArray<Start> = [
   ...forks,
   race,
   raceFirst,
@@ -126,7 +126,7 @@ const ordinary: ReadonlyArray<Start> = [
   )
 ]
 
-const shared: ReadonlyArray<readonly [SharedKind, Start]> = [
+const sharedWorkStarts: ReadonlyArray<readonly [SharedKind, Start]> = [
   ["cache", (work) => Effect.flatten(Effect.cached(work))],
   [
     "cache",
@@ -142,8 +142,8 @@ const shared: ReadonlyArray<readonly [SharedKind, Start]> = [
 ]
 
 export const sampleFirstFrames = (): ReadonlyArray<Sample<SharedKind>> => [
-  ...shared.map(([kind, start]) => sampleOf(kind, firstFrameOf, start)),
-  ...ordinary.map((start) => sampleOf<SharedKind>("ordinary", firstFrameOf, start))
+  ...sharedWorkStarts.map(([kind, start]) => sampleOf(kind, firstFrameOf, start)),
+  ...ordinaryStarts.map((start) => sampleOf<SharedKind>("ordinary", firstFrameOf, start))
 ]
 
 export const sampleLastFrames = (): ReadonlyArray<Sample<"request">> => {

@@ -43,9 +43,9 @@ const state = sharedByCopies("sharedWork", () => ({
   storeUsers: new WeakSet<object>()
 }))
 
-const within = (around: SharedWork | undefined, kind: SharedKind, fiber: AnyFiber): SharedWork => ({
+const nestedWork = (enclosingWork: SharedWork | undefined, kind: SharedKind, fiber: AnyFiber): SharedWork => ({
   kind,
-  keepers: [fiber, ...(around?.keepers ?? [])]
+  keepers: [fiber, ...(enclosingWork?.keepers ?? [])]
 })
 
 /**
@@ -55,8 +55,8 @@ const within = (around: SharedWork | undefined, kind: SharedKind, fiber: AnyFibe
 export const sharedWorkOf = (fiber: AnyFiber, { transaction }: GuardedAttempt): SharedWork | undefined => {
   if (fiber === transaction.fiber) return undefined
   const kind = sharedKindOf(fiber)
-  const around = state.workOf.get(fiber)?.()
-  return kind === undefined ? around : within(around, kind, fiber)
+  const enclosingWork = state.workOf.get(fiber)?.()
+  return kind === undefined ? enclosingWork : nestedWork(enclosingWork, kind, fiber)
 }
 
 /** Says which shared work a fiber belongs to, whichever fiber has started it. */
@@ -67,11 +67,11 @@ export const assignWork = (fiber: AnyFiber, work: () => SharedWork | undefined):
 export const refuseSharedWork = (
   fiber: AnyFiber,
   attempt: GuardedAttempt,
-  given?: Error
+  ownDefect?: Error
 ): Exit.Exit<never> | undefined => {
   const work = sharedWorkOf(fiber, attempt)
   if (work === undefined) return undefined
-  const defect = given ?? new SharedWorkInTransaction(attempt.root.label, work.kind)
+  const defect = ownDefect ?? new SharedWorkInTransaction(attempt.root.label, work.kind)
   attempt.refuse(defect)
   // The failure must not be cached for later callers. A cache keeps a plain defect, but drops an interruption, so the
   // cause has both. `PersistedCache` stores even that, unless its own fiber is interrupted. So each fiber that may keep
@@ -111,8 +111,8 @@ const hasUsedStore = (fiber: AnyFiber): boolean =>
 
 /** Called when a fiber of a body starts another one. `isRoot` says that Effect names no parent for it. */
 export const inheritWork = (fiber: AnyFiber, starter: AnyFiber, attempt: GuardedAttempt, isRoot: boolean): void => {
-  const around = sharedWorkOf(starter, attempt)
-  const work = isRoot && isLookupOfRcMap(fiber, starter) ? within(around, "resource", fiber) : around
+  const enclosingWork = sharedWorkOf(starter, attempt)
+  const work = isRoot && isLookupOfRcMap(fiber, starter) ? nestedWork(enclosingWork, "resource", fiber) : enclosingWork
   if (work !== undefined) assignWork(fiber, () => work)
 }
 

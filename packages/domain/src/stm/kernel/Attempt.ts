@@ -47,7 +47,7 @@ import {
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { hasEndedByBailout, hasBailout, restart, restartExit, suspend, Bailout } from "./bailouts.ts"
 import type { ReadPoint, Snapshot } from "./Snapshot.ts"
-import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
+import { outsideBody, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
 /** What a branch reads from: its parent, or an earlier state of that (`FrozenRanges.ts`). */
@@ -101,11 +101,11 @@ export class Attempt implements TxView, TransactionHandle {
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
   /** How many `hooks` the attempt had before the running operation, for `rollback`. */
-  private earlierHooks = 0
+  private hookCountBefore = 0
   /** What to wait for before an operation that threw `suspend` runs again. */
   private suspension: Effect.Effect<void, StoreError> | undefined = undefined
   /** Only in a branch: `changeCount` of the parent's journal at the branch's last operation, or -1 before the first. */
-  private parentChanges = -1
+  private seenParentChanges = -1
   /** The fibers of the body that have asked to wait for a change (`Tx.retry`). */
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
@@ -304,7 +304,7 @@ export class Attempt implements TxView, TransactionHandle {
     const suspension = this.root.suspension!
     // The fetch must not run with the attempt in its context, so `outsideBody` takes the attempt out. An operation
     // that is called directly, without a body, never had the attempt in its context.
-    const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
+    const wait = this.transaction.directOperation === undefined ? outsideBody(suspension) : suspension
     const { draws } = this
     return Effect.flatMap(wait, () => this.perform(operation, fiber, opening, draws?.rewind()))
   }
@@ -356,14 +356,14 @@ export class Attempt implements TxView, TransactionHandle {
    */
   begin(): number {
     this.journal.beginOperation()
-    this.earlierHooks = this.hooks?.length ?? 0
+    this.hookCountBefore = this.hooks?.length ?? 0
     if (this.parent === undefined) {
       if (this.engine.isClosed) throw this.engine.closedError()
       return this.journal.lastAppendIndex
     }
-    const lastOfParent = this.parent.begin()
-    this.catchUpWithParent(this.parent, lastOfParent)
-    return Math.max(this.journal.lastAppendIndex, lastOfParent)
+    const parentLastIndex = this.parent.begin()
+    this.catchUpWithParent(this.parent, parentLastIndex)
+    return Math.max(this.journal.lastAppendIndex, parentLastIndex)
   }
 
   /**
@@ -371,20 +371,20 @@ export class Attempt implements TxView, TransactionHandle {
    * this branch read, it would see two different states. So it is abandoned, and its body runs again. One check for each
    * operation is enough, because operations are synchronous.
    */
-  private catchUpWithParent(parent: Attempt, lastOfParent: number): void {
+  private catchUpWithParent(parent: Attempt, parentLastIndex: number): void {
     const { journal } = this
     // Merged branches may have used the same append indexes as this one. Its appends get new ones, after theirs.
-    if (journal.firstAppendIndex <= lastOfParent) {
-      journal.renumber(lastOfParent + 1)
+    if (journal.firstAppendIndex <= parentLastIndex) {
+      journal.renumber(parentLastIndex + 1)
       this.nextFreeIndex = 0
       if (journal.lastAppendIndex > maxAppendIndex) throw tooManyAppends(journal.lastAppendIndex)
     }
     const { changeCount } = parent.journal
-    if (this.parentChanges === changeCount) return
-    if (this.parentChanges >= 0 && parent.journal.hasChanged(journal, this.parentChanges)) {
+    if (this.seenParentChanges === changeCount) return
+    if (this.seenParentChanges >= 0 && parent.journal.hasChanged(journal, this.seenParentChanges)) {
       this.abandon(conflictOn({ keys: [], ranges: [] }, true))
     }
-    this.parentChanges = changeCount
+    this.seenParentChanges = changeCount
   }
 
   /** The greatest append index that a branch of this attempt sees. */
@@ -396,7 +396,7 @@ export class Attempt implements TxView, TransactionHandle {
   /** Undoes the writes and `onCommit` of the running operation. If `reads` is true, also forgets its reads. */
   rollback(reads: boolean): void {
     this.journal.rollback(reads)
-    this.hooks?.splice(this.earlierHooks)
+    this.hooks?.splice(this.hookCountBefore)
     if (this.parent !== undefined) this.parent.rollback(reads)
   }
 

@@ -95,8 +95,8 @@ export class RunLoop<A, E, R> {
     const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
     return Effect.matchCauseEffect(body, {
       onSuccess: (value) =>
-        this.locatedContinuation(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
-      onFailure: (cause) => this.locatedContinuation(attempt, Exit.failCause(cause))
+        this.afterBodyWithFrame(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
+      onFailure: (cause) => this.afterBodyWithFrame(attempt, Exit.failCause(cause))
     })
   }
 
@@ -105,7 +105,7 @@ export class RunLoop<A, E, R> {
    * continuation is wrapped, because it includes all later attempts. Wrapping the whole transaction instead would slow
    * an in-memory transaction by a tenth.
    */
-  private locatedContinuation(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
+  private afterBodyWithFrame(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { number, options } = this.transaction
     const rest = this.afterBody(attempt, exit)
     const hasSucceeded = rest === exit && exit._tag === "Success"
@@ -133,7 +133,7 @@ export class RunLoop<A, E, R> {
     transaction.contender?.afterBody()
     transaction.engine.reader.closeSnapshot(attempt.snapshot)
     if (attempt.isDecided === true) return this.finish(attempt, exit)
-    if (transaction.outageRetries === "wanted") return this.outliveOutages(attempt, exit)
+    if (transaction.outageRetries === "wanted") return this.retryInOutages(attempt, exit)
     if (attempt.abortReason !== undefined) return this.afterAbort(attempt, attempt.abortReason)
     attempt.hasBodyEnded = true
     if (isBlocked) return this.waitForChange(attempt)
@@ -177,7 +177,7 @@ export class RunLoop<A, E, R> {
   private afterAbort(attempt: Attempt, found: Abort): Continuation<A, R> {
     const { transaction } = this
     transaction.endAttempt()
-    const abortReason = (attempt.abortReason = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
+    const abortReason = (attempt.abortReason = found._tag === "Conflict" ? this.classifyConflict(attempt, found) : found)
     switch (abortReason._tag) {
       case "Conflict":
       case "StaleRead":
@@ -204,7 +204,7 @@ export class RunLoop<A, E, R> {
   }
 
   /** Finds out whether a changed read is a real conflict. */
-  private causeOf(attempt: Attempt, conflict: OutdatedRead): Abort {
+  private classifyConflict(attempt: Attempt, conflict: OutdatedRead): Abort {
     for (const participant of this.transaction.participants) {
       const restart = participant.onConflict?.(conflict)
       if (restart !== undefined) return restart
@@ -220,13 +220,13 @@ export class RunLoop<A, E, R> {
     return Effect.flatMap(engine.reader.awaitDependencies?.(attempt) ?? Effect.void, () => {
       if (attempt.abortReason !== undefined) return this.afterAbort(attempt, attempt.abortReason)
       engine.stats.waits++
-      this.startAfresh()
+      this.resetContention()
       return this.beginAfter(wait, engine.waitForChange(attempt))
     })
   }
 
   /** Continues as `afterBody`, but from now on a transient error starts another attempt. */
-  private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
+  private retryInOutages(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { transaction } = this
     transaction.outageRetries = "active"
     let hasFailed = false
@@ -239,7 +239,7 @@ export class RunLoop<A, E, R> {
       transaction.endAttempt()
       transaction.committedAt = -1
       transaction.result = undefined
-      this.startAfresh()
+      this.resetContention()
       return true
     })
   }
@@ -248,7 +248,7 @@ export class RunLoop<A, E, R> {
    * Called before a wait for a change, or for the end of an outage. Forgets the conflicts so far, and gives up any
    * priority or turn. The transaction is not being starved by others during such a wait, and they must not wait for it.
    */
-  private startAfresh(): void {
+  private resetContention(): void {
     const { transaction } = this
     transaction.contender?.reset()
     transaction.keepsSnapshot = transaction.options.readOnly === true

@@ -19,7 +19,7 @@ import { labelOf, type OperationSpec } from "./OperationSpec.ts"
 import type { Participant } from "./Participant.ts"
 import type { TransactOptions } from "./TransactOptions.ts"
 
-const nobody: Array<Participant> = []
+const noParticipants: Array<Participant> = []
 
 export class RunningTransaction {
   declare readonly engine: EngineParts
@@ -33,7 +33,7 @@ export class RunningTransaction {
   /** Orders the transactions of an engine by their age. */
   declare readonly startNumber: number
   /** Only `join` changes this list. */
-  participants = nobody
+  participants = noParticipants
   /** Made when the transaction first competes with another one. Most transactions never do. */
   contender: Contender | undefined = undefined
   /** Whether an attempt has written, or the caller's options imply writes. Until then, the transaction is a *reader*. */

@@ -26,5 +26,5 @@ const NoTransaction = Context.Service<never, undefined>(transactionKey)
  * for a timer. That must neither give the body's result a lifetime (`context/lifetime.ts`), nor count as a blocked body
  * (`interop/races.ts`).
  */
-export const asStoreWork = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E> =>
+export const outsideBody = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E> =>
   Effect.provideService(call, NoTransaction, undefined)

@@ -23,7 +23,7 @@ export class CopyAge {
   private readonly clock: Clock.Clock
   private readonly scope: Scope.Scope
   /** When the copy was last known to be current. This is a wall time, which continues while the machine sleeps. */
-  private currentMillis = -Infinity
+  private lastCurrentMillis = -Infinity
   /**
    * A new object for each read, by which a confirmation can tell whether the copy was read again meanwhile. `undefined`
    * while the view knows of a change that its copy lacks.
@@ -33,7 +33,7 @@ export class CopyAge {
   /** Set when a reader has failed. Later readers then fail without a wait, so that they don't pile up in an outage. */
   private error: StoreError | undefined = undefined
   /** Released when a read or the wait for a confirmation has ended. */
-  private readonly news = Latch.makeUnsafe()
+  private readonly stateChanged = Latch.makeUnsafe()
 
   constructor(confirm: Effect.Effect<boolean, StoreError>, maxMillis: number, clock: Clock.Clock, scope: Scope.Scope) {
     this.confirm = confirm
@@ -54,7 +54,7 @@ export class CopyAge {
       return Effect.tap(read, () => {
         this.lastRead = {}
         this.renew(startMillis)
-        return this.news.release
+        return this.stateChanged.release
       })
     })
   }
@@ -63,12 +63,12 @@ export class CopyAge {
   readonly untilRecent: Effect.Effect<void, StoreError> = Effect.suspend(() => {
     const startMillis = this.now()
     // Beyond half of `maxAge`, the store is asked. A reader waits for the response only if the whole `maxAge` is over.
-    if (Math.abs(startMillis - this.currentMillis) <= this.maxMillis / 2) return Effect.void
+    if (Math.abs(startMillis - this.lastCurrentMillis) <= this.maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
-    const isRecent = () => this.currentMillis >= startMillis - this.maxMillis && this.currentMillis <= this.now()
+    const isRecent = () => this.lastCurrentMillis >= startMillis - this.maxMillis && this.lastCurrentMillis <= this.now()
     const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.askStore, () => {
       if (isRecent()) return Effect.void
-      return this.error === undefined ? Effect.andThen(this.news.await, wait) : Effect.fail(this.error)
+      return this.error === undefined ? Effect.andThen(this.stateChanged.await, wait) : Effect.fail(this.error)
     })
     if (isRecent()) return wait
     const orElse = () => Effect.fail((this.error = this.tooOld()))
@@ -89,7 +89,7 @@ export class CopyAge {
         if (response.success) this.renew(startMillis)
         else this.markOutdated()
       }
-      yield* this.news.release
+      yield* this.stateChanged.release
     })
     return Effect.forkIn(asked, this.scope, { startImmediately: true })
   })
@@ -99,12 +99,12 @@ export class CopyAge {
   }
 
   private renew(millis: number): void {
-    this.currentMillis = millis
+    this.lastCurrentMillis = millis
     this.error = undefined
   }
 
   private tooOld(): StoreError {
-    const seconds = Math.round(Math.abs(this.now() - this.currentMillis) / 1000)
+    const seconds = Math.round(Math.abs(this.now() - this.lastCurrentMillis) / 1000)
     return unavailable(
       `A view has not been current for ${seconds} s, and its maxAge is ${this.maxMillis / 1000} s. The store is not responding, ` +
         "or changes faster than the view can read. Try again, use view.ref for the old value, or use follow for a large map"

@@ -15,7 +15,7 @@ import type { Engine } from "../engine/Engine.ts"
 /** The maximum number of cached results for one store. */
 const maxResults = 32
 
-const kept = sharedByCopies("changedKeys", () => new WeakMap<Engine, Map<string, ReadonlyArray<Key>>>())
+const resultCaches = sharedByCopies("changedKeys", () => new WeakMap<Engine, Map<string, ReadonlyArray<Key>>>())
 
 /**
  * Returns the keys that the commits after `from`, up to `to`, have changed in the channels of a read set. Returns
@@ -27,14 +27,14 @@ export const changedKeys = (
   to: Version,
   channels: ReadonlyArray<Channel>
 ): ReadonlyArray<Key> | undefined => {
-  const results = kept.get(engine) ?? new Map<string, ReadonlyArray<Key>>()
-  const question = JSON.stringify([from, to, channels])
-  const known = results.get(question)
+  const results = resultCaches.get(engine) ?? new Map<string, ReadonlyArray<Key>>()
+  const cacheKey = JSON.stringify([from, to, channels])
+  const known = results.get(cacheKey)
   if (known !== undefined) return known
   const commits = (engine.backend.readCache ?? engine.sync)?.recentKeys?.(from, to, channels) ?? []
   if (commits.length === 0) return undefined
   const keys = commits.flat().filter((key) => channels.some((channel) => key.startsWith(channel)))
   if (results.size >= maxResults) results.clear()
-  kept.set(engine, results.set(question, keys))
+  resultCaches.set(engine, results.set(cacheKey, keys))
   return keys
 }

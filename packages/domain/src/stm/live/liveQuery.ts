@@ -167,7 +167,7 @@ export const hasExpired = ({ attempt: { engine, wakeMillis }, clock }: QueryResu
  * retry will see a newer state. Any other store reports a lower version only if it has lost commits. Its result is then
  * the newest there is, and is accepted.
  */
-const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Effect<QueryResult<A>, StoreError> => {
+const failIfStale = <A>(result: QueryResult<A>, minVersion: Version): Effect.Effect<QueryResult<A>, StoreError> => {
   const { attempt, version } = result
   if (version < 0 || version >= minVersion || attempt.engine.backend.capabilities.reads !== "local")
     return Effect.succeed(result)
@@ -188,7 +188,7 @@ export const liveQuery = <A, E, R>(
   { equivalence = isSameResult, label }: LiveOptions<A>
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
   const run = runQuery(self, store, { label })
-  const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
+  const runAfter = (version: Version) => Effect.flatMap(run, (result) => failIfStale(result, version))
   /** Waits until the last result is outdated, and runs the query again. */
   const rerun = (last: QueryResult<A>) =>
     despiteOutages(store, Effect.andThen(untilOutdated(last), runAfter(last.version)), isOutage)

@@ -23,13 +23,13 @@ export const countExit = (tally: Tally, exit: Exit.Exit<unknown, unknown>): bool
   return true
 }
 
-interface Handled {
+interface CountedCollection {
   readonly name: string
   readonly store: StoreKey<any>
 }
 
 /** Starts timing the handler of an item. Returns a function to call once, with the handler's exit. */
-export const beginHandler = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
+export const beginHandler = (context: Context.Context<never>, { name, store }: CountedCollection, subscription?: string) => {
   const engine = Context.getOrUndefined(context, store)?.engine
   if (engine?.reporter === undefined) return undefined
   const tally = engine.reporter.breakdown("handler", name, subscription)
@@ -43,7 +43,7 @@ export const beginHandler = (context: Context.Context<never>, { name, store }: H
 
 /** Counts a handler of a queue, or of a subscription. */
 export const countedHandler = <A, E, R>(
-  collection: Handled,
+  collection: CountedCollection,
   handler: () => Effect.Effect<A, E, R>,
   subscription?: string
 ): Effect.Effect<A, E, R> =>

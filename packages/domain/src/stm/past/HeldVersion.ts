@@ -139,11 +139,11 @@ export class HeldVersion implements OpenSnapshot {
     const { keys, ranges } = reads
     // Register the ranges now, so that the stream of changes follows them even if this reply needs no undoing.
     this.trackAll(reads)
-    return Effect.flatMap(this.unlessOlder(source, reads, given), (reply) => {
+    return Effect.flatMap(this.rereadIfOlder(source, reads, given), (reply) => {
       if (reply.version === version) return Effect.succeed({ ...reply, version })
       // A cell that was last written at or before the held version is right as it is, and needs no wait for the log.
       const inDoubt = { keys: keys.filter((_, i) => !isOfVersion(reply.cells[i], version)), ranges }
-      return this.whenKnown(source, inDoubt, reply.version, () => {
+      return this.whenLogHas(source, inDoubt, reply.version, () => {
         const cells = keys.map((key, i) => this.cell(key, reply.cells[i]))
         const undone = ranges.map((range, i) =>
           this.undoRange(source, range, reply.ranges[i]!, range.limit ?? Infinity)
@@ -155,7 +155,7 @@ export class HeldVersion implements OpenSnapshot {
 
   /** Reads at this version or a later one. */
   readPresent(source: Source, reads: Reads): Effect.Effect<ReadReply, StoreError> {
-    return Effect.flatMap(source.read(reads), (reply) => this.unlessOlder(source, reads, reply))
+    return Effect.flatMap(source.read(reads), (reply) => this.rereadIfOlder(source, reads, reply))
   }
 
   /**
@@ -163,7 +163,7 @@ export class HeldVersion implements OpenSnapshot {
    * a request that was sent before the snapshot was taken, or come from a replica that lags. If the store has really
    * gone back, or has begun a new epoch, the snapshot is lost.
    */
-  private unlessOlder(source: Source, reads: Reads, reply: ReadReply): Effect.Effect<ReadReply, StoreError> {
+  private rereadIfOlder(source: Source, reads: Reads, reply: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const isOlder = ({ version }: ReadReply) => version < this.version && epochOf(version) === epochOf(this.version)
     const again = Effect.suspend(() => source.read(reads))
     const backedOff = Effect.repeat(again, {
@@ -198,7 +198,7 @@ export class HeldVersion implements OpenSnapshot {
     const reads = { keys: [], ranges: [rest] }
     return Effect.matchEffect(this.readPresent(source, reads), {
       onSuccess: ({ ranges, version }) =>
-        this.whenKnown(source, reads, version, () => this.undoRange(source, rest, ranges[0]!, wanted)),
+        this.whenLogHas(source, reads, version, () => this.undoRange(source, rest, ranges[0]!, wanted)),
       onFailure: (error) =>
         isTooLarge(error) && limit > wanted
           ? this.readRest(source, { ...rest, limit: Math.max(wanted, Math.ceil(limit / 4)) }, wanted)
@@ -210,7 +210,7 @@ export class HeldVersion implements OpenSnapshot {
    * Waits until the undo log has all commits up to `version` for these reads, and then calls `next`. The last check and
    * the call are one synchronous step, because the snapshot could be lost between two steps.
    */
-  private whenKnown<A>(
+  private whenLogHas<A>(
     source: Source,
     reads: Reads,
     version: Version,
@@ -225,6 +225,6 @@ export class HeldVersion implements OpenSnapshot {
       duration: probeMillis,
       orElse: () => this.readPresent(source, noReads)
     })
-    return Effect.flatMap(known, () => this.whenKnown(source, reads, version, next))
+    return Effect.flatMap(known, () => this.whenLogHas(source, reads, version, next))
   }
 }

@@ -132,7 +132,7 @@ export class Past implements Owner {
   ): Effect.Effect<void> {
     return Effect.callback((resume) => {
       if (this.sync !== undefined) this.catchUp(snapshot)
-      else if (trackedRanges.some((tracked) => this.unfollowed.has(tracked))) this.follow()
+      else if (trackedRanges.some((tracked) => this.unfollowed.has(tracked))) this.restartStream()
       const isOver = () =>
         snapshot.loss !== undefined ||
         trackedRanges.some(({ loss }) => loss !== undefined) ||
@@ -207,8 +207,8 @@ export class Past implements Owner {
   private openFollowing(snapshot: HeldVersion): void {
     this.log.open(snapshot)
     for (const tracked of snapshot.trackedRanges.live) this.tryToJoin(tracked)
-    const unserved = this.wantedOf(snapshot).filter((tracked) => !tracked.isFollowed)
-    if (snapshot.interest.followsFromStart === true && unserved.length > 0) this.follow()
+    const unserved = this.rangesToServe(snapshot).filter((tracked) => !tracked.isFollowed)
+    if (snapshot.interest.followsFromStart === true && unserved.length > 0) this.restartStream()
     else for (const tracked of unserved) this.serve(tracked)
   }
 
@@ -217,7 +217,7 @@ export class Past implements Owner {
     this.unfollowed.set(tracked, false)
     if (this.isChecking) return
     this.isChecking = true
-    this.options.fork(inBackground(Effect.repeat(Effect.sleep(checkMillis), { while: () => this.check() })))
+    this.options.fork(inBackground(Effect.repeat(Effect.sleep(checkMillis), { while: () => this.checkWaiting() })))
   }
 
   /** Returns whether the running stream serves a range from now on. */
@@ -237,22 +237,22 @@ export class Past implements Owner {
    * up on any collection from the store's own log. It is included once that log may soon be truncated past the
    * snapshot's version.
    */
-  private wantedOf({ interest, trackedRanges, version }: HeldVersion): ReadonlyArray<TrackedRange> {
+  private rangesToServe({ interest, trackedRanges, version }: HeldVersion): ReadonlyArray<TrackedRange> {
     return version < this.expiring || interest.followsFromStart === true || trackedRanges.read.length === 0
       ? trackedRanges.live
       : trackedRanges.read
   }
 
   private get wanted(): ReadonlyArray<TrackedRange> {
-    return [...this.log.snapshots].flatMap((snapshot) => this.wantedOf(snapshot))
+    return [...this.log.snapshots].flatMap((snapshot) => this.rangesToServe(snapshot))
   }
 
   /**
    * Runs every `checkMillis` while ranges wait for the stream. Restarts the stream if a range has been waiting since
    * the previous call. Returns whether ranges still wait.
    */
-  private check(): boolean {
-    if ([...this.unfollowed.values()].includes(true)) this.follow()
+  private checkWaiting(): boolean {
+    if ([...this.unfollowed.values()].includes(true)) this.restartStream()
     for (const tracked of this.unfollowed.keys()) this.unfollowed.set(tracked, true)
     return (this.isChecking = this.unfollowed.size > 0)
   }
@@ -266,13 +266,13 @@ export class Past implements Owner {
     this.isLingering = true
     const narrow = Effect.sync(() => {
       this.isLingering = false
-      if (this.followed?.isWiderThan(this.wanted) === true) this.follow()
+      if (this.followed?.isWiderThan(this.wanted) === true) this.restartStream()
     })
     this.options.fork(inBackground(Effect.delay(narrow, lingerMillis)))
   }
 
   /** Replaces the stream by one that serves all open snapshots. */
-  private follow(): void {
+  private restartStream(): void {
     const last = this.fiber
     this.stop()
     this.unfollowed.clear()
@@ -319,7 +319,7 @@ export class Past implements Owner {
         else isTooNarrow ||= version < this.expiring
       }
     if (gap !== undefined) this.loseAfter(followed.version, gap.reason === "epoch" ? lostInEpoch() : lostInGap())
-    if (gap !== undefined || isTooNarrow) this.follow()
+    if (gap !== undefined || isTooNarrow) this.restartStream()
     for (const wake of this.waiters) wake()
   }
 

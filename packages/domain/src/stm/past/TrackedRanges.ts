@@ -45,7 +45,7 @@ export class TrackedRanges {
   /** Only a transaction has a reserve. A scan names all its ranges in advance. */
   readonly reserve: TrackedRange | undefined
   /** The ranges that are lost. A read that overlaps one of them fails, even if a larger range contains the read. */
-  private readonly holes: Array<TrackedRange> = []
+  private readonly lostRanges: Array<TrackedRange> = []
 
   constructor(version: Version, ranges: ReadonlyArray<Range> | undefined) {
     this.read = ranges?.map((range) => trackedRangeOf(range, version)) ?? []
@@ -61,7 +61,7 @@ export class TrackedRanges {
   /** Returns the tracked range that serves `range`. It may be lost. If it is new, calls `onNew` with it first. */
   of(range: Range, onNew: (tracked: TrackedRange) => void): TrackedRange {
     const known =
-      this.holes.find((hole) => overlaps(hole, range)) ?? this.read.find((tracked) => contains(tracked, range))
+      this.lostRanges.find((hole) => overlaps(hole, range)) ?? this.read.find((tracked) => contains(tracked, range))
     if (known !== undefined) return known
     const { reserve } = this
     if (reserve === undefined) throw new RangeError("A scan read outside its ranges")
@@ -73,8 +73,8 @@ export class TrackedRanges {
   }
 
   serves(key: Key): boolean {
-    const { holes, read, reserve } = this
-    return ((reserve !== undefined && reserve.loss === undefined) || has(read, key)) && !has(holes, key)
+    const { lostRanges, read, reserve } = this
+    return ((reserve !== undefined && reserve.loss === undefined) || has(read, key)) && !has(lostRanges, key)
   }
 
   /**
@@ -83,7 +83,7 @@ export class TrackedRanges {
    */
   loseAfter(version: Version, loss: SnapshotLoss): void {
     for (const tracked of this.live) if (tracked.knownUpTo <= version) tracked.loss = loss
-    this.holes.push(...this.read.filter((tracked) => tracked.loss !== undefined))
+    this.lostRanges.push(...this.read.filter((tracked) => tracked.loss !== undefined))
     this.read = this.read.filter((tracked) => tracked.loss === undefined)
   }
 
@@ -93,8 +93,8 @@ export class TrackedRanges {
    */
   loseRange(range: Range, loss: SnapshotLoss, after: Version = Infinity): void {
     const isHit = this.live.some((tracked) => overlaps(tracked, range) && tracked.knownUpTo <= after)
-    if (!isHit || this.holes.some((hole) => contains(hole, range))) return
-    this.holes.push(trackedRangeOf(range, -1, loss))
+    if (!isHit || this.lostRanges.some((hole) => contains(hole, range))) return
+    this.lostRanges.push(trackedRangeOf(range, -1, loss))
     for (const tracked of this.live) if (contains(range, tracked)) tracked.loss = loss
     this.read = this.read.filter((tracked) => tracked.loss === undefined)
   }

@@ -42,9 +42,9 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
  */
 export const endAfterSnapshotLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | Bailout => {
   const { transaction } = attempt
-  const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsSnapshotLoss(attempt))
+  const mayRetryHelp = loss.cause === "other store" || (loss.cause === "gap" && !followsSnapshotLoss(attempt))
   const { isWriter, keepsSnapshot, options } = transaction
-  const startsOver = isWriter || !keepsSnapshot || (mayOutlive && options.readOnly !== true)
+  const startsOver = isWriter || !keepsSnapshot || (mayRetryHelp && options.readOnly !== true)
   if (!startsOver) return loss.error
   transaction.keepsSnapshot = !isWriter
   attempt.abort(lostSnapshot)

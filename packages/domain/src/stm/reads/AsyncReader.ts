@@ -46,7 +46,7 @@ const maxAwaitedCommits = 8
  * On a store on this host, a `prefetch` of at most this many ranges does not fetch them. The read cache of such a store
  * can usually serve them when the ranges are read.
  */
-const maxNearRanges = 2
+const maxLocalRanges = 2
 
 export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
@@ -90,7 +90,7 @@ export class AsyncReader implements Reader {
     if (abortReason._tag !== "Conflict" && abortReason._tag !== "StaleRead") return true
     // A writer can use the cache if it has the new values already. A reader asks the store anyway, because it would
     // otherwise need that round trip at its end, to check what it has read from the cache.
-    if (journal.hasWrites && this.hasValuesAfter(abortReason)) return false
+    if (journal.hasWrites && this.cacheHasNewValues(abortReason)) return false
     // The last attempt conflicted with another process, so the read cache probably has outdated values of the same
     // keys. A store on this host is an exception, because its cache has caught up by now.
     return abortReason.local ? abortReason._tag === "StaleRead" : this.engine.backend.capabilities.reach !== "host"
@@ -100,7 +100,7 @@ export class AsyncReader implements Reader {
    * Whether the response that reported a conflict with another process has also put the new values of all changed keys
    * into the read cache. The cache is then as new as that response.
    */
-  private hasValuesAfter({ keys, local, ranges }: OutdatedRead): boolean {
+  private cacheHasNewValues({ keys, local, ranges }: OutdatedRead): boolean {
     const hasValue = ({ actual = 0, key }: OutdatedRead["keys"][number]) => {
       const cell = this.readCache?.cell(key)
       return actual > 0 && typeof cell === "object" && cell.version >= actual
@@ -231,7 +231,7 @@ export class AsyncReader implements Reader {
    */
   private storedCell(attempt: AsyncAttempt, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
     const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
-    if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
+    if (fetched !== undefined && this.tryUseFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
     if (isWritten) return "unknown"
     const version = this.cacheVersion(attempt)
     const confirmations = this.readCache?.confirmations?.()
@@ -328,7 +328,7 @@ export class AsyncReader implements Reader {
       const part = readPartOf(range, fetched.entries)
       const isWritten = this.speculativeReads.isWritten(part.start, part.end)
       if (isWritten && !cantSpeculate) return "written"
-      if (this.useFetched(attempt, part, fetched.origin, isWritten)) return fetched.entries
+      if (this.tryUseFetched(attempt, part, fetched.origin, isWritten)) return fetched.entries
     }
     const version = this.cacheVersion(attempt)
     const confirmations = this.readCache?.confirmations?.()
@@ -380,7 +380,7 @@ export class AsyncReader implements Reader {
    * refused. The exception is data that an operation has waited for, while the snapshot is still at the version of that
    * fetch (`Origin.wasAwaited`).
    */
-  private useFetched({ snapshot }: AsyncAttempt, range: Range, origin: Origin, isWritten: boolean): boolean {
+  private tryUseFetched({ snapshot }: AsyncAttempt, range: Range, origin: Origin, isWritten: boolean): boolean {
     const { position, version, wasAwaited } = origin
     const isSafe = version === snapshot.version && (wasAwaited || (!isWritten && this.engine.lastVersion <= version))
     if (!isSafe && this.speculativeReads.mayHaveChanged(range, version, position)) return false
@@ -589,7 +589,7 @@ export class AsyncReader implements Reader {
     // The read cache of a file store reads a range from the file each time, and does not keep the result. Asking it
     // here would read the range twice, so the range simply counts as known. If the cache can't serve it later, the
     // operation is suspended and runs again, which is cheap for a few ranges.
-    const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxNearRanges
+    const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxLocalRanges
     const isKnown = (range: Range) =>
       isNear ||
       fetched?.ranges.has(rangeName(range)) === true ||

@@ -174,11 +174,11 @@ export class Fetcher {
       // cells are only kept as fetched data. The operation's reads then look at the pending commits first, instead of
       // using values that would lead to a conflict.
       if (this.speculativeReads.position !== lastQueued) {
-        this.keep(attempt, reads, noReads, reply, noReads, position)
+        this.storeReply(attempt, reads, noReads, reply, noReads, position)
         return next()
       }
       for (let i = 0; i < keys.length; i++) attempt.journal.addRead(keys[i]!, reply.cells[i])
-      if (ranges.length > 0) this.keep(attempt, { keys: [], ranges }, noReads, reply, noReads, position)
+      if (ranges.length > 0) this.storeReply(attempt, { keys: [], ranges }, noReads, reply, noReads, position)
       return next()
     })
   }
@@ -189,11 +189,11 @@ export class Fetcher {
    */
   private read(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     const { snapshot, transaction } = attempt
-    const isFar = this.engine.backend.capabilities.reach !== "host"
+    const isRemote = this.engine.backend.capabilities.reach !== "host"
     // This first attempt needs a second round trip, and may need many more. All transactions in the queue of its key
     // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads
     // together.
-    if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
+    if (isRemote && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
     const turn = contenderIn(transaction)?.turn
     if (turn !== undefined) {
       snapshot.fetched.expected = concat(snapshot.fetched.expected, turn.expected)
@@ -207,7 +207,7 @@ export class Fetcher {
       if (this.holds.whenOvertaken(attempt)) return Effect.void
       // A commit of this process has overwritten a read, so this attempt can't commit. On a distant store the attempt
       // still continues at its old version. The retry then knows all reads, and fetches them in one round trip.
-      if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
+      if (isRemote && snapshot.state !== "speculative" && fetch.behind === undefined)
         return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
       attempt.abort(overwrittenBy(reached))
@@ -244,7 +244,7 @@ export class Fetcher {
    */
   private ahead(attempt: AsyncAttempt, expected: Reads, wanted: Reads): Reads {
     if (sizeOf(expected) === 0 || this.maxOperations.has(attempt)) return noReads
-    return distinct(unread(attempt.journal, expected), wanted)
+    return distinct(notYetRead(attempt.journal, expected), wanted)
   }
 
   /**
@@ -276,7 +276,7 @@ export class Fetcher {
       if (at === undefined) snapshot.moveToStored(reply.version, position)
       else if (reply.version !== at) this.followChanges(attempt, { keys, ranges }, reply, changed, position)
       this.leaveOldEpoch(attempt, reply.version)
-      this.keep(attempt, wanted, ahead, reply, noReads, position)
+      this.storeReply(attempt, wanted, ahead, reply, noReads, position)
       return Effect.void
     })
   }
@@ -329,7 +329,7 @@ export class Fetcher {
    * Stores the data of a reply in the attempt's `Fetched`. The request has asked for three groups of reads, in this
    * order: those of the fifth argument, then `wanted`, then `ahead`. The results of the first group are skipped.
    */
-  private keep(
+  private storeReply(
     { snapshot: { fetched, version } }: AsyncAttempt,
     wanted: Reads,
     ahead: Reads,
@@ -493,7 +493,7 @@ export class Fetcher {
           snapshot.moveToStored(version, position)
           if (sizeOf(wanted) > 0) {
             snapshot.fetched.expected = noReads
-            this.keep(attempt, wanted, ahead, reply, readSet, position)
+            this.storeReply(attempt, wanted, ahead, reply, readSet, position)
           }
           return Effect.succeed(version)
         }
@@ -571,7 +571,7 @@ const isAffected = ({ keys, ranges }: Reads, reply: ReadReply, changed: Readonly
  * Returns the keys and ranges that the journal has not read yet. The journal cuts a range at its last returned row, so
  * ranges are compared only by the end at which their reading begins.
  */
-const unread = (journal: Journal, { keys, ranges }: Reads): Reads => {
+const notYetRead = (journal: Journal, { keys, ranges }: Reads): Reads => {
   const read = ranges.length === 0 ? [] : (journal.ranges ?? [])
   const starts = new Set(read.map(({ start }) => start))
   const ends = new Set(read.map(({ end }) => end))

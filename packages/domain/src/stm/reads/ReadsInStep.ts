@@ -38,7 +38,7 @@ export class ReadsInStep {
   private readonly groupCommit: GroupCommit
   private readonly fork: (work: Effect.Effect<void>) => Fiber.Fiber<void>
   /** The number of writers' first reads that are in flight. Each will lead to a commit. */
-  private reading = 0
+  private readsInFlight = 0
   /**
    * Whether one of these reads has begun in this iteration of the scheduler, so that further reads can share its call.
    */
@@ -70,7 +70,7 @@ export class ReadsInStep {
     if (!this.isReleasing && !this.groupCommit.hasCompany) return read
     if (backend.readCache?.sharesCalls?.() !== true || !this.mayWait(transaction, request)) return read
     const isWriter = this.groupCommit.writingLabels.has(transaction.label)
-    const send = isWriter ? this.counted(read) : read
+    const send = isWriter ? this.countInFlight(read) : read
     return Effect.suspend(() => {
       if (!this.isReleasing && !(isWriter && !this.isCallOpen && this.isWorthWaiting(this.waiting + 1))) {
         if (isWriter) this.release()
@@ -97,21 +97,21 @@ export class ReadsInStep {
   private isWorthWaiting(reads: number): boolean {
     const { batchMillis, gatheringTurns, openCount } = this.groupCommit
     if (reads > maxWaitingReads || batchMillis > maxStepMillis || gatheringTurns > 0) return false
-    return this.reading + openCount >= Math.max(reads, 2)
+    return this.readsInFlight + openCount >= Math.max(reads, 2)
   }
 
-  private counted(read: Effect.Effect<ReadReply, StoreError>): Effect.Effect<ReadReply, StoreError> {
+  private countInFlight(read: Effect.Effect<ReadReply, StoreError>): Effect.Effect<ReadReply, StoreError> {
     // The fiber may be interrupted between any two steps, so it counts its read only once the finalizer is in place.
     let isCounted = false
     const begin = Effect.suspend(() => {
       isCounted = true
-      this.reading++
+      this.readsInFlight++
       if (!this.isCallOpen) this.fork(this.closeCall)
       this.isCallOpen = true
       return read
     })
     return Effect.onExitPrimitive(begin, () => {
-      if (isCounted) this.reading--
+      if (isCounted) this.readsInFlight--
       if (this.waiting > 0) this.fork(this.releaseIfAlone)
       return undefined
     })

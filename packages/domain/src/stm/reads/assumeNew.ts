@@ -16,7 +16,7 @@ import { assume, mayGuess, readerOf } from "./guesses.ts"
  * A call adds 1 to the credit if all its keys were free, and else subtracts `wrongGuessCost`. Calls guess while the
  * credit is at least `creditToGuess`. So they continue guessing as long as 4 of 5 guesses would be right.
  */
-const takenCost = 4
+const wrongGuessCost = 4
 const creditToGuess = 4
 const maxCredit = 12
 
@@ -32,21 +32,21 @@ class Insert implements Participant {
   /** Whether this call guesses. It is decided once, because the operation may run again after a fetch. */
   readonly guesses: boolean
   readonly keys: Array<Key> = []
-  private readonly first: AsyncAttempt
+  private readonly firstAttempt: AsyncAttempt
   private readonly collection: Key
 
-  constructor(first: AsyncAttempt, collection: Key) {
-    this.first = first
+  constructor(firstAttempt: AsyncAttempt, collection: Key) {
+    this.firstAttempt = firstAttempt
     this.collection = collection
-    this.guesses = (readerOf(first).insertCredits.get(collection) ?? 0) >= creditToGuess
+    this.guesses = (readerOf(firstAttempt).insertCredits.get(collection) ?? 0) >= creditToGuess
   }
 
   afterEnd(): void {
-    const { collection, first } = this
-    const { journal } = first.transaction.attempt!
-    const credits = readerOf(first).insertCredits
+    const { collection, firstAttempt } = this
+    const { journal } = firstAttempt.transaction.attempt!
+    const credits = readerOf(firstAttempt).insertCredits
     const wereFree = this.keys.every((key) => journal.find(key)?.base === undefined)
-    const credit = (credits.get(collection) ?? 0) + (wereFree ? 1 : -takenCost)
+    const credit = (credits.get(collection) ?? 0) + (wereFree ? 1 : -wrongGuessCost)
     if (credits.size >= maxCollections && !credits.has(collection)) credits.clear()
     credits.set(collection, Math.max(0, Math.min(credit, maxCredit)))
   }

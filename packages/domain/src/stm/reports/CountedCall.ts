@@ -102,12 +102,12 @@ export const countConflict = (
     ...keys.slice(0, maxCountedKeys).map(({ key }) => key),
     ...ranges.slice(0, 1).map(({ start }) => asRange(start))
   ]
-  const lost = changed.filter((key) => !isSystemKey(key))
-  if (lost.length > 0 && transaction.find(CountedCall.is) === undefined)
+  const userKeys = changed.filter((key) => !isSystemKey(key))
+  if (userKeys.length > 0 && transaction.find(CountedCall.is) === undefined)
     transaction.join(
       new CountedCall(engine, transaction, reporter.tally("unnamed", transaction.label ?? "(no name)"), 0)
     )
-  transaction.find(CountedCall.is)?.tally.conflict(lost)
+  transaction.find(CountedCall.is)?.tally.conflict(userKeys)
 }
 
 /** Counts the failure of a transaction that no `CountedCall` has joined. */

@@ -59,13 +59,13 @@ const closeMillis = 500
 /**
  * A server refuses the reports of a user who may only read. The process tries again after this time, in milliseconds.
  */
-const deniedMillis = 600_000
+const deniedRetryMillis = 600_000
 
 export class Reporter {
   private readonly engine: Engine
   private readonly reportMillis: number
   private readonly transactions = new Map<string, Tally>()
-  private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
+  private readonly talliesByKind = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
   /** The tallies for each job name, tuple name or subscription within a collection. */
   private readonly breakdowns = new Map<string, Tally>()
   /**
@@ -126,8 +126,8 @@ export class Reporter {
   }
 
   tally(kind: Stats.Kind, given: string): Tally {
-    let byName = this.others.get(kind)
-    if (byName === undefined) this.others.set(kind, (byName = new Map()))
+    let byName = this.talliesByKind.get(kind)
+    if (byName === undefined) this.talliesByKind.set(kind, (byName = new Map()))
     const name =
       byName.size < (Stats.isOfLock(kind) ? maxLockNames : maxNames) || byName.has(given) ? given : Stats.otherNames
     let tally = byName.get(name)
@@ -200,7 +200,7 @@ export class Reporter {
       tally.call()
       tally.detail = skewInWords(skewMillis)
     }
-    for (const byName of [this.breakdowns, ...this.others.values()])
+    for (const byName of [this.breakdowns, ...this.talliesByKind.values()])
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
     this.lastBreakdown = undefined
     const moment = { process, atMillis: Math.floor(this.engine.nowMillis()), monotonicMillis: monotonicMillis(clock) }
@@ -234,7 +234,7 @@ export class Reporter {
       (version) => version !== undefined
     )
     const refused = ({ reason }: StoreError) => {
-      if (reason._tag === "Denied") this.deniedUntilMillis = engine.nowMillis() + deniedMillis
+      if (reason._tag === "Denied") this.deniedUntilMillis = engine.nowMillis() + deniedRetryMillis
       return Effect.succeed(false)
     }
     // The store rejects the commit if this process has not seen the store's epoch yet. The process learns the epoch
@@ -266,7 +266,7 @@ export class Reporter {
  * Returns the default of `reportInterval`. Under a `TestClock` it is 0, which switches reports off: that clock stands
  * still while a store closes, so the wait for the last report might never end.
  */
-const defaultOf = Effect.fnUntraced(function* ({ clock }: Engine) {
+const defaultIntervalOf = Effect.fnUntraced(function* ({ clock }: Engine) {
   if (isTestClock(clock)) return 0
   const text = yield* Effect.orElseSucceed(Config.String("WEFT_REPORT_INTERVAL"), () => undefined)
   if (text === undefined) return defaultReportMillis
@@ -281,7 +281,7 @@ export const startReports = (
   engine: Engine & { reporter: Reporter | undefined }
 ): Effect.Effect<void, never, Scope.Scope> =>
   Effect.gen(function* () {
-    const reportMillis = engine.options.reportMillis ?? (yield* defaultOf(engine))
+    const reportMillis = engine.options.reportMillis ?? (yield* defaultIntervalOf(engine))
     if (reportMillis <= 0) return
     const reporter = (engine.reporter = new Reporter(engine, reportMillis))
     yield* Effect.addFinalizer(() => reporter.close)

@@ -158,7 +158,7 @@ export class Tally {
   }
 
   /** Returns when the calls were made and how the latest ones have ended, for `weft problems`. */
-  private courseAt({ atMillis, process }: Moment): Course | undefined {
+  private timelineAt({ atMillis, process }: Moment): Course | undefined {
     const { calls, faults, kind, streak, waitMillis } = this
     if (calls === 0) return undefined
     // For a job, only the kind of the error is reported. Its message is stored with the job, and is deleted with it.
@@ -178,7 +178,7 @@ export class Tally {
 
   /** Returns the stats, unless there is nothing to report, and resets the counters. */
   take(moment: Moment): Stats | undefined {
-    const [course, running] = [this.courseAt(moment), this.runningAt(moment)]
+    const [course, running] = [this.timelineAt(moment), this.runningAt(moment)]
     const { buckets = [], calls, conflicts, detail, errors, kind, lost = [], name, roundTrips } = this
     this.begun = this.calls = this.errors = this.conflicts = this.roundTrips = 0
     this.faults = this.streak = this.waitMillis = 0

@@ -35,7 +35,7 @@ export const bytesWithin = ({ requestBytes, valueBytes }: Limits): number =>
   Math.min(Stats.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))
 
 /** Returns what reports add to each step that is still kept. */
-const bySteps = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
+const groupByStep = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
   const steps = new Map<Key, Stats.Report>()
   for (const span of Cells.allSpans) {
     for (const report of reports) {
@@ -57,7 +57,7 @@ const rollUpSome = Effect.fnUntraced(function* (engine: Engine) {
   const entries = ranges[0]!
   if (entries.length === 0) return false
   const nowMillis = engine.nowMillis()
-  const steps = bySteps(
+  const steps = groupByStep(
     entries.flatMap((entry) => Cells.newReportAt(entry, nowMillis) ?? []),
     nowMillis
   )

@@ -42,7 +42,7 @@ export const eventually = <R>(
   return Effect.uninterruptible(
     // A store in memory responds immediately, so the first try needs no time limit.
     engine.sync === undefined
-      ? Effect.contextWith((ofCaller: Context.Context<R>) => beginEventually(engine, work, ofCaller))
+      ? Effect.contextWith((callerContext: Context.Context<R>) => beginEventually(engine, work, callerContext))
       : Effect.provideService(firstTry(engine, work), IsReleasing, true)
   )
 }
@@ -62,12 +62,12 @@ interface Work<R> {
 export const beginEventually = <R>(
   engine: Engine,
   work: Work<R>,
-  ofCaller: Context.Context<R>,
+  callerContext: Context.Context<R>,
   waited = Deferred.makeUnsafe<void>()
 ): Effect.Effect<void> => {
   if (engine.isClosed) return Effect.void
   const fiber = engine.forkWith(
-    Context.add(ofCaller, IsReleasing, true),
+    Context.add(callerContext, IsReleasing, true),
     Effect.onExitPrimitive(firstTry(engine, work), () => void Deferred.doneUnsafe(waited, Effect.void))
   )
   if (Deferred.isDoneUnsafe(waited)) return Effect.void
@@ -84,8 +84,8 @@ const firstTry = <R>(engine: Engine, { kind, ofRetries, transaction }: Work<R>):
       Effect.withFiber(({ context }) => {
         const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
         const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
-        const ofCaller = engine.audit?.callerOf(context) ?? Context.empty()
-        const fiber = engine.forkWith(Context.merge(engine.context, ofCaller), Effect.ignore(retries))
+        const callerContext = engine.audit?.callerOf(context) ?? Context.empty()
+        const fiber = engine.forkWith(Context.merge(engine.context, callerContext), Effect.ignore(retries))
         if (kind === "requeue") engine.grace.addRequeue(fiber)
         return Effect.void
       })

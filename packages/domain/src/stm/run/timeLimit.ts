@@ -64,12 +64,12 @@ const interruptAfter = (
             if (exit !== undefined) return exit
             const wasWaiting = progress.lastWait?.isWaiting(timeout) ?? false
             return Effect.flatMap(Fiber.interrupt(fiber), () =>
-              Effect.flatMap(Fiber.await(fiber), (ended): AnyEffect => {
+              Effect.flatMap(Fiber.await(fiber), (childExit): AnyEffect => {
                 const { number: attempts = 0, result } = progress.transaction ?? {}
                 if (result !== undefined) return Effect.onInterrupt(restore(result), () => onAbandoned)
-                if (Exit.isSuccess(ended) || !Cause.hasInterrupts(ended.cause)) return ended
-                const unknown = ended.cause.reasons.find(Cause.isFailReason)
-                if (unknown !== undefined) return Effect.fail(unknown.error)
+                if (Exit.isSuccess(childExit) || !Cause.hasInterrupts(childExit.cause)) return childExit
+                const commitFailure = childExit.cause.reasons.find(Cause.isFailReason)
+                if (commitFailure !== undefined) return Effect.fail(commitFailure.error)
                 const cause = Cause.fail(new TransactionTimeout({ label, attempts, wasWaiting }))
                 tally?.call(cause)
                 return Effect.failCause(cause)

@@ -186,7 +186,7 @@ export class ExternalCommit {
     this.isAbandoned = true
     if (this.sentId === undefined || this.attempt.isDecided === true) return
     this.failure = unknownCommit(this.sentId.client, this.sentId.sequence)
-    this.decide(Exit.fail(this.failure))
+    this.markDecided(Exit.fail(this.failure))
   }
 
   private base(): Version {
@@ -206,7 +206,7 @@ export class ExternalCommit {
       if (outcome._tag === "Committed") return this.committed(outcome.version)
       if (outcome._tag === "Rejected") return yield* Effect.failCause(exit.cause)
       this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })
-      this.decide(Exit.fail(this.failure))
+      this.markDecided(Exit.fail(this.failure))
       return yield* this.failure
     })
   }
@@ -259,7 +259,7 @@ export class ExternalCommit {
   private committed(version: Version): void {
     const { attempt, engine } = this
     attempt.transaction.committedAt = version
-    this.decide(this.result)
+    this.markDecided(this.result)
     engine.grace.noteResponse()
     engine.outages.owner.log.noteWrite(true)
     engine.stats.commits++
@@ -271,7 +271,7 @@ export class ExternalCommit {
    * Records that the commit took effect, or may have. From here on the body must not run again, and a time limit must
    * not report that nothing was written.
    */
-  private decide(result: Exit.Exit<unknown, StoreError>): void {
+  private markDecided(result: Exit.Exit<unknown, StoreError>): void {
     this.attempt.isDecided = true
     this.attempt.transaction.result = result
   }

@@ -30,15 +30,15 @@ interface Owner {
   readonly group?: string
 }
 
-interface Claim extends Owner {
+interface OwnedPrefix extends Owner {
   readonly prefix: string
 }
 
 /** For the engine of each tenant without a directory, the prefix that its store should have. */
-const claims = /* @__PURE__ */ descriptionsOf<Claim>("idempotency prefix")
+const prefixesByEngine = /* @__PURE__ */ descriptionsOf<OwnedPrefix>("idempotency prefix")
 
 // Only this module writes the cell.
-const decode = (value: Value | undefined) => value && (jsonOf(value) as Claim)
+const decode = (value: Value | undefined) => value && (jsonOf(value) as OwnedPrefix)
 
 /** A hash of 96 bits. */
 const hashOf = (...values: ReadonlyArray<unknown>): string => {
@@ -47,7 +47,7 @@ const hashOf = (...values: ReadonlyArray<unknown>): string => {
 }
 
 /** The prefix is a hash, because a name may be long or private. */
-const claimOf = (owner: Owner, seed: string): Claim => ({ ...owner, prefix: hashOf(seed, owner.name) })
+const prefixFor = (owner: Owner, seed: string): OwnedPrefix => ({ ...owner, prefix: hashOf(seed, owner.name) })
 
 /**
  * Turns a tenant's name of any type into a canonical string. `Formatter.format` alone would make all `Redacted` names
@@ -66,14 +66,14 @@ const textOf = (name: unknown): string => {
  * Chooses between the stored prefix and the prefix that the present owner would get. A tenant keeps its prefix when it
  * joins a directory, or is adopted into the same directory again.
  */
-const resolve = (stored: Claim | undefined, claim: Claim): Claim => {
+const resolve = (stored: OwnedPrefix | undefined, claim: OwnedPrefix): OwnedPrefix => {
   if (stored === undefined) return claim
   const isSameName = stored.name === claim.name
   if (claim.group === undefined) return isSameName || stored.group !== undefined ? stored : claim
   return isSameName && (stored.group ?? claim.group) === claim.group ? { ...claim, prefix: stored.prefix } : claim
 }
 
-const write = (tx: TxView, claim: Claim): void => {
+const write = (tx: TxView, claim: OwnedPrefix): void => {
   const stored = decode(tx.get(idempotencyPrefix))
   const resolved = resolve(stored, claim)
   if (resolved !== stored) tx.set(idempotencyPrefix, jsonValue(resolved))
@@ -83,7 +83,7 @@ const write = (tx: TxView, claim: Claim): void => {
  * Gives a store the prefix of its owner, in the commit that writes the owner's marker. `seed` tells apart owners with
  * the same name.
  */
-export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, claimOf(owner, seed))
+export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, prefixFor(owner, seed))
 
 /**
  * Like `assignPrefix`, at each opening of a tenant without a directory. `id` is the id of the `Tenants.Service` class.
@@ -92,8 +92,8 @@ export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): 
  */
 export const assignPrefixByName = (store: StoreShape, id: string, name: unknown): Effect.Effect<void> =>
   Effect.suspend(() => {
-    const claim = claimOf({ name: textOf(name) }, id)
-    claims.set(store.engine, claim)
+    const claim = prefixFor({ name: textOf(name) }, id)
+    prefixesByEngine.set(store.engine, claim)
     const assign = Operation.make(Store, "tenant", (tx) => {
       tx.prefetch([restoreMarker, idempotencyPrefix], [])
       refuseDuringRestore(tx)
@@ -105,6 +105,6 @@ export const assignPrefixByName = (store: StoreShape, id: string, name: unknown)
 /** Returns the prefix for the work that a transaction adds. */
 export const currentPrefix = (tx: TxView): string | undefined => {
   const stored = decode(getRarelyChanged(tx, idempotencyPrefix))
-  const claim = claims.get(tx.store)
+  const claim = prefixesByEngine.get(tx.store)
   return (claim === undefined ? stored : resolve(stored, claim))?.prefix
 }

@@ -78,7 +78,7 @@ const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Tra
  * Returns a function that reads the page at a position. It reads at the version `held`, if that is given. Otherwise it
  * reads the present state, and fails while the store is being restored.
  */
-const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal: Traversal = {}) => {
+const pageReaderOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal: Traversal = {}) => {
   const { firstPageItems = pageItems, reverse } = traversal
   const steps = new StepLimit(pageItems)
   return ({ from, range }: ScanPosition, held?: HeldVersion): Effect.Effect<PageReply, StoreError> =>
@@ -128,7 +128,7 @@ export const scanToEnd = <A, R>(
   convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
 ): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
   Effect.gen(function* () {
-    const read = pagesOf(backend, [span])
+    const read = pageReaderOf(backend, [span])
     const start: ScanPosition = { range: 0, from: span.start }
     let nowMillis = yield* now
     const first = yield* read(start)
@@ -156,7 +156,7 @@ export const scanToEnd = <A, R>(
   }).pipe(
     Effect.scoped,
     Effect.catchIf(
-      (error) => error === tooSlow,
+      (error) => error === gapError,
       () => Effect.undefined
     )
   )
@@ -179,7 +179,7 @@ export const scan = (
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
   { backend, least = -1, name, past, ...traversal }: ScanOptions
 ): Stream.Stream<Page, StoreError> => {
-  const read = pagesOf(backend, ranges, traversal)
+  const read = pageReaderOf(backend, ranges, traversal)
   const pages = Effect.gen(function* () {
     const start = startOf(ranges, 0, traversal)
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
@@ -233,7 +233,7 @@ class KnownChanges {
   private add(change: Change): void {
     // After a gap, some changes are unknown. Later ones must not raise `version` as if all were known.
     if (this.error !== undefined) return
-    if (change._tag === "Gap") return this.fail(tooSlow)
+    if (change._tag === "Gap") return this.fail(gapError)
     if (change._tag === "Commit") change.changes.forEach(this.onChange)
     this.version = change.version
     this.updated.openUnsafe()
@@ -256,4 +256,4 @@ class KnownChanges {
 }
 
 /** A sentinel error for a gap in the stream of changes. `scanToEnd` catches it, so no caller sees it. */
-const tooSlow = unavailable("The change stream had a gap")
+const gapError = unavailable("The change stream had a gap")

@@ -108,7 +108,7 @@ const waitForReportedCommit = (
   reader: AsyncReader,
   attempt: Attempt
 ): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(untilTouched(engine, attempt), (isTouched) => {
+  Effect.flatMap(awaitFeed(engine, attempt), (isTouched) => {
     if (isTouched) return Effect.void
     // The feed has evicted some commits since the snapshot. So the store checks the read set once. If nothing has
     // changed, that moves the snapshot forward, and the wait begins again.
@@ -118,7 +118,7 @@ const waitForReportedCommit = (
   })
 
 /** Waits until the feed shows a change. Returns `false` if it doesn't remember all commits since the snapshot. */
-const untilTouched = (engine: Engine, attempt: Attempt): Effect.Effect<boolean, StoreError> =>
+const awaitFeed = (engine: Engine, attempt: Attempt): Effect.Effect<boolean, StoreError> =>
   Effect.callback<boolean, StoreError>((resume) => {
     const changeFeed = engine.changeFeeds!.feedFor(attempt.journal)
     // The check and the registration are one step, so no change is missed between them.

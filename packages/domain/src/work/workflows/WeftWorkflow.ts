@@ -185,7 +185,7 @@ const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
 })
 
 /** The part of the engine that starts, watches and stops executions. */
-const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
+const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, RunMethodName> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(
@@ -232,7 +232,7 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
  * own `execute` would interrupt a child only together with the whole parent. Here the child is also stopped if only the
  * fiber that has started it loses a race. All other callers get Effect's `execute` (`defaultExecute`).
  */
-const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
+const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine["execute"] =>
   Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
     const { detached = false, discard = false, executionId } = options
     const attempt = discard ? undefined : attemptOf(yield* Effect.fiber)
@@ -246,7 +246,7 @@ const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["exe
     }
     const run = yield* runOf(shared)
     if (run === undefined || (detached && !discard))
-      return yield* Effect.andThen(endDryRun, ofCallers(workflow, options))
+      return yield* Effect.andThen(endDryRun, defaultExecute(workflow, options))
     const child: Ref = [workflow._tag, executionId]
     const payload = yield* Payload.make(workflow.payloadSchema, options.payload)
     return yield* discard
@@ -279,7 +279,7 @@ const makeShared = Effect.fnUntraced(function* (options: Options, handles: Handl
   } satisfies Shared
 })
 
-type ForRuns = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
+type RunMethodName = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
 
 const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const { concurrency = 100, grace, keep = "30 days" } = options
@@ -338,8 +338,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   // So `engine` below replaces `activityExecute`, `deferredResult` and `deferredDone`. The three stubs that
   // `makeUnsafe` gets here are never called.
   const unused = () => Effect.never
-  const ofEffect = WorkflowEngine.makeUnsafe({
-    ...forCallers(shared, Deferred.await(closed)),
+  const effectEngine = WorkflowEngine.makeUnsafe({
+    ...callerMethods(shared, Deferred.await(closed)),
     register,
     scheduleClock: (_, { clock }) => inRun(shared, (run) => scheduleClock(run, clock)),
     activityExecute: unused,
@@ -347,8 +347,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     deferredDone: unused
   })
   const engine: Engine = {
-    ...ofEffect,
-    execute: withChildren(shared, ofEffect.execute),
+    ...effectEngine,
+    execute: withChildren(shared, effectEngine.execute),
     activityExecute: (activity, attempt) => inRun(shared, (run) => runStep(run, activity, attempt)),
     deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
     deferredDone

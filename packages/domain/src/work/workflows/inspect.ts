@@ -202,7 +202,7 @@ export const whyFailed = (job: Job | undefined): string | undefined =>
     ? `Its job was ${job ? "cancelled" : "removed"}. Resume or interrupt the execution`
     : job.failure?.replace(preamble, "")
 
-const ofJob = (id: string, job: Job | undefined, nowMillis: number) => ({
+const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   id,
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
   waitsFor: waitsOf(job, nowMillis).map(awaited),
@@ -241,7 +241,7 @@ export const unended = Effect.fnUntraced(function* (
   const shown = jobs.slice(0, page.limit)
   const rows = yield* withStarts(
     found,
-    shown.map((job) => ofJob(job.id, job, nowMillis))
+    shown.map((job) => rowOfJob(job.id, job, nowMillis))
   )
   return { rows, last: jobs.length > shown.length ? shown.at(-1) : undefined }
 })
@@ -288,7 +288,7 @@ export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id
   const ofStart = { payload: start?.value, startedMillis: start?.at }
   if (result !== undefined)
     return { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at, ...ofStart }
-  const row = ofJob(id, job, yield* now)
+  const row = rowOfJob(id, job, yield* now)
   return { ...row, waitsFor: [...(yield* finishingStep(executions, ref)), ...row.waitsFor], ...ofStart }
 }, Tx.transact)
 

@@ -48,7 +48,7 @@ const test = (
     )
   )
 
-const refusalOf = <R>(call: Effect.Effect<unknown, Error, R>) => Effect.map(Effect.flip(call), ({ message }) => message)
+const errorMessageOf = <R>(call: Effect.Effect<unknown, Error, R>) => Effect.map(Effect.flip(call), ({ message }) => message)
 
 const tamper = Effect.fnUntraced(function* (location: Service, ...writes: Array<Write>) {
   const { version: base } = yield* location.read({ keys: [], ranges: [] })
@@ -73,7 +73,7 @@ test("processes follow a store through several moves, and versions rise", functi
   }
   expect(yield* asleep(visits.get)).toBe(5)
   expect(yield* world.move("a", "b")).toEqual({ cells: 0, pauseMillis: 0 })
-  expect(yield* refusalOf(world.move("a", "c"))).toContain('has moved to "b"')
+  expect(yield* errorMessageOf(world.move("a", "c"))).toContain('has moved to "b"')
 })
 
 test("a process that can't resolve the new location fails with Moved", function* (world) {
@@ -112,17 +112,17 @@ test("the mover names the processes that could not follow, and refuses unless fo
   const writer = yield* world.start("writer", { resolve: () => "unknown" })
   for (const each of [run, holder]) yield* each(Sessions.make({ lease: "20 seconds" }))
   yield* Effect.forkScoped(writer(Effect.forever(Effect.delay(visits.add(1), 300))))
-  expect(yield* refusalOf(world.move("a", "b"))).toContain("could not follow: holder, writer. ")
+  expect(yield* errorMessageOf(world.move("a", "b"))).toContain("could not follow: holder, writer. ")
   yield* holder(visits.add(1))
   yield* world.move("a", "b", { force: true })
-  expect(yield* refusalOf(holder(visits.add(1)))).toContain('moved to "b"')
+  expect(yield* errorMessageOf(holder(visits.add(1)))).toContain('moved to "b"')
 })
 
 test("a process that starts during a move and can't follow stops the move, unless it has exited", function* (world) {
   const { wake } = yield* world.stopAt("compare")
   const stray = (name: string) => Effect.flatMap(world.start(name, { resolve: () => "c" }), (run) => run(visits.get))
   yield* Effect.andThen(Effect.scoped(stray("short")), stray("long"))
-  expect(yield* refusalOf(wake)).toContain("could not follow: long. ")
+  expect(yield* errorMessageOf(wake)).toContain("could not follow: long. ")
 })
 
 test("an unsuitable target is refused, and neither location changes", function* (world, run) {
@@ -136,7 +136,7 @@ test("an unsuitable target is refused, and neither location changes", function* 
   for (const [to, reason] of Object.entries(reasons)) {
     const both = Effect.all([world.cellsOf("a"), world.cellsOf(to)])
     const before = yield* both
-    expect(yield* refusalOf(world.move("a", to, { force: true }))).toContain(reason)
+    expect(yield* errorMessageOf(world.move("a", to, { force: true }))).toContain(reason)
     expect(yield* both).toEqual(before)
   }
   yield* Effect.all([run(notes.set(0, "short")), world.move("a", "small"), run(visits.get)])
@@ -144,15 +144,15 @@ test("an unsuitable target is refused, and neither location changes", function* 
 })
 
 const mails = DQueue.make("mails", { value: Schema.String })
-const tightWrites = {
+const nearLimitWrites = {
   keyBytes: DMap.make("pages", { key: Schema.String, value: Schema.Int }).set("x".repeat(1_980), 1),
   valueBytes: mails.offer("x".repeat(1_990))
 }
-for (const [limit, write] of Object.entries(tightWrites)) {
+for (const [limit, write] of Object.entries(nearLimitWrites)) {
   test(`a cell that is close to the target's ${limit} moves only if forced`, function* (world, run) {
     world.locations["b"] = makeLocation({ limits: { [limit]: 2_000 } })
     yield* run(write)
-    expect(yield* refusalOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
+    expect(yield* errorMessageOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
     expect(yield* world.cellsOf("b")).toEqual([])
     yield* world.move("a", "b", { force: true })
   })
@@ -164,7 +164,7 @@ for (const phase of ["copy", "follow"] as const) {
     for (const [reason, length] of Object.entries({ "too large for the store": 3_000, "little room": 1_990 })) {
       const { wake } = yield* world.stopAt(phase)
       yield* run(notes.set(0, "x".repeat(length)))
-      expect(yield* refusalOf(wake)).toContain(reason)
+      expect(yield* errorMessageOf(wake)).toContain(reason)
       expect(yield* run(notes.get(0))).toEqual(Option.some("x".repeat(length)))
       yield* run(notes.set(0, "short"))
     }
@@ -194,7 +194,7 @@ for (const phase of ["copy", "compare", "follow", "fence"] as const) {
     const before = yield* world.cellsOf("a")
     const { wake } = yield* world.stopAt(phase)
     expect([yield* world.cancel("a", "b"), yield* world.cancel("a", "b")]).toEqual([true, false])
-    expect(yield* refusalOf(wake)).toContain("another mover")
+    expect(yield* errorMessageOf(wake)).toContain("another mover")
     expect([yield* world.cellsOf("a"), yield* world.cellsOf("b")]).toEqual([before, []])
     expect(yield* run(visits.addAndGet(1))).toBe(2)
   })
@@ -203,9 +203,9 @@ for (const phase of ["copy", "compare", "follow", "fence"] as const) {
 for (const phase of ["fence", "handOver"] as const) {
   test(`after a mover dies at "${phase}", writes wait for the next mover`, function* (world, run) {
     yield* world.stopAt(phase)
-    expect(yield* refusalOf(run(visits.add(1)))).toContain("run it again")
+    expect(yield* errorMessageOf(run(visits.add(1)))).toContain("run it again")
     const waiting = yield* Effect.forkScoped(run(visits.add(1)))
-    if (phase === "handOver") expect(yield* refusalOf(world.cancel("a", "b"))).toContain("too late")
+    if (phase === "handOver") expect(yield* errorMessageOf(world.cancel("a", "b"))).toContain("too late")
     yield* Effect.andThen(world.move("a", "b"), Fiber.join(waiting))
     expect(yield* (yield* world.start("new", { first: "b" }))(visits.get)).toBe(2)
   })
@@ -220,17 +220,17 @@ test("a mover unfences if the target hangs, and fails if the source hangs", func
   const link = new Link()
   const onProgress = ({ phase }: Move.Progress) => (phase === "fence" ? Effect.asVoid(link.gate.close) : Effect.void)
   const to = link.layer(world.locations["b"]!)
-  expect(yield* refusalOf(world.move("a", "b", { to, onProgress }))).toContain("while writers waited")
+  expect(yield* errorMessageOf(world.move("a", "b", { to, onProgress }))).toContain("while writers waited")
   expect(yield* run(visits.addAndGet(1))).toBe(2)
   yield* link.gate.open
-  expect(yield* refusalOf(world.move("a", "b", { link, onProgress }))).toContain("while writers waited")
+  expect(yield* errorMessageOf(world.move("a", "b", { link, onProgress }))).toContain("while writers waited")
 })
 
 test("of two movers with different targets, the later one wins", function* (world, run) {
   const { wake } = yield* world.stopAt("fence")
   yield* world.move("a", "c")
-  expect(yield* refusalOf(wake)).toContain("another mover")
-  expect(yield* refusalOf(world.move("a", "b"))).toContain('has moved to "c"')
+  expect(yield* errorMessageOf(wake)).toContain("another mover")
+  expect(yield* errorMessageOf(world.move("a", "b"))).toContain('has moved to "c"')
   expect(yield* run(visits.get)).toBe(1)
 })
 
@@ -264,7 +264,7 @@ for (const location of ["a", "b"]) {
     const { wake } = yield* world.stopAt("fence")
     const store = world.locations[location]!
     yield* store.raiseEpoch!((yield* store.read({ keys: [], ranges: [] })).version)
-    expect(yield* refusalOf(wake)).toContain("new epoch")
+    expect(yield* errorMessageOf(wake)).toContain("new epoch")
     expect(yield* run(visits.addAndGet(1))).toBe(2)
   })
 }
@@ -275,7 +275,7 @@ test("a target that loses commits after the point of no return is copied again",
   const { cells } = yield* target.read({ keys: [restoreMarker], ranges: [] })
   const value = jsonValue({ ...claimOf(cells[0]), isComplete: false })
   yield* tamper(target, { _tag: "Set", key: restoreMarker, value }, { _tag: "DeleteRange", ...allNotes })
-  expect(yield* refusalOf(wake)).toContain("not complete")
+  expect(yield* errorMessageOf(wake)).toContain("not complete")
   yield* world.move("a", "b")
   expect(yield* run(notes.get(99))).toEqual(Option.some("old"))
 })
@@ -314,7 +314,7 @@ test("a backup omits the state of a move, and a restore can't break a move", fun
   const { wake } = yield* world.stopAt("fence")
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const [inB, inC] = [yield* world.start("b", { first: "b" }), yield* world.start("c", { first: "c" })]
-  expect(yield* refusalOf(inB(Backup.restore(backup)))).toContain("not empty")
+  expect(yield* errorMessageOf(inB(Backup.restore(backup)))).toContain("not empty")
   expect(yield* inC(Effect.andThen(Backup.restore(backup), visits.addAndGet(1)))).toBe(2)
   yield* Effect.andThen(wake, inB(Backup.restore(backup, { replace: true })))
   expect(yield* run(visits.get)).toBe(1)
@@ -369,14 +369,14 @@ test("a move fails, and can be rerun, if the source loses its fence before the h
   const value = jsonValue({ ...fenceOf(cells[0]), state: "copying" })
   yield* tamper(world.locations["a"]!, { _tag: "Set", key: fence, value })
   yield* run(visits.add(1))
-  expect(yield* refusalOf(wake)).toContain("not complete")
+  expect(yield* errorMessageOf(wake)).toContain("not complete")
   yield* world.move("a", "b")
   expect(yield* (yield* world.start("new", { first: "b" }))(visits.get)).toBe(2)
 })
 
 test("a location with an incomplete copy can't be the source of a move", function* (world, run) {
   const { wake } = yield* world.stopAt("copy")
-  expect(yield* refusalOf(world.move("b", "c"))).toContain("only a part")
+  expect(yield* errorMessageOf(world.move("b", "c"))).toContain("only a part")
   yield* wake
   expect(yield* run(visits.get)).toBe(1)
 })
@@ -384,14 +384,14 @@ test("a location with an incomplete copy can't be the source of a move", functio
 test("a restore that begins during a move stops it", function* (world) {
   const { wake } = yield* world.stopAt("follow")
   yield* tamper(world.locations["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
-  expect(yield* refusalOf(wake)).toContain("has stopped")
+  expect(yield* errorMessageOf(wake)).toContain("has stopped")
 })
 
 test("a restore refuses the target of a move that is being handed over", function* (world, run) {
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const { wake } = yield* world.stopAt("handOver")
   const inB = yield* world.start("b", { first: "b" })
-  expect(yield* refusalOf(inB(Backup.restore(backup, { replace: true })))).toContain("about to move here")
+  expect(yield* errorMessageOf(inB(Backup.restore(backup, { replace: true })))).toContain("about to move here")
   yield* wake
   expect(yield* run(visits.get)).toBe(1)
 })
@@ -400,7 +400,7 @@ test("a mover that claims its target after a cancel leaves the target usable", f
   const b = world.locations["b"]!
   const cancel = yield* Effect.cached(Effect.orDie(world.cancel("a", "b")))
   world.locations["late"] = { ...b, commit: (requests) => Effect.flatMap(cancel, () => b.commit(requests)) }
-  expect(yield* refusalOf(world.move("a", "late"))).toContain("has stopped")
+  expect(yield* errorMessageOf(world.move("a", "late"))).toContain("has stopped")
   yield* world.move("a", "b")
   expect(yield* run(visits.get)).toBe(1)
 })
@@ -423,7 +423,7 @@ test("destructive operations fail at an old location, until the store moves back
     const before = yield* world.cellsOf(to)
     for (const call of calls)
       for (const inProcess of [run, yield* world.start("new")])
-        expect(yield* refusalOf(inProcess(call))).toContain(`from this URL to "${to}"`)
+        expect(yield* errorMessageOf(inProcess(call))).toContain(`from this URL to "${to}"`)
     expect(yield* world.cellsOf(to)).toEqual(before)
   }
   expect(yield* run(Migrations.drop("dropped long ago"))).toMatchObject({ existed: false })
@@ -454,7 +454,7 @@ test("a forced backup reads the old location, and its restore reuses no epoch", 
 for (const location of ["a", "b"])
   test(`a move is refused if "${location}" has too few epochs left for the handover`, function* (world, run) {
     yield* world.locations[location]!.raiseEpoch!(makeVersion(maxEpoch - 2, 0))
-    expect(yield* refusalOf(world.move("a", "b"))).toContain("The store stays where it is")
+    expect(yield* errorMessageOf(world.move("a", "b"))).toContain("The store stays where it is")
     expect(yield* run(visits.addAndGet(1))).toBe(2)
   })
 
@@ -469,11 +469,11 @@ test("a forced backup fails if a move back overwrites the old location", functio
   yield* world.move("a", "b")
   const moveBack = yield* Effect.cached(world.move("b", "a"))
   const overtaken = Stream.runForEach(Stream.drop(Backup.stream({ force: true }), 1), () => moveBack)
-  expect(yield* refusalOf(run(overtaken))).toContain("overwrite the old location")
+  expect(yield* errorMessageOf(run(overtaken))).toContain("overwrite the old location")
 
   yield* world.move("a", "b")
   yield* tamper(world.locations["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
-  expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old location")
+  expect(yield* errorMessageOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old location")
 })
 
 const restoreItself = Effect.flatMap(Stream.runCollect(Backup.stream()), (chunks) =>

@@ -33,7 +33,7 @@ const run = <A, E>(effect: Effect.Effect<A, E, Store | Scope.Scope>, backend = M
   )
 
 /** Runs `writes`, and returns the first `count` changes of the stream, without their times, versions and origins. */
-const during = <K, V>(
+const changesDuring = <K, V>(
   stream: Stream.Stream<Change<K, V>, StoreError, Store>,
   count: number,
   writes: Effect.Effect<unknown, StoreError, Store>
@@ -58,7 +58,7 @@ describe("changes", () => {
   it("of a map come in commit order, then in key order, and omit failed transactions", () =>
     run(
       Effect.gen(function* () {
-        const seen = yield* during(
+        const seen = yield* changesDuring(
           map.changes(),
           6,
           Effect.gen(function* () {
@@ -83,7 +83,7 @@ describe("changes", () => {
   it("distinguish evictions from removals", () =>
     run(
       Effect.gen(function* () {
-        const seen = yield* during(
+        const seen = yield* changesDuring(
           map.changes(),
           6,
           Effect.gen(function* () {
@@ -110,17 +110,17 @@ describe("changes", () => {
     run(
       Effect.gen(function* () {
         const counter = DCounter.make("counter")
-        expect(yield* during(counter.changes(), 2, Effect.andThen(counter.add(2), counter.add(3)))).toEqual([
+        expect(yield* changesDuring(counter.changes(), 2, Effect.andThen(counter.add(2), counter.add(3)))).toEqual([
           { _tag: "Added", key: undefined, value: 2 },
           { _tag: "Updated", key: undefined, value: 5, oldValue: 2 }
         ])
         const ref = DRef.make("ref", { value: Schema.String, initial: "-" })
-        expect(yield* during(ref.changes(), 2, Effect.andThen(ref.set("x"), ref.reset))).toEqual([
+        expect(yield* changesDuring(ref.changes(), 2, Effect.andThen(ref.set("x"), ref.reset))).toEqual([
           { _tag: "Added", key: undefined, value: "x" },
           { _tag: "Deleted", key: undefined, oldValue: "x" }
         ])
         const set = DSet.make("set", { value: Schema.Number })
-        expect(yield* during(set.changes(), 2, Effect.andThen(set.add(1), set.remove(1)))).toEqual([
+        expect(yield* changesDuring(set.changes(), 2, Effect.andThen(set.add(1), set.remove(1)))).toEqual([
           { _tag: "Added", key: 1, value: undefined },
           { _tag: "Deleted", key: 1, oldValue: undefined }
         ])
@@ -128,12 +128,12 @@ describe("changes", () => {
           value: Schema.Struct({ a: Schema.Number, b: Schema.String }),
           initial: { a: 0, b: "" }
         })
-        expect(yield* during(doc.changes(), 2, doc.set({ b: "y", a: 1 }))).toEqual([
+        expect(yield* changesDuring(doc.changes(), 2, doc.set({ b: "y", a: 1 }))).toEqual([
           { _tag: "Added", key: ["a"], value: 1 },
           { _tag: "Added", key: ["b"], value: "y" }
         ])
         const queue = DQueue.make("queue", { value: Schema.String, capacity: 10 })
-        const told = yield* during(queue.changes(), 3, Effect.andThen(queue.offerAll(["x", "y"]), queue.take))
+        const told = yield* changesDuring(queue.changes(), 3, Effect.andThen(queue.offerAll(["x", "y"]), queue.take))
         expect(
           told.map((change) => [
             change._tag,
@@ -213,7 +213,7 @@ describe("changes", () => {
     await run(old.set("a", 1), backend)
     await run(
       Effect.gen(function* () {
-        expect(yield* during(next.changes(), 1, next.set("a", "two"))).toEqual([
+        expect(yield* changesDuring(next.changes(), 1, next.set("a", "two"))).toEqual([
           { _tag: "Updated", key: "a", value: "two", oldValue: "1" }
         ])
       }),

@@ -62,7 +62,7 @@ it("followers that lag behind the store's log get gaps", () =>
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { recentCommits: 16 } }))), Effect.runPromise))
 
 /** A store without old versions. Its change streams begin late. */
-const late = (options?: MemoryBackend.Options) =>
+const withLateChanges = (options?: MemoryBackend.Options) =>
   Layer.effect(
     Backend,
     Effect.map(Backend, ({ capabilities, changes, commit, outcome, read }) =>
@@ -107,7 +107,7 @@ it("a large collection is streamed, exported, imported and cleared on a store wi
   }).pipe(Effect.provide(Store.layer(smallResponses)), Effect.runPromise))
 
 for (const { name, run } of [followLaws[0]!, archiveLaws.at(-1)!]) {
-  it(`without old versions, ${name}`, () => run.pipe(Effect.provide(Store.layer(late())), Effect.runPromise))
+  it(`without old versions, ${name}`, () => run.pipe(Effect.provide(Store.layer(withLateChanges())), Effect.runPromise))
 }
 
 it("`stream` fails if the log is truncated past its snapshot, even if later changes arrive", () =>
@@ -127,7 +127,7 @@ it("`stream` fails if the log is truncated past its snapshot, even if later chan
     const failure = yield* Effect.match(reading, { onFailure: ({ message }) => message, onSuccess: () => "" })
     expect([...seen]).toEqual([0])
     expect(failure).toContain("lost its snapshot")
-  }).pipe(Effect.provide(Store.layer(late({ limits: { recentCommits: 4 } }))), Effect.runPromise))
+  }).pipe(Effect.provide(Store.layer(withLateChanges({ limits: { recentCommits: 4 } }))), Effect.runPromise))
 
 it("a snapshot that outlasts the store's log is read once, and a slow consumer misses no change", () =>
   Effect.gen(function* () {

@@ -27,10 +27,10 @@ const test = (name: string, steps: (run: InProcess) => Generator<Effect.Effect<a
 
 const Named = Schema.Struct({ name: text })
 const orElse = (plan: string) => Schema.withDecodingDefaultKey<Any>(Effect.succeed(plan))
-const planned = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(text) })
+const withDefaultPlan = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(text) })
 const [ada, bob] = [{ name: "Ada" }, { name: "Bob", plan: "paid" }]
 
-let calls = 0
+let keyFunctionCalls = 0
 const plain = (value: Any) => DMap.make("users", { key, value })
 
 const indexed = (
@@ -39,7 +39,7 @@ const indexed = (
   ...migrations: Array<Migrations.Migration<any, any>>
 ) => {
   const of = (user: unknown) => {
-    calls++
+    keyFunctionCalls++
     return [keyOf(user)]
   }
   return DMap.indexed("users", { key, value, migrations, indexes: { main: { key: text, of, version } } })
@@ -52,15 +52,15 @@ const count = (users: Users, equals: string) => users.by.main.count({ equals })
 const refuses = <A>(work: Effect.Effect<A, any, Store>) => fails(work, "SchemaMismatch", /default .*`version: 2`/)
 const fill = (value: Any, user: unknown = bob) =>
   plain(value).setMany(Array.from({ length: size }, (_, id) => [id, user]))
-const withOldEntry = Effect.suspend(() => Effect.andThen(fill(planned("free")), plain(Named).set(oldKey, ada)))
+const withOldEntry = Effect.suspend(() => Effect.andThen(fill(withDefaultPlan("free")), plain(Named).set(oldKey, ada)))
 
 /** Runs a request, and says when the process makes a pass: before the response ("first"), "later", or "never". */
 const passOf = Effect.fnUntraced(function* (request: Effect.Effect<unknown, unknown, Store>) {
-  calls = 0
+  keyFunctionCalls = 0
   yield* request
-  if (calls >= size) return "first"
+  if (keyFunctionCalls >= size) return "first"
   yield* Effect.sleep("5 seconds")
-  return calls >= size ? "later" : "never"
+  return keyFunctionCalls >= size ? "later" : "never"
 })
 
 const tree = (user: Any): Any => {
@@ -80,8 +80,8 @@ const nestings: Record<string, readonly [(user: Any) => Any, (user: unknown) => 
 for (const [name, [nest, wrap, unwrap]] of Object.entries(nestings)) {
   test(`an index refuses a changed default in ${name} until its version is raised`, function* (run) {
     const users = (plan: string, version = 1) =>
-      indexed(nest(planned(plan)), { keyOf: (each) => unwrap(each).plan, version })
-    yield* run(fill(nest(planned("free")), wrap(bob)))
+      indexed(nest(withDefaultPlan(plan)), { keyOf: (each) => unwrap(each).plan, version })
+    yield* run(fill(nest(withDefaultPlan("free")), wrap(bob)))
     yield* run(plain(nest(Named)).set(oldKey, wrap(ada)))
     yield* run(gives(count(users("free"), "free"), 1))
     yield* run(refuses(count(users("basic"), "basic")))
@@ -108,9 +108,9 @@ for (const [how, plan, user] of [
 ] as const)
   test(`an index refuses a changed default if an earlier release ${how}`, function* (run) {
     yield* run(plain(Schema.Struct({ name: text, plan })).set(oldKey, user))
-    yield* run(plain(planned("free")).setMany(Array.from({ length: size }, (_, id) => [2 * id + 1, bob])))
-    yield* run(gives(count(indexed(planned("free")), "free"), 1))
-    yield* run(refuses(count(indexed(planned("basic")), "basic")))
+    yield* run(plain(withDefaultPlan("free")).setMany(Array.from({ length: size }, (_, id) => [2 * id + 1, bob])))
+    yield* run(gives(count(indexed(withDefaultPlan("free")), "free"), 1))
+    yield* run(refuses(count(indexed(withDefaultPlan("basic")), "basic")))
   })
 
 test("an index refuses a changed Redacted value inside a default", function* (run) {
@@ -135,7 +135,7 @@ test("an index refuses a changed default in the old Schema of a migration", func
     indexed(
       Schema.Struct({ plan: text }),
       {},
-      Migrations.migration(planned(plan), ({ plan }) => ({ plan }))
+      Migrations.migration(withDefaultPlan(plan), ({ plan }) => ({ plan }))
     )
   yield* run(withOldEntry)
   yield* run(gives(count(users("free"), "free"), 1))
@@ -143,9 +143,9 @@ test("an index refuses a changed default in the old Schema of a migration", func
 })
 
 test("an index refuses a changed default if an older release first writes after the build", function* (run) {
-  const free = count(indexed(planned("free")), "free")
-  yield* run(Effect.all([fill(planned("free")), free, plain(Named).set(oldKey, ada), gives(free, 1)]))
-  yield* run(refuses(count(indexed(planned("basic")), "basic")))
+  const free = count(indexed(withDefaultPlan("free")), "free")
+  yield* run(Effect.all([fill(withDefaultPlan("free")), free, plain(Named).set(oldKey, ada), gives(free, 1)]))
+  yield* run(refuses(count(indexed(withDefaultPlan("basic")), "basic")))
 })
 
 let tokens = 0
@@ -164,25 +164,25 @@ for (const [name, make] of Object.entries({ token: () => `${tokens++}`, time: ()
 test("only index reads wait for the one pass after a default changes; none waits if one is added", function* (run) {
   const read = (value: Any) => gives(count(indexed(value, byName), "Ada"), size)
   yield* run(Effect.andThen(fill(Named, ada), read(Named)))
-  calls = 0
-  yield* run(read(planned("free")))
-  expect(calls).toBeLessThan(size)
-  yield* run(gives(passOf(read(planned("basic"))), "first"))
-  yield* run(gives(passOf(indexed(planned("free"), byName).get(0)), "later"))
-  for (const plan of ["basic", "free"]) yield* run(gives(passOf(read(planned(plan))), "never"))
+  keyFunctionCalls = 0
+  yield* run(read(withDefaultPlan("free")))
+  expect(keyFunctionCalls).toBeLessThan(size)
+  yield* run(gives(passOf(read(withDefaultPlan("basic"))), "first"))
+  yield* run(gives(passOf(indexed(withDefaultPlan("free"), byName).get(0)), "later"))
+  for (const plan of ["basic", "free"]) yield* run(gives(passOf(read(withDefaultPlan(plan))), "never"))
 })
 
 test("releases with different defaults do not share an unfinished index build", function* (run) {
   yield* run(withOldEntry)
-  yield* run(indexed(planned("free")).get(0))
-  for (const plan of ["basic", "free", "basic"]) yield* run(gives(count(indexed(planned(plan)), plan), 1))
+  yield* run(indexed(withDefaultPlan("free")).get(0))
+  for (const plan of ["basic", "free", "basic"]) yield* run(gives(count(indexed(withDefaultPlan(plan)), plan), 1))
 })
 
 test("two releases that migrate do not keep rebuilding each other's index", function* (run) {
   yield* run(withOldEntry)
-  for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(planned(plan))))
-  yield* run(refuses(Migrations.migrate(indexed(planned("free")))))
-  yield* run(fails(count(indexed(planned("free")), "free"), "SchemaMismatch", /another default for "plan"/))
-  yield* run(gives(count(indexed(planned("free"), { version: 2 }), "free"), 1))
-  yield* run(gives(passOf(gives(count(indexed(planned("basic")), "basic"), 1)), "never"))
+  for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(withDefaultPlan(plan))))
+  yield* run(refuses(Migrations.migrate(indexed(withDefaultPlan("free")))))
+  yield* run(fails(count(indexed(withDefaultPlan("free")), "free"), "SchemaMismatch", /another default for "plan"/))
+  yield* run(gives(count(indexed(withDefaultPlan("free"), { version: 2 }), "free"), 1))
+  yield* run(gives(passOf(gives(count(indexed(withDefaultPlan("basic")), "basic"), 1)), "never"))
 })

@@ -99,10 +99,10 @@ it.each([
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       const [old, next] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess(far)]
-      const [users, forgetful] = [usersOf(original), usersOf(lowerCase)]
+      const [users, withChangedKeys] = [usersOf(original), usersOf(lowerCase)]
       const userOf = (i: number) => [i, { email: i === 1_100 ? "Ada" : `${i}`, plan: "free" }] as const
       yield* old.run(users.setMany(Array.from({ length: 1_200 }, (_, i) => userOf(i))))
-      yield* next.run(forgetful.set(800, { email, plan: "free" }))
+      yield* next.run(withChangedKeys.set(800, { email, plan: "free" }))
       yield* Effect.sleep("10 seconds")
       const found = old.run(users.by.email.count({ from: email, through: email }))
       yield* Effect.andThen(found, Effect.sleep("10 seconds"))
@@ -199,10 +199,10 @@ it("the catch-up of an index does not conflict with a writer that keeps adding o
   inSim(
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
-      let lost = 0
+      let conflicts = 0
       const commit: typeof far.commit = (requests) =>
         Effect.tap(far.commit(requests), (replies) =>
-          Effect.sync(() => (lost += Number(replies[0]!._tag === "Conflict")))
+          Effect.sync(() => (conflicts += Number(replies[0]!._tag === "Conflict")))
         )
       const [old, current] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess({ ...far, commit })]
       const plain = DMap.make("users", { key, value: After })
@@ -213,6 +213,6 @@ it("the catch-up of an index does not conflict with a writer that keeps adding o
       let id = 0
       yield* Effect.forkScoped(old.run(Effect.forever(Effect.suspend(() => plain.set(++id, user)))))
       yield* current.run(Description.of(users)!.indexMaintenance!.prepare)
-      expect([id > 3, lost]).toEqual([true, 0])
+      expect([id > 3, conflicts]).toEqual([true, 0])
     })
   ))

@@ -30,9 +30,9 @@ const simulate = <A, E>(program: Effect.Effect<A, E, Scope.Scope>) =>
   new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(withoutReports(program))))
 
 const options = { key: Schema.Int, value: Schema.Struct({ email: Schema.Int, team: Schema.Int }) }
-let computed = 0
+let keyComputations = 0
 const emailOf = ({ email }: { readonly email: number }) => {
-  computed++
+  keyComputations++
   return [email]
 }
 const users = DMap.indexed("users", {
@@ -107,9 +107,9 @@ it("an insert computes its unique keys once", () =>
     Effect.gen(function* () {
       const { callsFor, run } = yield* openProcess(farStore())
       yield* callsFor(insert, numbers(10))
-      computed = 0
+      keyComputations = 0
       yield* run(users.setMany(numbers(50, 100).map((n) => [n, user(n)])))
-      expect(computed).toBe(50)
+      expect(keyComputations).toBe(50)
     })
   ))
 

@@ -44,7 +44,7 @@ const makeStore = () => {
 }
 
 /** Lets time pass in steps, and lets all fibers run after each. */
-const pass = (steps: number, stepMillis: number) =>
+const advanceTime = (steps: number, stepMillis: number) =>
   Effect.repeat(Effect.andThen(TestClock.adjust(stepMillis), Effect.repeat(Effect.yieldNow, { times: 40 })), {
     times: steps - 1
   })
@@ -61,7 +61,7 @@ describe("in the long run", () => {
         const cells: Array<number> = []
         for (let day = 0; day < 30; day++) {
           const write = Effect.all([topic.publish(day), map.set(day, day), queue.offerIfRoom(day)])
-          const results = yield* Effect.provide(Effect.tap(write, pass(24, 3_600_000)), process)
+          const results = yield* Effect.provide(Effect.tap(write, advanceTime(24, 3_600_000)), process)
           expect(results[2]).toBe(true)
           cells.push(countCells())
         }
@@ -90,9 +90,9 @@ describe("in the long run", () => {
         const loseSession = Effect.gen(function* () {
           const session = yield* Sessions.current(Store)
           session.pin()
-          yield* pass(10, 1_000)
+          yield* advanceTime(10, 1_000)
           const before = countReads()
-          yield* pass(40, 1_000)
+          yield* advanceTime(40, 1_000)
           yield* Sessions.renew(Store, session)
           return countReads() - before
         })

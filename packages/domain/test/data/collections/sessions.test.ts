@@ -99,10 +99,10 @@ const start = (layer: Layer.Layer<Store>) =>
   })
 
 /** Opens the shared session, and keeps it open although it holds nothing. */
-const pinned = Effect.tap(Sessions.current(Store), ({ pin }) => Effect.sync(pin))
+const openPinnedSession = Effect.tap(Sessions.current(Store), ({ pin }) => Effect.sync(pin))
 
 const settle = (times = 40) => Effect.repeat(Effect.yieldNow, { times })
-const pass = (millis: number, step = 500) =>
+const advanceTime = (millis: number, step = 500) =>
   Effect.gen(function* () {
     for (let t = 0; t < millis; t += step) {
       yield* TestClock.adjust(step)
@@ -156,10 +156,10 @@ describe("sessions", () => {
       Effect.gen(function* () {
         const w = makeCluster()
         const [a, b] = [yield* start(w.process().layer), yield* start(w.process().layer)]
-        const session = yield* a.run(pinned)
-        yield* b.run(pinned)
+        const session = yield* a.run(openPinnedSession)
+        yield* b.run(openPinnedSession)
         expect(yield* a.run(Sessions.current(Store))).toBe(session)
-        yield* pass(60_000)
+        yield* advanceTime(60_000)
         expect(session.isLost()).toBe(false)
         expect(w.sessions()).toBe(2)
         yield* a.stop
@@ -176,14 +176,14 @@ describe("sessions", () => {
         const w = makeCluster()
         const silent = w.process()
         const [a, b] = [yield* start(silent.layer), yield* start(w.process().layer)]
-        const session = yield* a.run(pinned)
-        yield* b.run(pinned)
+        const session = yield* a.run(openPinnedSession)
+        yield* b.run(openPinnedSession)
         const held = yield* Effect.forkChild(Effect.result(session.guard(Effect.never)))
-        yield* pass(5_000)
+        yield* advanceTime(5_000)
         silent.state.frozen = true
-        yield* pass(8_000)
+        yield* advanceTime(8_000)
         expect(w.sessions()).toBe(2)
-        yield* pass(7_000)
+        yield* advanceTime(7_000)
         expect(w.sessions()).toBe(1)
         // The holder has stopped by its own clock too: what ran under the session is interrupted with the reason.
         expect(session.isLost()).toBe(true)
@@ -204,11 +204,11 @@ describe("sessions", () => {
         const processes = [w.process(), w.process()]
         const running = [yield* start(processes[0]!.layer), yield* start(processes[1]!.layer)]
         for (const each of running) yield* each.run(Sessions.make())
-        yield* pass(5_000)
+        yield* advanceTime(5_000)
         for (const { state } of processes) state.down = true
-        yield* pass(30_000)
+        yield* advanceTime(30_000)
         for (const { state } of processes) state.down = false
-        yield* pass(4_000)
+        yield* advanceTime(4_000)
         // The holders have given up by their own clocks, so the sessions will end, but not within a lease of the
         // recovery.
         expect(w.sessions()).toBe(2)
@@ -264,7 +264,7 @@ describe("acknowledged takes", () => {
       Effect.gen(function* () {
         const w = makeCluster()
         const witness = yield* start(w.process().layer)
-        yield* witness.run(pinned)
+        yield* witness.run(openPinnedSession)
         yield* witness.run(queue.offerAll(["poison", "good"]))
         for (let i = 1; i <= 3; i++) {
           const dying = w.process()
@@ -277,7 +277,7 @@ describe("acknowledged takes", () => {
           )
           expect(yield* Deferred.await(seen)).toBe(i)
           dying.state.frozen = true
-          yield* pass(20_000)
+          yield* advanceTime(20_000)
           expect(yield* witness.run(queue.values())).toEqual(i < 3 ? ["poison", "good"] : ["good"])
         }
         const [dead] = yield* witness.run(queue.deadLetters())
@@ -305,10 +305,10 @@ describe("acknowledged takes", () => {
         yield* Effect.forkChild(a.run(queue.process(() => Effect.never)))
         yield* settle()
         const taker = yield* Effect.forkChild(b.run(take))
-        yield* pass(2_000)
+        yield* advanceTime(2_000)
         expect(taker.pollUnsafe()).toBeUndefined()
         dying.state.frozen = true
-        yield* pass(20_000)
+        yield* advanceTime(20_000)
         expect(taker.pollUnsafe()).toBeDefined()
         expect(yield* Fiber.join(taker)).toBe(taken)
       })
@@ -323,7 +323,7 @@ describe("acknowledged takes", () => {
         const [a, b] = [yield* start(dying.layer), yield* start(deaf.layer)]
         yield* b.run(Effect.andThen(queue.offer("first"), queue.take))
         const taker = yield* Effect.forkChild(b.run(queue.take))
-        yield* pass(2_000)
+        yield* advanceTime(2_000)
         deaf.state.isDeaf = true
         yield* Effect.forkChild(
           a.run(
@@ -333,11 +333,11 @@ describe("acknowledged takes", () => {
             )
           )
         )
-        yield* pass(1_000)
+        yield* advanceTime(1_000)
         yield* deaf.hearAgain
-        yield* pass(5_000)
+        yield* advanceTime(5_000)
         dying.state.frozen = true
-        yield* pass(20_000)
+        yield* advanceTime(20_000)
         expect(taker.pollUnsafe()).toEqual(Exit.succeed("x"))
       })
     ))
@@ -385,10 +385,10 @@ describe("acknowledged takes", () => {
         ]) {
           yield* p.run(queue.offer("x"))
           const taker = yield* Effect.forkChild(p.run(takeAndPartition))
-          yield* pass(1_000)
+          yield* advanceTime(1_000)
           expect([w.cleanups(), taker.pollUnsafe()]).toEqual([1, undefined])
           state.down = false
-          yield* pass(2_000)
+          yield* advanceTime(2_000)
           yield* Fiber.join(taker)
           expect(w.cleanups()).toBe(0)
           expect(yield* p.run(queue.isEmpty)).toBe(true)

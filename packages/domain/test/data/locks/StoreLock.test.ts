@@ -63,7 +63,7 @@ it.live("a request made while holding another lock does not reread the wait queu
     entriesRead += found.length
     return found
   }
-  const counting = { ...memory, sync: Object.assign(lane(sync!), { range }) }
+  const counting = { ...memory, sync: Object.assign(copyOfSyncLane(sync!), { range }) }
   let waits = 0
   return Effect.gen(function* () {
     const tree = StoreLock.make("queue")
@@ -109,7 +109,7 @@ it.live("status shows the name of the program that holds a lock", () => {
 })
 
 /** The synchronous methods as an object of its own, so that a test can replace one. */
-const lane = (sync: SyncLane): SyncLane => ({
+const copyOfSyncLane = (sync: SyncLane): SyncLane => ({
   get version() {
     return sync.version
   },

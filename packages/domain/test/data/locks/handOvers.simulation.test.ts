@@ -121,7 +121,7 @@ it("of many waiters for a semaphore in one process, only the first few wait in t
  * One process makes requests of these weights concurrently. Returns the tickets that it reads, and the most permits in
  * use.
  */
-const spend = Effect.fnUntraced(function* (permits: number, weights: ReadonlyArray<number>) {
+const runWeightedRequests = Effect.fnUntraced(function* (permits: number, weights: ReadonlyArray<number>) {
   const server = MemoryBackend.make()
   const found = { tickets: 0, mostInUse: 0 }
   const read: Service["read"] = (request) =>
@@ -144,19 +144,19 @@ describe("the weights of a semaphore", () => {
   const times = (count: number, weight: number) => Array.from({ length: count }, () => weight)
 
   it("cause the same number of ticket reads if they are scaled by a million", async () => {
-    const { tickets } = await simulated(spend(4, times(60, 1)))
-    assert.deepStrictEqual(await simulated(spend(4e6, times(60, 1e6))), { tickets, mostInUse: 4e6 })
+    const { tickets } = await simulated(runWeightedRequests(4, times(60, 1)))
+    assert.deepStrictEqual(await simulated(runWeightedRequests(4e6, times(60, 1e6))), { tickets, mostInUse: 4e6 })
     // Waiters in one process read only the front of the queue. With many processes, `firstLimit` bounds their reads.
     assert.strictEqual(firstLimit({ weight: 1e6, permits: 4e6 }), firstLimit({ weight: 1, permits: 4 }))
   })
 
   it("never exceed the permits, even if many light requests precede a heavy one", async () => {
-    const { mostInUse } = await simulated(spend(1000, [500, ...times(20, 1), 600]))
+    const { mostInUse } = await simulated(runWeightedRequests(1000, [500, ...times(20, 1), 600]))
     assert.isAtMost(mostInUse, 1000)
   })
 
   it("grant a heavy request as soon as it fits together with many light ones", async () => {
-    const { mostInUse } = await simulated(spend(1000, [...times(30, 1), 970]))
+    const { mostInUse } = await simulated(runWeightedRequests(1000, [...times(30, 1), 970]))
     assert.strictEqual(mostInUse, 1000)
   })
 
@@ -351,7 +351,7 @@ interface Holder {
  * Runs callers in three processes, while feeds are cut, epochs begin, a process is paused beyond its lease, and one
  * dies.
  */
-const disturbed = Effect.fnUntraced(function* (seed: number) {
+const runWithFaults = Effect.fnUntraced(function* (seed: number) {
   const prng = new Prng(seed)
   const server = MemoryBackend.make()
   const open = farStore(server)
@@ -431,5 +431,5 @@ const disturbed = Effect.fnUntraced(function* (seed: number) {
 
 it.each(isFullScale ? Array.from({ length: 200 }, (_, i) => i + 1) : [1])(
   "faults never cause too many holders, and grants resume afterwards: seed %i",
-  (seed) => simulated(disturbed(seed), seed)
+  (seed) => simulated(runWithFaults(seed), seed)
 )

@@ -30,7 +30,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
   const server = MemoryBackend.make()
   const lock: Lock.AnyLock<Store> = prng.pick([Lock.write("/a"), Coordination.semaphore("a", { permits: 1 }).take()])
   const holders = new Set<object>()
-  const live = Effect.gen(function* () {
+  const runProcess = Effect.gen(function* () {
     const self = { isDead: false, isClosing: false }
     const closes = Latch.makeUnsafe()
     const there = Effect.suspend(() => (self.isDead ? unavailable("Dead.") : Effect.sleep(prng.between(1, 5))))
@@ -78,7 +78,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
   }).pipe(Effect.scoped)
   const { run } = yield* FarStore.openProcess(FarStore.remote(server))
   yield* Effect.forkScoped(run(onCall(Store)))
-  yield* Effect.replicateEffect(live, 4, { concurrency: "unbounded" })
+  yield* Effect.replicateEffect(runProcess, 4, { concurrency: "unbounded" })
   yield* Effect.sleep("1 minute")
   for (const start of [...Object.values(prefixes), shared.modeLocks])
     expect(server.sync!.range({ start, end: prefixEnd(start) })).toEqual([])

@@ -134,7 +134,7 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>, 
   const callers = new Map<Request<Claim>, { fiber: Fiber.Fiber<unknown, unknown>; process: number }>()
   const claimsOf = (requests: typeof queue) => requests.map(({ claim }) => claim)
 
-  const compare = Effect.gen(function* () {
+  const compareWithModel = Effect.gen(function* () {
     yield* Effect.sleep(40)
     const granted = queue.map(({ claim }, i) => kind.isGranted(claim, claimsOf(queue.slice(0, i))))
     deepStrictEqual(
@@ -149,7 +149,7 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>, 
     const holding = kind.hold(request.claim, (change) => (request.change = change))
     callers.set(request, { process, fiber: yield* Effect.forkScoped(processes[process]!.run(holding)) })
     queue.push(request)
-    yield* compare
+    yield* compareWithModel
   })
   const changeMode = Effect.gen(function* () {
     const changes = queue.flatMap((holder, at) => {
@@ -163,7 +163,7 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>, 
     situations.note("a holder changes its mode ahead of a waiter", others.length < queue.length - 1)
     yield* processes[callers.get(holder)!.process]!.run(holder.change!(claim))
     holder.claim = claim
-    yield* compare
+    yield* compareWithModel
   })
   // If the first request and a late waiter stay longest, that waiter outlasts all the tickets that it has read.
   const keepsEnds = prng.chance(0.8)
@@ -177,7 +177,7 @@ const play = Effect.fnUntraced(function* <Claim>(prng: Prng, kind: Kind<Claim>, 
       queue.splice(queue.indexOf(request), 1)
     }
     yield* Fiber.interruptAll(leaving.map((request) => callers.get(request)!.fiber))
-    yield* compare
+    yield* compareWithModel
   })
 
   yield* Effect.replicateEffect(arrive(0), crowd)

@@ -39,7 +39,7 @@ describe.each([
   ["a new field", { note }, { note: "new" }],
   ["a new literal and a new field", { ...wider, note }, { note: "new" }]
 ])("after %s, the old release updates only values that don't use the addition", (_, fields, news) => {
-  const deploy = (name: string, schemaOf: (more: typeof fields | {}) => AnySchema, order: object) =>
+  const testRollingDeploy = (name: string, schemaOf: (more: typeof fields | {}) => AnySchema, order: object) =>
     inStore(name, function* () {
       const [old, next] = [mapOf(schemaOf({})), mapOf(schemaOf(fields))]
       yield* old.set(0, order)
@@ -50,20 +50,20 @@ describe.each([
       expect(yield* refusal(old.update(2, pay))).toContain("Undecodable")
       expect(yield* next.values()).toEqual([before[0], pay(before[1]), before[2]])
     })
-  const deployNextTo = (name: string, field: AnySchema, extra: unknown) =>
-    deploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
+  const testNextToField = (name: string, field: AnySchema, extra: unknown) =>
+    testRollingDeploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
 
   for (const [name, sealed] of Object.entries(sealedStrings)) {
-    deployNextTo(name, Schema.Array(sealed), ["a", "b", "a"])
+    testNextToField(name, Schema.Array(sealed), ["a", "b", "a"])
     const inJson = (more: {}) => sealed.pipe(Schema.decodeTo(Schema.fromJsonString(Schema.Struct({ state, ...more }))))
-    deploy(`inside JSON text with ${name}`, inJson, { state: "open" })
+    testRollingDeploy(`inside JSON text with ${name}`, inJson, { state: "open" })
   }
-  deployNextTo("JSON text", Schema.fromJsonString(Schema.String), "a")
-  deployNextTo("a field that normalizes", Lowercase, "Ada")
-  deployNextTo("an entity", Schema.NullOr(Entity), new Entity({ id: 1, card: "a" }))
-  deployNextTo("an Option", Schema.Option(Sealed), Option.some("a"))
-  deployNextTo("a Map", Schema.ReadonlyMap(Schema.Int, Sealed), new Map([[1, "a"]]))
-  deployNextTo("a private field", hiddenIn(Sealed), new Hidden("a"))
+  testNextToField("JSON text", Schema.fromJsonString(Schema.String), "a")
+  testNextToField("a field that normalizes", Lowercase, "Ada")
+  testNextToField("an entity", Schema.NullOr(Entity), new Entity({ id: 1, card: "a" }))
+  testNextToField("an Option", Schema.Option(Sealed), Option.some("a"))
+  testNextToField("a Map", Schema.ReadonlyMap(Schema.Int, Sealed), new Map([[1, "a"]]))
+  testNextToField("a private field", hiddenIn(Sealed), new Hidden("a"))
 })
 
 describe.each(Object.entries(sealedStrings))("with %s", (_, card) => {

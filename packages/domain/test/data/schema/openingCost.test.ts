@@ -29,14 +29,14 @@ const changes: Record<string, (n: number) => Schema.Top> = {
 }
 
 /** The `from` of the migrations in release `n`. */
-type InCode = (n: number) => ReadonlyArray<number>
+type MigrationSources = (n: number) => ReadonlyArray<number>
 
-const last: InCode = (n) => [n - 1]
+const last: MigrationSources = (n) => [n - 1]
 
 let collections = 0
 
 /** Makes a collection whose releases have all finished their migrations. Nothing is cached about its shapes. */
-const aged = (change: (n: number) => Schema.Top, inCode: InCode) => {
+const agedCollection = (change: (n: number) => Schema.Top, inCode: MigrationSources) => {
   const field = `field${collections++}`
   const shapes = upTo(releases + 2).map((n) => Shape.of(Schema.Struct({ [field]: change(n) })))
   const descriptionOf = (n: number): Description => ({ format: 1, kind: "DRef", key: undefined, value: shapes[n] })
@@ -66,13 +66,13 @@ const aged = (change: (n: number) => Schema.Top, inCode: InCode) => {
 }
 
 describe.for(Object.entries(changes))("after many migrations for %s", ([, change]) => {
-  it.for<readonly [string, number, InCode, ReadonlyArray<number>]>([
+  it.for<readonly [string, number, MigrationSources, ReadonlyArray<number>]>([
     ["no migration", releases, last, []],
     ["its migration", releases, last, last(releases)],
     ["all migrations", releases, upTo, upTo(releases)],
     ["a new migration", releases + 1, last, last(releases + 1)]
   ])("a release with %s compares a few pairs of shapes for each Schema", ([, release, inCode, froms]) => {
-    const comparison = aged(change, inCode).compare(release, froms)
+    const comparison = agedCollection(change, inCode).compare(release, froms)
     const before = counts.pairs
     const verdicts = comparison.stored.registered.map((schema) => comparison.verdictOn(schema))
     expect(verdicts.flatMap(({ mismatch }) => mismatch ?? [])).toEqual([])
@@ -86,17 +86,17 @@ describe.for(Object.entries(changes))("after many migrations for %s", ([, change
 })
 
 it("a migration from a retired Schema back to an earlier Schema is refused", () => {
-  const comparison = aged(changes["a required field"]!, last).compare(1, [2])
+  const comparison = agedCollection(changes["a required field"]!, last).compare(1, [2])
   expect(comparison.verdictOn(comparison.stored.registered[2]!).mismatch?.message).toContain("has had before")
 })
 
 it("a migration back to an earlier Schema is refused even if only the history records that Schema", () => {
-  const comparison = aged(changes["a required field"]!, last).compare(0, [1], 1)
+  const comparison = agedCollection(changes["a required field"]!, last).compare(0, [1], 1)
   expect(comparison.verdictOn(comparison.stored.registered[0]!).mismatch?.message).toContain("has had before")
 })
 
 it("a cached comparison is not reused for a store with the same history but other Schemas", () => {
-  const comparison = aged(changes["a version"]!, last).compare(releases, [])
+  const comparison = agedCollection(changes["a version"]!, last).compare(releases, [])
   const { history, registered } = comparison.stored
   const withLast = (change: object) => registered.with(releases, { ...registered.at(-1)!, ...change })
   const stores = [withLast({}), withLast({ text: "{}" }), withLast({ key: "other" }), registered.slice(0, -1)]
@@ -130,7 +130,7 @@ it("a handle notices a new Schema that has not changed the history", async () =>
 })
 
 it("a serialized history contains each shape only once", () => {
-  const { history, text } = aged(changes["a required field"]!, upTo)
+  const { history, text } = agedCollection(changes["a required field"]!, upTo)
   expect(text.match(/"flag0"/g)).toHaveLength(releases)
   expect(JSON.stringify(parseHistory(text))).toHaveLength(JSON.stringify(history).length)
   expect(formatHistory(parseHistory(text))).toHaveLength(text.length)

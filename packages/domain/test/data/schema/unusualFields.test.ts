@@ -7,7 +7,7 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { describe, expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import type { Key } from "../../../src/core/keys/Key.ts"
-import { maxLateBytes, Value } from "../../../src/core/values/Value.ts"
+import { maxLazyBytes, Value } from "../../../src/core/values/Value.ts"
 import { Codec } from "../../../src/data/schema/Codec.ts"
 import { absent, Box, declaredBox, presenceFields, transformedBox, unusualLeaves } from "../../core/unusualSchemas.ts"
 
@@ -100,7 +100,7 @@ it("a BigDecimal reads back normalized even in the writing process, but is valid
 })
 
 it("does not cache the decoded value of a large byte array", () => {
-  expect(codecOf(Schema.Uint8Array).write(new Uint8Array(maxLateBytes + 1)).decoded).toBeUndefined()
+  expect(codecOf(Schema.Uint8Array).write(new Uint8Array(maxLazyBytes + 1)).decoded).toBeUndefined()
 })
 
 it("isValid is false for a value that lacks a field with a decoding default", () => {

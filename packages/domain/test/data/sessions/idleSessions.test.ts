@@ -29,7 +29,7 @@ const current = Sessions.current(Store)
 const endsSession = ({ writes }: CommitRequest) =>
   writes.some((write) => write._tag === "Delete" && write.key.startsWith(Cells.prefixes.exists))
 
-const isOfOneSession = ({ end, start }: Range) =>
+const isCleanupRangeOfOneSession = ({ end, start }: Range) =>
   start !== Cells.prefixes.cleanup && start.startsWith(Cells.prefixes.cleanup) && end === prefixEnd(start)
 
 const makeWorld = () => {
@@ -55,7 +55,7 @@ const makeWorld = () => {
       return yield* commitUnknown("The reply was lost.", { client: "", sequence: 0 })
     })
     const read: typeof server.read = (request) =>
-      Effect.andThen(request.ranges.some(isOfOneSession) ? hooks.onCheck : Effect.void, server.read(request))
+      Effect.andThen(request.ranges.some(isCleanupRangeOfOneSession) ? hooks.onCheck : Effect.void, server.read(request))
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, commit, read }, { there }), {
       reportInterval: 0,
       commitGracePeriod: 100

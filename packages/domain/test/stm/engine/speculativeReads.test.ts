@@ -42,7 +42,7 @@ const set = (key: string, n: number): Write => ({ _tag: "Set", key, value: numbe
 type Work = Effect.Effect<unknown, StoreError, Store>
 
 /** Waits until this many commits have no outcome yet. */
-const untilOpen = (count: number) =>
+const untilPendingCommits = (count: number) =>
   Effect.flatMap(Store, ({ engine }) =>
     Effect.whileLoop({
       while: () => engine.groupCommit!.openCount < count,
@@ -52,8 +52,8 @@ const untilOpen = (count: number) =>
   )
 
 /** Runs `first`, and the others as soon as its request is queued, so that they are in its batch. */
-const onTopOf = (first: Work, ...others: ReadonlyArray<Work>) =>
-  Effect.all([first, Effect.andThen(untilOpen(1), Effect.all(others, { concurrency: "unbounded" }))], {
+const inSameBatchAs = (first: Work, ...others: ReadonlyArray<Work>) =>
+  Effect.all([first, Effect.andThen(untilPendingCommits(1), Effect.all(others, { concurrency: "unbounded" }))], {
     concurrency: "unbounded"
   })
 
@@ -64,11 +64,11 @@ it("a no-op commit does not hide a foreign commit just before it", () =>
   run((foreign) =>
     Effect.gen(function* () {
       yield* raw.set("k1", 1)
-      yield* onTopOf(raw.set("k1", 2), count)
+      yield* inSameBatchAs(raw.set("k1", 2), count)
       expect(yield* raw.get("result")).toBe(1)
       foreign(set("k2", 1))
       yield* raw.remove("never there")
-      yield* onTopOf(raw.set("k1", 3), count)
+      yield* inSameBatchAs(raw.set("k1", 3), count)
       expect(yield* raw.get("result")).toBe(2)
     })
   ))
@@ -81,7 +81,7 @@ it("a range is read again if it included a write of a commit that failed", () =>
       const onceOne = raw.run((tx) => {
         if (toNumber(tx.get("x")) === 1) tx.set("k1", number(1))
       })
-      yield* onTopOf(onceOne, count)
+      yield* inSameBatchAs(onceOne, count)
       expect(yield* raw.get("result")).toBe(0)
     })
   ))
@@ -91,7 +91,7 @@ it("a counter is read again if its value included an addition of a commit that f
     Effect.gen(function* () {
       yield* raw.set("x", 1)
       // From here on, the engine knows the counter's value after an addition without a fetch.
-      yield* onTopOf(
+      yield* inSameBatchAs(
         raw.add("n", 1),
         raw.run((tx) => tx.counter("n"))
       )
@@ -100,7 +100,7 @@ it("a counter is read again if its value included an addition of a commit that f
         if (toNumber(tx.get("x")) === 1) tx.add("n", 1)
       })
       const copy = raw.run((tx) => tx.set("result", number(tx.counter("n"))))
-      yield* onTopOf(onceOne, raw.add("n", 1), copy)
+      yield* inSameBatchAs(onceOne, raw.add("n", 1), copy)
       expect(yield* raw.run((tx) => tx.counter("n"))).toBe(2)
       expect(yield* raw.get("result")).toBe(2)
     })
@@ -173,8 +173,8 @@ it("a commit whose reads a local commit has overwritten is not sent, and no tran
       [
         Tx.transact(copy),
         Effect.andThen(isRead.await, change(2)),
-        Effect.andThen(untilOpen(1), isChanged.open),
-        Effect.andThen(untilOpen(2), look)
+        Effect.andThen(untilPendingCommits(1), isChanged.open),
+        Effect.andThen(untilPendingCommits(2), look)
       ],
       { concurrency: "unbounded" }
     )

@@ -60,7 +60,7 @@ const noteChange = (before: ReadReply, after: ReadReply, key: string): void => {
   )
 }
 
-const play = Effect.fnUntraced(function* (prng: Prng) {
+const runScenario = Effect.fnUntraced(function* (prng: Prng) {
   const model = new ModelStore(6)
   model.change(prng, prng.pick([6, 20]))
   const [own, other, busy] = prng.shuffle(spans)
@@ -85,7 +85,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
   const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportInterval: 0 })
 
   const busyKey = drawKey(prng, busy!)
-  const changeAndForget = Effect.sync(() => {
+  const changeAndTruncateLog = Effect.sync(() => {
     const key = drawKey(prng, own!)
     model.write(key, prng.chance(0.75) ? "Set" : "Delete")
     noteChange(before, readNow(), key)
@@ -107,7 +107,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       tx.prefetch(quietKeys, [])
       for (const key of quietKeys) tx.get(key)
     })
-    if (attempts === 1) yield* Effect.delay(changeAndForget, 60)
+    if (attempts === 1) yield* Effect.delay(changeAndTruncateLog, 60)
     yield* raw.get(busyKey)
     results.push(found)
   })
@@ -119,7 +119,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
 it("an attempt that has lost its snapshot continues if and only if its reads are unchanged", async () => {
   const first = chooseSeed()
   for (let seed = first; seed < first + scale(150, 20_000); seed++)
-    await new Sim({ seed, idleIterations: 1 }).run(play(new Prng(seed))).catch((cause: unknown) => {
+    await new Sim({ seed, idleIterations: 1 }).run(runScenario(new Prng(seed))).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run lostSnapshots`, { cause })
     })
   situations.assertAllReached()

@@ -228,7 +228,7 @@ const readThroughFaults = (world: World, reader: Reader) =>
     return Effect.sync(() => situations.note(`a reader fails by: ${fault}`))
   })
 
-const play = Effect.fnUntraced(function* (seed: number) {
+const runScenario = Effect.fnUntraced(function* (seed: number) {
   const prng = new Prng(seed)
   const world = yield* makeWorld(prng, connections[seed % connections.length]!)
   const { engine, faults, model, streams } = world
@@ -260,7 +260,7 @@ const play = Effect.fnUntraced(function* (seed: number) {
 it("readers that overlap each see one state of the store", async () => {
   const first = chooseSeed()
   for (let seed = first; seed < first + scale(120, 10_000); seed++) {
-    const history = play(seed).pipe(
+    const history = runScenario(seed).pipe(
       Effect.timeout("20 seconds"),
       Effect.provideService(References.MinimumLogLevel, "None")
     )

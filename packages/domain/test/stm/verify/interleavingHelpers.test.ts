@@ -19,7 +19,7 @@ const passing = (times: number) => (gate: Interleavings.Gate) => {
 }
 
 /** A read-modify-write without a transaction: the fault that the exploration must find. */
-const torn = (gate: Interleavings.Gate) => {
+const unsafeIncrements = (gate: Interleavings.Gate) => {
   let cell = 0
   const increment = (name: string) =>
     Effect.gen(function* () {
@@ -51,9 +51,9 @@ describe("exploring interleavings", () => {
 
   it("finds the lost update, and its schedule replays", async () => {
     const found: Array<Interleavings.Schedule> = []
-    await Interleavings.explore(torn, (cell, schedule) => void (cell === 2 || found.push(schedule)), 1000)
+    await Interleavings.explore(unsafeIncrements, (cell, schedule) => void (cell === 2 || found.push(schedule)), 1000)
     expect(found.map(({ steps }) => steps.join(""))).toEqual(["abab", "abba", "baab", "baba"])
-    for (const { choices } of found) expect(await Interleavings.replay(torn, choices)).toBe(1)
+    for (const { choices } of found) expect(await Interleavings.replay(unsafeIncrements, choices)).toBe(1)
   })
 
   it("reports an incomplete search if it reaches the limit of schedules", async () => {

@@ -29,7 +29,7 @@ const increment = (name: string): Effect.Effect<number, StoreError, Store> =>
 const times = (count: number) => Array.from({ length: count }, (_, i) => i)
 
 /** Runs a program over `count` engines on one backend in memory. */
-const over = <A, E>(
+const withEngines = <A, E>(
   setup: Setups.StoreSetup,
   count: number,
   program: (on: ReadonlyArray<<B, F>(self: Effect.Effect<B, F, Store>) => Effect.Effect<B, F>>) => Effect.Effect<A, E>,
@@ -50,7 +50,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
   describe(`mistakes of earlier systems, ${setup.name}`, () => {
     it("100 concurrent increments through one handle add up to 100", async () => {
       for (const seed of [1, 2, 3, 4, 5, 6, 7]) {
-        const { value } = await over(
+        const { value } = await withEngines(
           setup,
           1,
           ([on]) =>
@@ -68,7 +68,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
     })
 
     it("after many conflicts, a transaction sees the winner's version immediately, without polling", async () => {
-      const { elapsedMillis, value } = await over(setup, 4, (on) =>
+      const { elapsedMillis, value } = await withEngines(setup, 4, (on) =>
         Effect.andThen(
           Effect.all(
             times(80).map((i) => on[i % 4]!(increment("n"))),
@@ -83,7 +83,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
     })
 
     it("transactions on different keys do not conflict", async () => {
-      const { value } = await over(setup, 2, (on) =>
+      const { value } = await withEngines(setup, 2, (on) =>
         Effect.all(
           times(60).map((i) => on[i % 2]!(Effect.repeat(increment(`own ${i}`), { times: 4 }))),
           {
@@ -95,7 +95,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
     })
 
     it("a body that throws and an invalid addition affect only their callers", async () => {
-      const { value } = await over(setup, 1, ([on]) =>
+      const { value } = await withEngines(setup, 1, ([on]) =>
         Effect.gen(function* () {
           yield* on!(Cells.set("text", "no counter"))
           const odd: ReadonlyArray<Effect.Effect<unknown, StoreError, Store>> = [

@@ -34,7 +34,7 @@ const afterPendingWrite = (read: Work): Work => Effect.andThen(map.get(3), read)
 
 const slowSet = Effect.delay(map.set(2, 2), 20)
 
-const besideWriters: ReadonlyArray<readonly [string, Work, Work]> = [
+const readsDuringWrites: ReadonlyArray<readonly [string, Work, Work]> = [
   ["size during sets", map.size, map.set(1, 1)],
   ["size after a get of what is set", Tx.transact(Effect.andThen(map.get(1), map.size)), map.set(1, 1)],
   ["size and a write during sets", Tx.transact(Effect.flatMap(map.size, (size) => map.set(2, size))), map.set(1, 1)],
@@ -47,7 +47,7 @@ const besideWriters: ReadonlyArray<readonly [string, Work, Work]> = [
 
 describe.each([false, true])("with a read cache: %s", (hasCache) => {
   describe.each(["this", "another"])("writers that never pause, in %s process", (where) => {
-    it.each(besideWriters)("%s does not starve", (_, read, write) =>
+    it.each(readsDuringWrites)("%s does not starve", (_, read, write) =>
       simulate(
         Effect.fnUntraced(function* (open) {
           const reader = yield* open({ hasCache })

@@ -136,7 +136,7 @@ const waitFor = (waiter: Waiter, pause: Effect.Effect<void>): Effect.Effect<void
   })
 
 /** Blocks `count` transactions, changes things `rounds` times, and counts who woke. */
-const settled = (setup: Setups.StoreSetup, seed: number, count: number, rounds: number, foreign: boolean) =>
+const countWakeUps = (setup: Setups.StoreSetup, seed: number, count: number, rounds: number, foreign: boolean) =>
   Effect.scoped(
     Effect.gen(function* () {
       const prng = new Prng(seed)
@@ -228,7 +228,7 @@ for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed, Setups.
         const counted = { woken: 0, slept: 0 }
         const groups = scale(2, 5)
         for (let seed = seedOf(1), n = 0; n < groups; n++, seed++) {
-          const { slept, woken } = await Sim.make({ seed }).run(settled(setup, seed, waiters, 20, foreign))
+          const { slept, woken } = await Sim.make({ seed }).run(countWakeUps(setup, seed, waiters, 20, foreign))
           counted.woken += woken
           counted.slept += slept
         }

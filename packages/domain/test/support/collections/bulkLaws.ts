@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import { clearItems } from "../../../src/data/collections/base/Items.ts"
+import { maxClearedItems } from "../../../src/data/collections/base/Items.ts"
 import * as DBytes from "../../../src/data/collections/DBytes.ts"
 import * as DSet from "../../../src/data/collections/DSet.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
@@ -21,10 +21,10 @@ import { ensure, type Law } from "./concurrentLaws.ts"
 import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** Number of items. `clear` needs three transactions for them. */
-const itemCount = 2 * clearItems + 100
+const itemCount = 2 * maxClearedItems + 100
 
 /** Maximum number of cells that a transaction changes: each item, its index entry, and a few counters. */
-const maxCellsPerTransaction = 2 * clearItems + 16
+const maxCellsPerTransaction = 2 * maxClearedItems + 16
 
 interface TestedCollection {
   readonly fill: Effect.Effect<unknown, StoreError, Store>
@@ -94,9 +94,9 @@ export const bulkLaws: ReadonlyArray<Law> = [
       const byValue = { key: Schema.Int, of: (n: number) => [n] }
       const options = { key: Schema.String, value: ofKind(Schema.Int) }
       const map = DMap.indexed("law-range", { ...options, indexes: { byValue }, totals: { perValue: byValue } })
-      const keys = ["a", "b", "b;", "c", ...numbers.slice(0, clearItems + 10).map((n) => `b:${n}`)]
+      const keys = ["a", "b", "b;", "c", ...numbers.slice(0, maxClearedItems + 10).map((n) => `b:${n}`)]
       yield* map.setMany(keys.map((key) => [key, 1]))
-      const remove = Effect.map(map.removeRange({ prefix: "b:" }), (count) => assert.equal(count, clearItems + 10))
+      const remove = Effect.map(map.removeRange({ prefix: "b:" }), (count) => assert.equal(count, maxClearedItems + 10))
       assert.equal((yield* countChangedCells(remove)).filter((cells) => cells > 10).length, 2)
       assert.equal(yield* Effect.flip(Tx.transact(Effect.flip(map.removeRange({ from: "b" })))), 3)
       assert.equal(yield* Tx.transact(map.removeRange({ after: "b;", through: "c" })), 1)

@@ -34,7 +34,7 @@ export const transactional = <E, R>(name: string, execute: Effect.Effect<unknown
   step(name, Tx.transact(execute)).annotate(ClusterSchema.WithTransaction, true)
 
 /** A step that adds its name to a list. */
-export const logged = (log: Array<string>, name: string) =>
+export const loggedStep = (log: Array<string>, name: string) =>
   Effect.asVoid(
     Effect.orDie(
       step(

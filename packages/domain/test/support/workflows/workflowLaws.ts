@@ -10,7 +10,7 @@ import * as Workflow from "effect/workflow/Workflow"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
-import { asTimePasses, executions, logged, race, scenario, signal, sleep, transactional, waitUntil } from "./support.ts"
+import { asTimePasses, executions, loggedStep, race, scenario, signal, sleep, transactional, waitUntil } from "./support.ts"
 
 const counter = DCounter.make("law-workflow")
 
@@ -23,7 +23,7 @@ const laws = [
     run: Effect.gen(function* () {
       const log: Array<string> = []
       const it = yield* scenario(
-        (key) => Effect.andThen(key.startsWith("old") ? signal("go") : Effect.void, logged(log, key.slice(0, 3))),
+        (key) => Effect.andThen(key.startsWith("old") ? signal("go") : Effect.void, loggedStep(log, key.slice(0, 3))),
         { concurrency: 1 }
       )
       const start = (key: string) => it.call(it.workflow.execute({ key }, { discard: true }))
@@ -49,7 +49,7 @@ const laws = [
     name: "workflows: starts, signals and interrupts join the caller's transaction, and a replay repeats no step",
     run: Effect.gen(function* () {
       const log: Array<string> = []
-      const it = yield* scenario(() => Effect.andThen(logged(log, "first"), signal("go")))
+      const it = yield* scenario(() => Effect.andThen(loggedStep(log, "first"), signal("go")))
       yield* it.work
       yield* undone(it.start)
       assert.equal(yield* it.job, undefined)
@@ -94,7 +94,7 @@ const laws = [
       const log: Array<string> = []
       let success: Schema.Codec<any> = Schema.String
       const it = yield* scenario(() =>
-        Workflow.withCompensation(Effect.void, () => logged(log, "undo")).pipe(
+        Workflow.withCompensation(Effect.void, () => loggedStep(log, "undo")).pipe(
           Effect.andThen(Activity.make({ name: "price", success, execute: Effect.succeed("ten") })),
           Effect.tap(signal("go"))
         )
@@ -119,9 +119,9 @@ const laws = [
       const it = yield* scenario(() =>
         Effect.all([
           Workflow.withCompensation(Effect.void, () => Effect.sync(() => void log.push("release"))),
-          Workflow.withCompensation(Effect.void, () => Effect.andThen(signal("back"), logged(log, "refund"))),
+          Workflow.withCompensation(Effect.void, () => Effect.andThen(signal("back"), loggedStep(log, "refund"))),
           child.workflow.execute({ key: "a" }),
-          logged(log, "ship")
+          loggedStep(log, "ship")
         ])
       )
       yield* Effect.all([it.work, child.work, it.start, child.reaches("suspended"), it.interrupt])
@@ -160,7 +160,7 @@ const laws = [
     run: Effect.gen(function* () {
       const log: Array<string> = []
       const body = () =>
-        Effect.all([sleep("longer than keep", 1_100), logged(log, "ran"), signal("early")], { discard: true })
+        Effect.all([sleep("longer than keep", 1_100), loggedStep(log, "ran"), signal("early")], { discard: true })
       const it = yield* scenario(body, { keep: 500 })
       const never = yield* scenario(body, { keep: 500, workflow: "Never" })
       yield* Effect.all([it.send("early"), never.send("early"), it.work, it.start, it.reaches("suspended")])

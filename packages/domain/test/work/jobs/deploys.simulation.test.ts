@@ -23,7 +23,7 @@ type Handler = (task: Task, attempt: number) => Effect.Effect<void, unknown, Sto
 const schemaOf = (kinds: ReadonlyArray<Kind>): Schema.Codec<Task> =>
   Schema.Struct({ kind: Schema.Literals(kinds), n: Schema.Int, text: Schema.String })
 
-const all = schemaOf(["both", "old", "new"])
+const newSchema = schemaOf(["both", "old", "new"])
 const oldSchema = schemaOf(["both", "old"])
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 
@@ -109,19 +109,19 @@ const recorder = (millis = 0) => {
 const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, never>) =>
   it(name, () => simulate(Effect.gen(body)))
 
-const one: Task = { kind: "both", n: 0, text: "" }
+const plainTask: Task = { kind: "both", n: 0, text: "" }
 
 describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
   test("old workers leave new work to an idle new worker immediately", function* () {
     const start = cluster()
     const { attempts, handler, starts } = recorder()
-    for (const value of [oldSchema, oldSchema, oldSchema, all, oldSchema]) {
+    for (const value of [oldSchema, oldSchema, oldSchema, newSchema, oldSchema]) {
       yield* Effect.forkScoped((yield* start)(work(value, handler)))
       yield* Effect.sleep(100)
     }
     const run = yield* start
     for (const n of upTo(12)) {
-      yield* run(add(all, { kind: n % 3 === 0 ? "both" : "new", n, text: "" }))
+      yield* run(add(newSchema, { kind: n % 3 === 0 ? "both" : "new", n, text: "" }))
       yield* Effect.sleep(200)
       expect(starts.at(-1)?.task.n).toBe(n)
     }
@@ -132,14 +132,14 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     const start = cluster()
     const { attempts, ends, handler } = recorder()
     const [old, next] = [yield* start, yield* start]
-    yield* old(add(oldSchema, one))
+    yield* old(add(oldSchema, plainTask))
     yield* Effect.forkScoped(old(work(oldSchema, handler)))
-    for (const n of upTo(140)) yield* next(add(all, { kind: "new", n: 5 * n + 1, text: "" }))
+    for (const n of upTo(140)) yield* next(add(newSchema, { kind: "new", n: 5 * n + 1, text: "" }))
     yield* Effect.sleep("35 seconds")
-    yield* old(add(oldSchema, { ...one, n: 5 }))
+    yield* old(add(oldSchema, { ...plainTask, n: 5 }))
     yield* Effect.sleep("1 second")
     expect(ends).toEqual([0, 5])
-    yield* Effect.forkScoped(next(work(all, handler)))
+    yield* Effect.forkScoped(next(work(newSchema, handler)))
     yield* Effect.sleep("5 seconds")
     expect(attempts()).toEqual(Array(142).fill(1))
   })
@@ -147,10 +147,10 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
   test("a store that closes before its worker costs no attempt", function* () {
     const start = cluster()
     const { attempts, handler } = recorder(60_000)
-    yield* (yield* start)(add(all, one))
+    yield* (yield* start)(add(newSchema, plainTask))
     for (const _ of upTo(3)) {
       const scope = yield* Scope.make()
-      yield* Effect.forkScoped((yield* Scope.provide(start, scope))(work(all, handler)))
+      yield* Effect.forkScoped((yield* Scope.provide(start, scope))(work(newSchema, handler)))
       yield* Effect.sleep(200)
       yield* Scope.close(scope, Exit.void)
     }
@@ -161,8 +161,8 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
     const world = new World()
     const { attempts, ends, handler } = recorder(30_000)
     const run = yield* world.start("worker")
-    yield* run(add(all, one))
-    yield* Effect.forkScoped(run(work(all, handler)))
+    yield* run(add(newSchema, plainTask))
+    yield* Effect.forkScoped(run(work(newSchema, handler)))
     yield* Effect.andThen(Effect.sleep(100), world.move("a", "b"))
     yield* Effect.andThen(Effect.sleep("2 seconds"), world.move("b", "c"))
     yield* Effect.sleep("33 seconds")
@@ -173,13 +173,13 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
 describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
   const workBriefly = (start: ReturnType<typeof cluster>, handler: Handler) =>
     Effect.scoped(
-      Effect.flatMap(start, (run) => Effect.andThen(Effect.forkScoped(run(work(all, handler))), Effect.sleep(200)))
+      Effect.flatMap(start, (run) => Effect.andThen(Effect.forkScoped(run(work(newSchema, handler))), Effect.sleep(200)))
     )
 
   test("a worker that stops finishes work that is shorter than its grace period", function* () {
     const start = cluster()
     const { ends, handler, starts } = recorder(4_000)
-    yield* (yield* start)(add(all, one))
+    yield* (yield* start)(add(newSchema, plainTask))
     for (const _ of upTo(2)) yield* workBriefly(start, handler)
     expect([starts.length, ends]).toEqual([1, [0]])
   })
@@ -187,7 +187,7 @@ describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
   test("work that exceeds the grace period goes to the next worker, and never uses an attempt", function* () {
     const start = cluster()
     const { attempts, handler } = recorder(60_000)
-    yield* (yield* start)(add(all, one))
+    yield* (yield* start)(add(newSchema, plainTask))
     for (const _ of upTo(12)) yield* workBriefly(start, handler)
     expect(attempts()).toEqual(Array(12).fill(1))
   })
@@ -196,8 +196,8 @@ describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
 test("a handler that fails because of a move has used no attempt", function* () {
   const world = new World()
   const run = yield* world.start("worker")
-  const [queue, moved] = [jobsOf(all), Deferred.makeUnsafe<void>()]
-  const id = yield* run(queue.add(one, { maxAttempts: 1, keepResult: "1 hour" }))
+  const [queue, moved] = [jobsOf(newSchema), Deferred.makeUnsafe<void>()]
+  const id = yield* run(queue.add(plainTask, { maxAttempts: 1, keepResult: "1 hour" }))
   const handler = (_: Task, { check }: DJobs.Run) =>
     Effect.uninterruptible(Effect.andThen(Deferred.await(moved), check))
   yield* Effect.forkScoped(run(queue.worker(handler)))
@@ -233,7 +233,7 @@ test("each old worker tries an undecodable workflow execution once, and leaves i
   })
   const run = yield* start
   const execute = (n: number) =>
-    workflowOf(all)
+    workflowOf(newSchema)
       .execute({ task: { kind: "new", n, text: "" } }, { discard: true })
       .pipe(Effect.provide(WeftWorkflow.layer()), run)
   yield* Effect.forEach([oldSchema, oldSchema, oldSchema], startWorker)
@@ -241,7 +241,7 @@ test("each old worker tries an undecodable workflow execution once, and leaves i
   const [stalled] = yield* run(executions.queue("Task").list("delayed"))
   // The fourth attempt has followed the backoff.
   expect(stalled?.attempts).toBe(4)
-  yield* Effect.andThen(Effect.sleep("1 minute"), startWorker(all))
+  yield* Effect.andThen(Effect.sleep("1 minute"), startWorker(newSchema))
   expect(ran).toEqual([0])
   yield* Effect.andThen(execute(1), Effect.sleep(300))
   expect(ran).toEqual([0, 1])

@@ -31,7 +31,7 @@ const ledger = DMap.make("ledger", { key: Schema.String, value: Schema.Array(Sch
 const note = (id: string, what: string) =>
   Effect.flatMap(ledger.get(id), (notes) => ledger.set(id, [...Option.getOrElse(notes, () => []), what]))
 const pause = (maxMillis: number) => Effect.flatMap(Random.nextIntBetween(0, maxMillis), Effect.sleep)
-const persist = Effect.retry(Schedule.spaced(100))
+const retryForever = Effect.retry(Schedule.spaced(100))
 
 /**
  * Adds jobs: small and large ones, some delayed. After some adds, it checks `counts`, `list` and `get`, or removes the
@@ -45,16 +45,16 @@ const produce = Effect.fnUntraced(function* (node: string, idles: boolean) {
       yield* ledger.set(id, [])
       yield* jobs.add(id.padEnd(i % 5 === 0 ? 3_000 : 0), { id, priority: i % 3, delay: i % 7 === 0 ? 300 : 0 })
     })
-    yield* persist(Tx.transact(add))
+    yield* retryForever(Tx.transact(add))
     yield* pause(20)
-    const meddle = Effect.gen(function* () {
+    const inspectAndRemove = Effect.gen(function* () {
       const { active, waiting } = yield* jobs.counts
       const listed = { active: yield* jobs.list("active"), waiting: yield* jobs.list("waiting") }
       expect([active, waiting]).toEqual([listed.active.length, listed.waiting.length])
       for (const job of listed.active) expect(yield* jobs.get(job.id)).toEqual(Option.some(job))
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })
-    if (i % 4 === 0) yield* persist(Tx.transact(meddle))
+    if (i % 4 === 0) yield* retryForever(Tx.transact(inspectAndRemove))
     if (idles && i % 3 === 0) yield* pause(2 * maxIdleLeases * parkLeaseMillis)
     else if (!idles && i % 3 === 0) yield* pause(3_000)
   }
@@ -129,7 +129,7 @@ const scenario =
         Effect.raceAllFirst([
           Effect.andThen(
             produce(name, idles),
-            Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
+            Effect.repeat(retryForever(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
           ),
           work(1),
           work(3)

@@ -74,7 +74,7 @@ const startWorkers = Effect.fnUntraced(function* (
 })
 
 /** Keeps the workers from parking, by an invalid row in the inbox. They then check the time in each tick. */
-const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) => {
+const keepAwake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) => {
   const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value: "no number" }))
   const add = Operation.make(Store, "addRow", (tx) =>
     tx.set(InboxCells.rowKey(jobs.name, "waiting", encodePart(1)), row)
@@ -286,7 +286,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
     Effect.gen(function* () {
       const jobs = makeJobs()
       const starts = yield* startWorkers(world, [process], jobs)
-      yield* wake(process, jobs)
+      yield* keepAwake(process, jobs)
       yield* whileAhead(process.run(Effect.andThen(jobs.hold("20 seconds"), jobs.add(1))))
       yield* Effect.sleep(25 * second)
       expect(starts).toHaveLength(1)
@@ -335,7 +335,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const start = yield* trueMillis
       yield* process.run(jobs.repeat("often", "1 minute", 1, { start: new Date(start - 30 * second) }))
       const starts = yield* startWorkers(world, [process], jobs)
-      yield* wake(process, jobs)
+      yield* keepAwake(process, jobs)
       const later = new Date(start + hour)
       yield* whileAhead(Effect.void)
       yield* process.run(jobs.add(2, { at: later }))
@@ -349,7 +349,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const jobs = makeJobs(everyMinute)
       const date = (yield* trueMillis) + 3 * hour
       const starts = yield* startWorkers(world, [process], jobs, Effect.fail("no"))
-      yield* wake(process, jobs)
+      yield* keepAwake(process, jobs)
       const delayed = Array.from({ length: 300 }, (_, value) => ({ value, delay: "10 minutes" as const }))
       yield* whileAhead(
         process.run(jobs.addMany([{ value: 1 }, { value: 2, id: "date", at: new Date(date) }, ...delayed]))

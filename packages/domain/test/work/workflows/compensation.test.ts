@@ -15,13 +15,13 @@ import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
 import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, inParallel, fails, law, type Code } from "./laws.ts"
+import { inOrder, executeChild, wait3s, inParallel, failingStep, law, type WorkflowCode } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const inspected: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
 
 /** Starts a `DurableQueue` with a worker. Returns the function by which a workflow adds an item and awaits it. */
-const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
+const startQueue = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
   const queue = DurableQueue.make({
     name: "work",
     payload: { name: Schema.String },
@@ -36,9 +36,9 @@ const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.
 
 describe("the journal tracks which steps need compensation", () => {
   law("an interrupt compensates an old step, and skips a newly deployed one", function* ({ does, log, note, undone }) {
-    let added: Code = Effect.void
-    const app = yield* scenario(() => all(added, undone(does("charge"), "refund"), signal("never")))
-    yield* Effect.all([app.work, app.start, aWhile])
+    let added: WorkflowCode = Effect.void
+    const app = yield* scenario(() => inOrder(added, undone(does("charge"), "refund"), signal("never")))
+    yield* Effect.all([app.work, app.start, wait3s])
     added = undone(Activity.make({ name: "check", execute: note("check") }), "uncheck")
     yield* Effect.all([app.interrupt, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge", "refund"])
@@ -53,27 +53,27 @@ describe("the journal tracks which steps need compensation", () => {
   ] as const)
     law(`a deploy with ${change} stalls compensation until a rollback`, function* ({ does, log, undone }) {
       const [finalizer, charge] = [undone(Effect.void, "mail"), undone(does("charge"), "refund")]
-      let part: Code = all(finalizer, charge)
-      const app = yield* scenario(() => all(part, signal("never")))
-      yield* Effect.all([app.work, app.start, aWhile])
+      let part: WorkflowCode = inOrder(finalizer, charge)
+      const app = yield* scenario(() => inOrder(part, signal("never")))
+      yield* Effect.all([app.work, app.start, wait3s])
       part = {
         "a bug": Effect.die("a bug"),
         "no such step": finalizer,
-        "no such compensation": all(finalizer, does("charge")),
+        "no such compensation": inOrder(finalizer, does("charge")),
         "no such finalizer": charge,
-        "a new step with a result": all(does("check"), part)
+        "a new step with a result": inOrder(does("check"), part)
       }[change]
-      yield* Effect.all([app.interrupt, aWhile])
+      yield* Effect.all([app.interrupt, wait3s])
       assert.match((yield* app.job)!.failure!, /must undo (the step "charge"|what a finalizer)/)
       assert.deepStrictEqual(log, ["charge"])
-      part = all(finalizer, charge)
+      part = inOrder(finalizer, charge)
       yield* Effect.exit(app.result)
       assert.deepStrictEqual(log, ["charge", "refund", "mail"])
     })
 
   law("a later failure compensates the winner and the loser of a race", function* ({ does, log, slow, undone }) {
     const sides = race(undone(slow("late"), "undo late"), undone(does("early"), "undo early"))
-    const app = yield* scenario(() => all(sides, sleep("nap", 10_000), fails))
+    const app = yield* scenario(() => inOrder(sides, sleep("nap", 10_000), failingStep))
     yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["late begins", "early", "late", "undo late", "undo early"])
   })
@@ -82,9 +82,9 @@ describe("the journal tracks which steps need compensation", () => {
     law(
       `${what} inside a failing withCompensation can't be compensated, and halts the execution`,
       function* ({ does, log, slow, undone }) {
-        const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
-        const app = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
-        yield* Effect.all([app.work, app.start, aWhile, aWhile, app.resume, aWhile])
+        const part = what === "an earlier step" ? inOrder(slow("book"), failingStep) : Effect.timeout(slow("book"), 100)
+        const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
+        yield* Effect.all([app.work, app.start, wait3s, wait3s, app.resume, wait3s])
         assert.match((yield* app.job)!.failure!, /can't undo the step "book".*by force/)
         assert.deepStrictEqual([yield* app.state, log.at(-1)], ["failed", "refund"])
         yield* Effect.all([Workflows.stop(inspected, app.id, "abort"), Effect.exit(app.result)])
@@ -92,9 +92,9 @@ describe("the journal tracks which steps need compensation", () => {
     )
 
   law("withCompensation around Fiber.join stalls until it moves into the fork", function* ({ log, slow, undone }) {
-    let part: Code = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
-    const app = yield* scenario(() => inParallel(part, fails))
-    yield* Effect.all([app.work, app.start, aWhile])
+    let part: WorkflowCode = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
+    const app = yield* scenario(() => inParallel(part, failingStep))
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.match((yield* app.job)?.failure ?? "it has ended", /forked outside of it/)
     part = Effect.flatMap(Effect.forkChild(undone(slow("book"), "cancel")), Fiber.join)
     yield* Effect.flip(app.result)
@@ -102,7 +102,7 @@ describe("the journal tracks which steps need compensation", () => {
   })
 
   law("two compensations with one name both run", function* ({ does, log, undone }) {
-    const app = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
+    const app = yield* scenario(() => inOrder(undone(does("a"), "release"), undone(does("b"), "release"), failingStep))
     yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["a", "b", "release", "release"])
   })
@@ -110,8 +110,8 @@ describe("the journal tracks which steps need compensation", () => {
   law("a finished compensation does not run again after a deploy renames it", function* ({ does, log, undone }) {
     let name = "refund"
     const waits = Workflow.withCompensation(does("reserve"), () => Effect.asVoid(signal("back")))
-    const app = yield* scenario(() => all(waits, undone(does("charge"), name), fails))
-    yield* Effect.all([app.work, app.start, aWhile])
+    const app = yield* scenario(() => inOrder(waits, undone(does("charge"), name), failingStep))
+    yield* Effect.all([app.work, app.start, wait3s])
     name = "pay back"
     yield* Effect.all([app.send("back"), Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["reserve", "charge", "refund"])
@@ -124,23 +124,23 @@ describe("steps in flight finish before compensation begins", () => {
       Workflow.withCompensation(transactional(`take ${i}`, counter.add(-1)), () =>
         Effect.asVoid(Effect.orDie(transactional(`return ${i}`, counter.add(1))))
       )
-    const steps = Array.from({ length: 9 }, (_, i): Code => take(i))
-    const app = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, fails), { concurrency: 3 }))
+    const steps = Array.from({ length: 9 }, (_, i): WorkflowCode => take(i))
+    const app = yield* scenario((key) => Effect.all(steps.toSpliced(Number(key), 0, failingStep), { concurrency: 3 }))
     yield* app.work
     for (const key of "012345") yield* Effect.flip(app.call(app.workflow.execute({ key })))
     assert.strictEqual(yield* counter.get, 0)
   })
 
   law("compensation waits even for a step that has no compensation", function* ({ does, log, slow, undone }) {
-    const app = yield* scenario(() => all(undone(does("charge"), "refund"), inParallel(slow("mail"), fails)))
+    const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), inParallel(slow("mail"), failingStep)))
     yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["charge", "mail begins", "mail", "refund"])
   })
 
   law("a step cut off by a shutdown runs again before it is compensated", function* ({ does, log, slow, undone }) {
-    const app = yield* scenario(() => all(undone(slow("charge"), "refund"), does("ship")))
+    const app = yield* scenario(() => inOrder(undone(slow("charge"), "refund"), does("ship")))
     const { stop } = yield* app.work
-    yield* Effect.all([app.start, aWhile, stop, app.interrupt, app.work, Effect.exit(app.result)])
+    yield* Effect.all([app.start, wait3s, stop, app.interrupt, app.work, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge begins", "charge begins", "charge", "refund"])
   })
 
@@ -148,8 +148,8 @@ describe("steps in flight finish before compensation begins", () => {
     law(`a ${kind} that does not end is reported as overdue after settleTime`, function* () {
       const long = step("long", Effect.sleep("1 minute"))
       const child = yield* scenario(() => long, { workflow: "Child" })
-      const app = yield* scenario(() => (kind === "step" ? long : asChild(child)), { settleTime: "20 seconds" })
-      yield* Effect.all([app.work, child.work, app.start, aWhile, app.interrupt, Effect.sleep("15 seconds")])
+      const app = yield* scenario(() => (kind === "step" ? long : executeChild(child)), { settleTime: "20 seconds" })
+      yield* Effect.all([app.work, child.work, app.start, wait3s, app.interrupt, Effect.sleep("15 seconds")])
       assert.isUndefined(yield* Workflows.overdue(inspected))
       yield* Effect.sleep("10 seconds")
       assert.include((yield* Workflows.overdue(inspected))?.what, `the ${kind}`)
@@ -161,21 +161,21 @@ describe("steps in flight finish before compensation begins", () => {
 describe("child workflows, steps and queue items", () => {
   for (const how of ["interrupt", "failure", "lost race", "success", "force"] as const)
     law(`a child starts no further step after the ${how} of its parent`, function* ({ does, log, undone }) {
-      const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
+      const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
         workflow: "Child"
       })
-      const limited = race(asChild(child), sleep("limit", how === "lost race" ? 2_000 : 60_000))
+      const limited = race(executeChild(child), sleep("limit", how === "lost race" ? 2_000 : 60_000))
       const rest =
         how === "failure"
-          ? inParallel(limited, all(sleep("nap", 2_000), fails))
+          ? inParallel(limited, inOrder(sleep("nap", 2_000), failingStep))
           : how === "success"
-            ? all(child.workflow.execute({ key: "a" }, { discard: true }), sleep("nap", 2_000))
-            : all(limited, signal("never"))
-      const app = yield* scenario(() => all(undone(does("charge"), "refund"), rest))
-      yield* Effect.all([app.work, child.work, app.start, aWhile])
+            ? inOrder(child.workflow.execute({ key: "a" }, { discard: true }), sleep("nap", 2_000))
+            : inOrder(limited, signal("never"))
+      const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), rest))
+      yield* Effect.all([app.work, child.work, app.start, wait3s])
       if (how === "interrupt") yield* app.interrupt
       if (how === "force") yield* Workflows.stop(inspected, app.id, "abort")
-      yield* Effect.all([aWhile, child.send("truck"), aWhile])
+      yield* Effect.all([wait3s, child.send("truck"), wait3s])
       assert.deepStrictEqual(log, [
         "charge",
         "pack",
@@ -188,11 +188,11 @@ describe("child workflows, steps and queue items", () => {
     law(`a child survives its parent's interrupt if ${why}`, function* () {
       const child = yield* scenario(() => signal("go"), { workflow: "Child" })
       const detached = child.workflow.execute({ key: "a" }, { discard: true, detached: true })
-      const app = yield* scenario(() => all(why === "it is detached" ? detached : Effect.void, asChild(child)))
+      const app = yield* scenario(() => inOrder(why === "it is detached" ? detached : Effect.void, executeChild(child)))
       if (why === "a caller has started it") yield* child.start
-      yield* Effect.all([app.work, child.work, app.start, aWhile])
+      yield* Effect.all([app.work, child.work, app.start, wait3s])
       if (why === "another parent waits for it") yield* app.call(app.workflow.execute({ key: "b" }, { discard: true }))
-      yield* Effect.all([aWhile, app.interrupt, Effect.exit(app.result), child.send("go")])
+      yield* Effect.all([wait3s, app.interrupt, Effect.exit(app.result), child.send("go")])
       assert.strictEqual(yield* child.result, "go")
     })
 
@@ -206,29 +206,29 @@ describe("child workflows, steps and queue items", () => {
           Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
         )
         const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
-        const both = all(book, asChild(grandchild))
-        const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
-        const app = yield* scenario(() => asChild(child), { halts: true })
+        const both = inOrder(book, executeChild(grandchild))
+        const child = yield* scenario(() => inOrder(isUndone ? undone(both, "cancel") : both, failingStep), { workflow: "Child" })
+        const app = yield* scenario(() => executeChild(child), { halts: true })
         yield* Effect.all([
           app.work,
           child.work,
           grandchild.work,
           app.start,
-          aWhile,
+          wait3s,
           app.resume,
-          aWhile,
+          wait3s,
           app.resume,
-          aWhile
+          wait3s
         ])
         assert.strictEqual(keys.size, isUndone ? 6 : 2)
       }
     )
 
   law("a parent compensates its child only after the grandchild's step ends", function* ({ log, slow, undone }) {
-    const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })
+    const grandchild = yield* scenario(() => inOrder(slow("pack"), signal("never")), { workflow: "Grandchild" })
     const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
-    const child = yield* scenario(() => all(starts, sleep("nap", 500)), { workflow: "Child" })
-    const app = yield* scenario(() => all(undone(asChild(child), "cancel"), fails))
+    const child = yield* scenario(() => inOrder(starts, sleep("nap", 500)), { workflow: "Child" })
+    const app = yield* scenario(() => inOrder(undone(executeChild(child), "cancel"), failingStep))
     yield* Effect.all([app.work, child.work, grandchild.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["pack begins", "pack", "cancel"])
   })
@@ -245,7 +245,7 @@ describe("child workflows, steps and queue items", () => {
       named(Schema.String.check(Schema.makeFilter(() => isKnown))),
       () => Effect.void
     )
-    yield* Effect.all([app.work, Effect.forkScoped(app.call(Effect.provideContext(worker, queues))), app.start, aWhile])
+    yield* Effect.all([app.work, Effect.forkScoped(app.call(Effect.provideContext(worker, queues))), app.start, wait3s])
     assert.strictEqual(yield* app.state, "suspended")
     isKnown = true
     yield* app.result
@@ -254,28 +254,28 @@ describe("child workflows, steps and queue items", () => {
   law("a transactional step that loses a race while it waits in Tx.check never commits", function* () {
     const takes = transactional(
       "take",
-      all(
+      inOrder(
         Effect.flatMap(counter.get, (n) => Tx.check(n > 0)),
         counter.add(-1)
       )
     )
     const effects = [signal("cancel"), Effect.as(sleep("limit", 60_000), "")] as const
     const givenUp = DurableDeferred.raceAll({ name: "given up", success: Schema.String, error: Schema.Never, effects })
-    const app = yield* scenario(() => all(race(takes, givenUp), signal("never")))
-    yield* Effect.all([app.work, app.start, aWhile, app.send("cancel"), aWhile, counter.add(1), aWhile])
+    const app = yield* scenario(() => inOrder(race(takes, givenUp), signal("never")))
+    yield* Effect.all([app.work, app.start, wait3s, app.send("cancel"), wait3s, counter.add(1), wait3s])
     assert.strictEqual(yield* counter.get, 1)
   })
 
   law(
     "an interrupt compensates a running item and removes a waiting one, and a new execution runs both",
     function* ({ log, note, undone }) {
-      const item = yield* queueWith((name) => Effect.delay(note(name), "5 seconds"))
-      const second = all(sleep("nap", 500), undone(item("b"), "undo b"))
+      const item = yield* startQueue((name) => Effect.delay(note(name), "5 seconds"))
+      const second = inOrder(sleep("nap", 500), undone(item("b"), "undo b"))
       const app = yield* scenario(() => inParallel(undone(item("a"), "undo a"), second), { keep: "10 seconds" })
       yield* Effect.all([
         app.work,
         app.start,
-        aWhile,
+        wait3s,
         app.interrupt,
         Effect.exit(app.result),
         Effect.sleep("30 seconds")
@@ -289,8 +289,8 @@ describe("child workflows, steps and queue items", () => {
   for (const kind of ["step", "item", "race", "outer step", "child"] as const)
     law(`a resume repeats all attempts of a failed ${kind}, with their backoffs`, function* ({ log, note }) {
       const bank = Effect.andThen(note("call"), Effect.fail("down"))
-      const item = yield* queueWith(() => bank)
-      const retried = (self: Code) =>
+      const item = yield* startQueue(() => bank)
+      const retried = (self: WorkflowCode) =>
         Activity.retry(self, { name: "payment", schedule: Schedule.spaced("70 seconds"), times: 1 })
       const charge = retried(step("charge", bank))
       const child = yield* scenario(() => charge, { workflow: "Child" })
@@ -299,7 +299,7 @@ describe("child workflows, steps and queue items", () => {
         item: retried(item("a")),
         race: race(charge),
         "outer step": step("outer", charge),
-        child: asChild(child)
+        child: executeChild(child)
       }
       const app = yield* scenario(() => parts[kind], { halts: true })
       yield* Effect.all([app.work, child.work])
@@ -315,11 +315,11 @@ describe("child workflows, steps and queue items", () => {
 describe("a suspension is not a failure", () => {
   for (const way of ["onError", "catchCause", "ensuring"] as const)
     law(`a step in ${way} runs at a failure, and not at a suspension`, function* ({ does, log }) {
-      const body = all(inParallel(signal("a"), signal("b")), does("ship"), fails)
+      const body = inOrder(inParallel(signal("a"), signal("b")), does("ship"), failingStep)
       const app = yield* scenario(() =>
         way === "ensuring" ? Effect.ensuring(body, does("undo")) : Effect[way as "onError"](body, () => does("undo"))
       )
-      yield* Effect.all([app.work, app.start, aWhile, app.send("a"), aWhile, app.send("b"), Effect.exit(app.result)])
+      yield* Effect.all([app.work, app.start, wait3s, app.send("a"), wait3s, app.send("b"), Effect.exit(app.result)])
       assert.deepStrictEqual(log, ["ship", "undo"])
     })
 
@@ -339,7 +339,7 @@ describe("a suspension is not a failure", () => {
         const { stop } = yield* app.work
         yield* Effect.all([
           app.start,
-          aWhile,
+          wait3s,
           stop,
           Effect.delay(app.send("yes"), millis),
           Effect.sleep(20_000),
@@ -353,7 +353,7 @@ describe("a suspension is not a failure", () => {
       const permits = Semaphore.makeUnsafe(1)
       return inParallel(permits.withPermit(signal("a")), permits.withPermit(signal("b")))
     })
-    yield* Effect.all([app.work, app.start, aWhile])
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.strictEqual(yield* app.state, "suspended")
     yield* Effect.all([app.send("b"), app.send("a"), app.result])
   })
@@ -364,7 +364,7 @@ for (const where of ["item", "race"] as const)
     let outages = where === "item" ? 11 : 1
     const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
-    const item = yield* queueWith(() => flaky)
+    const item = yield* startQueue(() => flaky)
     const app = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))
     yield* Effect.all([app.work, app.result])
   })
@@ -372,23 +372,23 @@ for (const where of ["item", "race"] as const)
 describe("invalid workflows are refused", () => {
   const adds = counter.add(1)
   const refused = [
-    [/can't wait for the signal "yes"/, transactional("asks", all(adds, signal("yes")))],
+    [/can't wait for the signal "yes"/, transactional("asks", inOrder(adds, signal("yes")))],
     [/NothingToWaitFor/, transactional("waits", Tx.retry)],
-    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(all(adds, fails), { times: 1 }))]
+    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(inOrder(adds, failingStep), { times: 1 }))]
   ] as const
   for (const [message, part] of refused)
     law(`a misused transactional step fails and writes nothing: ${message.source}`, function* () {
-      const app = yield* scenario((): Code => part)
+      const app = yield* scenario((): WorkflowCode => part)
       yield* app.work
       assert.match(String(yield* Effect.exit(app.result)), message)
       assert.strictEqual(yield* counter.get, 0)
     })
 
   law("a child that awaits its parent fails instead of deadlocking", function* () {
-    let parent: Code = Effect.void
+    let parent: WorkflowCode = Effect.void
     const child = yield* scenario(() => parent, { workflow: "Child" })
-    const app = yield* scenario(() => asChild(child))
-    parent = asChild(app)
+    const app = yield* scenario(() => executeChild(child))
+    parent = executeChild(app)
     yield* Effect.all([app.work, child.work])
     assert.match(String(yield* Effect.exit(app.result)), /cannot await itself/)
   })
@@ -400,8 +400,8 @@ describe("invalid workflows are refused", () => {
     law(`a step with an unusable result is still compensated: ${message.source}`, function* ({ log, undone }) {
       let result: any = value
       const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
-      const app = yield* scenario(() => all(undone(charge, "refund"), signal("never")))
-      yield* Effect.all([app.work, app.start, aWhile, app.interrupt, aWhile])
+      const app = yield* scenario(() => inOrder(undone(charge, "refund"), signal("never")))
+      yield* Effect.all([app.work, app.start, wait3s, app.interrupt, wait3s])
       assert.match((yield* app.job)!.failure!, message)
       result = 1
       yield* Effect.all([app.resume, Effect.exit(app.result)])
@@ -412,7 +412,7 @@ describe("invalid workflows are refused", () => {
     const left = [Effect.interrupt]
     const pay = step(
       "pay",
-      all(
+      inOrder(
         adds,
         Effect.suspend(() => left.shift() ?? Effect.void)
       )
@@ -424,8 +424,8 @@ describe("invalid workflows are refused", () => {
 
   law("an execution over maxJournalBytes halts, and an interrupt compensates it", function* ({ does, log, undone }) {
     const large = undone(step("large", Effect.succeed("é".repeat(600))), "undo")
-    const app = yield* scenario(() => all(large, does("next")), { maxJournalBytes: 1_000 })
-    yield* Effect.all([app.work, app.start, aWhile])
+    const app = yield* scenario(() => inOrder(large, does("next")), { maxJournalBytes: 1_000 })
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.match((yield* app.job)!.failure!, /maxJournalBytes is 1000/)
     assert.isTrue(Exit.hasInterrupts(yield* Effect.andThen(app.interrupt, Effect.exit(app.result))))
     assert.deepStrictEqual(log, ["undo"])

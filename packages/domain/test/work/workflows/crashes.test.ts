@@ -23,39 +23,39 @@ import { executions, race, scenario, signal, sleep, transactional } from "../../
 
 const stock = DCounter.make("stock")
 const books = DMap.make("books", { key: Schema.String, value: Schema.String })
-const book = (name: string) =>
+const appendToLog = (name: string) =>
   Effect.asVoid(books.modifyAt("log", (before) => Option.some(`${Option.getOrElse(before, () => "")} ${name}`)))
-const booked = (name: string) => Effect.asVoid(Effect.orDie(transactional(name, book(name))))
+const loggingStep = (name: string) => Effect.asVoid(Effect.orDie(transactional(name, appendToLog(name))))
 
 const reserve = transactional(
   "reserve",
-  Effect.all([Effect.flatMap(stock.get, (left) => Tx.check(left > 0)), stock.add(-1), book("reserve")], {
+  Effect.all([Effect.flatMap(stock.get, (left) => Tx.check(left > 0)), stock.add(-1), appendToLog("reserve")], {
     discard: true
   })
 )
 
 const order = (child: Effect.Effect<unknown, unknown, any>) =>
   Effect.gen(function* () {
-    yield* Workflow.withCompensation(booked("charge"), () => Effect.andThen(sleep("bank", 1_500), booked("refund")))
+    yield* Workflow.withCompensation(loggingStep("charge"), () => Effect.andThen(sleep("bank", 1_500), loggingStep("refund")))
     // The stock arrives long before the time limit, but after a crash the next worker may start later than that limit.
     const reserved = race(Effect.as(sleep("limit", 6_000), false), Effect.as(reserve, true))
-    if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? booked("release") : Effect.void))))
+    if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? loggingStep("release") : Effect.void))))
       return yield* Effect.fail("no stock")
     yield* child
-    yield* Workflow.withCompensation(booked("pack"), () => booked("unpack"))
+    yield* Workflow.withCompensation(loggingStep("pack"), () => loggingStep("unpack"))
     if ((yield* signal("decision")) !== "ship") return yield* Effect.fail("refused")
     return "shipped"
   })
 
 /** The valid logs of a failed order: some first steps, and then their compensations. */
-const undone = ["", " charge refund", " charge reserve release refund", " charge reserve pack unpack release refund"]
+const compensatedLogs = ["", " charge refund", " charge reserve release refund", " charge reserve pack unpack release refund"]
 
 /** More commits than the first process makes for an order. */
 const maxCommits = 30
 
-const away = storeError(new StoreError.Unavailable({ message: "The process is dead" }))
+const deadProcessError = storeError(new StoreError.Unavailable({ message: "The process is dead" }))
 
-const history = Effect.fnUntraced(function* (decision: string, crashAt: number, interruptAt: number) {
+const runWithCrash = Effect.fnUntraced(function* (decision: string, crashAt: number, interruptAt: number) {
   const backend = yield* Backend
   const [crashed, mayInterrupt] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
   let commits = 0
@@ -63,10 +63,10 @@ const history = Effect.fnUntraced(function* (decision: string, crashAt: number, 
     ...backend,
     commit: (requests) =>
       Effect.gen(function* () {
-        if (commits >= crashAt) return yield* away
+        if (commits >= crashAt) return yield* deadProcessError
         const outcomes = yield* backend.commit(requests)
         if (++commits === interruptAt) yield* Deferred.succeed(mayInterrupt, undefined)
-        return commits < crashAt ? outcomes : yield* Effect.andThen(Deferred.succeed(crashed, undefined), away)
+        return commits < crashAt ? outcomes : yield* Effect.andThen(Deferred.succeed(crashed, undefined), deadProcessError)
       })
   })
   const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
@@ -96,7 +96,7 @@ test.effect("an order is complete or compensated, after whichever commit its pro
         withoutSyncMethods(MemoryBackend.layer())
       )
       const fiber = yield* Effect.forkChild(
-        Effect.provide(Effect.scoped(history(decision, crashAt, interruptAt)), layers)
+        Effect.provide(Effect.scoped(runWithCrash(decision, crashAt, interruptAt)), layers)
       )
       const what = `WEFT_SEED=${seed}: ${decision}, crash at ${crashAt}, interrupt at ${interruptAt}`
       for (let steps = 0; fiber.pollUnsafe() === undefined; steps++) {
@@ -104,7 +104,7 @@ test.effect("an order is complete or compensated, after whichever commit its pro
         yield* Effect.andThen(settle, TestClock.adjust(500))
       }
       const { exit, job, log } = yield* Fiber.join(fiber)
-      assert.include(Exit.isSuccess(exit) ? [" charge reserve pack"] : undone, log, what)
+      assert.include(Exit.isSuccess(exit) ? [" charge reserve pack"] : compensatedLogs, log, what)
       assert.isFalse(Exit.hasDies(exit) || Option.isSome(job), what)
     }
   })

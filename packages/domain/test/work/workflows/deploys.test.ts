@@ -7,7 +7,7 @@ import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, fails, law, millisOf, type Code } from "./laws.ts"
+import { inOrder, wait3s, inParallel, failingStep, law, millisOf, type WorkflowCode } from "./laws.ts"
 
 const grace = "10 seconds"
 
@@ -15,9 +15,9 @@ for (const where of ["function", "compensations"] as const)
   law(`a stopping worker finishes a step of the workflow's ${where}, and starts no other`, function* ({ log, slow }) {
     const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
     const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
-    const app = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
+    const app = yield* scenario(() => (where === "function" ? inOrder(...steps) : inOrder(...undone, failingStep)), { grace })
     const { stop } = yield* app.work
-    yield* Effect.all([app.start, aWhile])
+    yield* Effect.all([app.start, wait3s])
     assert.isBelow(yield* millisOf(stop), 3_000)
     assert.deepStrictEqual([log, (yield* app.job)?.failure], [["a begins", "a"], undefined])
     assert.isBelow(yield* millisOf(Effect.all([app.work, Effect.exit(app.result)])), 11_000)
@@ -25,35 +25,35 @@ for (const where of ["function", "compensations"] as const)
   })
 
 law("a worker that stops lets a running step run its nested steps", function* ({ does, log, slow }) {
-  const app = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
+  const app = yield* scenario(() => inOrder(step("outer", inOrder(slow("a"), does("b"))), does("c")), { grace })
   const { stop } = yield* app.work
-  yield* Effect.all([app.start, aWhile, stop])
+  yield* Effect.all([app.start, wait3s, stop])
   assert.deepStrictEqual(log, ["a begins", "a", "b"])
 })
 
 law("a step still loses its race against a timer while its worker stops", function* ({ does, log, slow }) {
   const limited = race(slow("late"), sleep("limit", 4_500))
-  const app = yield* scenario(() => inParallel(limited, all(sleep("nap", 3_500), does("next"))), { grace })
+  const app = yield* scenario(() => inParallel(limited, inOrder(sleep("nap", 3_500), does("next"))), { grace })
   const { stop } = yield* app.work
-  yield* Effect.all([app.start, aWhile, stop, app.work, app.result])
+  yield* Effect.all([app.start, wait3s, stop, app.work, app.result])
   assert.deepStrictEqual(log, ["late begins", "next"])
 })
 
 for (const change of ["added", "renamed"] as const)
   law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
-    let middle: Code = does("charge")
-    const app = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
-    yield* Effect.all([app.work, app.start, aWhile])
-    middle = change === "added" ? all(does("pay"), sleep("pause", 500), middle) : does("pay")
+    let middle: WorkflowCode = does("charge")
+    const app = yield* scenario(() => inOrder(does("first"), middle, signal("go"), does("ship")))
+    yield* Effect.all([app.work, app.start, wait3s])
+    middle = change === "added" ? inOrder(does("pay"), sleep("pause", 500), middle) : does("pay")
     yield* Effect.all([app.send("go"), app.result])
     assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
   })
 
 law("a replay gives a newly deployed step its own result, not an old step's", function* ({ log, note }) {
-  let added: Code = Effect.void
-  const app = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
-  yield* Effect.all([app.work, app.start, aWhile])
-  added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : fails))
+  let added: WorkflowCode = Effect.void
+  const app = yield* scenario(() => inOrder(added, step("charge", Effect.succeed("receipt")), signal("go")))
+  yield* Effect.all([app.work, app.start, wait3s])
+  added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : failingStep))
   yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["low"])
 })
@@ -62,9 +62,9 @@ law("a signal sent after a newly deployed step carries that step's own result", 
   const other = yield* scenario(() => signal("price"), { workflow: "Other" })
   const price = DurableDeferred.make("price", { success: Schema.String })
   const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
-  let added: Code = Effect.void
-  const app = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
-  yield* Effect.all([other.work, other.start, app.work, app.start, aWhile])
+  let added: WorkflowCode = Effect.void
+  const app = yield* scenario(() => inOrder(added, step("old", Effect.succeed("old")), signal("go")))
+  yield* Effect.all([other.work, other.start, app.work, app.start, wait3s])
   added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
     DurableDeferred.succeed(price, { token, value })
   )
@@ -73,9 +73,9 @@ law("a signal sent after a newly deployed step carries that step's own result", 
 })
 
 law("a later step still runs after an earlier one was removed", function* ({ does, log }) {
-  let removed: Code = does("old")
-  const app = yield* scenario(() => all(removed, signal("go"), does("ship")))
-  yield* Effect.all([app.work, app.start, aWhile])
+  let removed: WorkflowCode = does("old")
+  const app = yield* scenario(() => inOrder(removed, signal("go"), does("ship")))
+  yield* Effect.all([app.work, app.start, wait3s])
   removed = Effect.void
   yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["old", "ship"])

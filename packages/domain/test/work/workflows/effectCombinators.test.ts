@@ -7,33 +7,33 @@ import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, inParallel, fails, law } from "./laws.ts"
+import { inOrder, executeChild, wait3s, inParallel, failingStep, law } from "./laws.ts"
 
 law(
   "a step that finished after its Effect.timeout also times out in each replay",
   function* ({ does, log, slow, undone }) {
     const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
     const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
-    const app = yield* scenario(() => all(decide, sleep("nap", 10_000), fails))
+    const app = yield* scenario(() => inOrder(decide, sleep("nap", 10_000), failingStep))
     yield* Effect.all([app.work, Effect.flip(app.result)])
     assert.deepStrictEqual(log, ["charge begins", "charge", "apologize", "refund"])
   }
 )
 
 law("an execution does not suspend for a signal while its concurrent stream is busy", function* () {
-  const first = Stream.make(Effect.asVoid(signal("never")), aWhile).pipe(
+  const first = Stream.make(Effect.asVoid(signal("never")), wait3s).pipe(
     Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
     Stream.take(1)
   )
   const app = yield* scenario(() => Stream.runDrain(first))
-  yield* Effect.all([app.work, app.start, aWhile, aWhile])
+  yield* Effect.all([app.work, app.start, wait3s, wait3s])
   assert.strictEqual(yield* app.state, "ended")
 })
 
 law("a release step in the workflow's scope runs at the end, not at a suspension", function* ({ does, log }) {
   const rented = Workflow.provideScope(Effect.acquireRelease(does("rent"), () => does("return")))
-  const app = yield* scenario(() => all(rented, signal("go")))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(rented, signal("go")))
+  yield* Effect.all([app.work, app.start, wait3s])
   assert.deepStrictEqual([yield* app.state, log], ["suspended", ["rent"]])
   yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["rent", "return"])
@@ -42,9 +42,9 @@ law("a release step in the workflow's scope runs at the end, not at a suspension
 law("a compensation registered inside a compensation does not run", function* ({ does, log }) {
   const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
   const app = yield* scenario(() =>
-    all(
+    inOrder(
       Workflow.withCompensation(does("charge"), () => transfer),
-      fails
+      failingStep
     )
   )
   yield* Effect.all([app.work, Effect.flip(app.result)])
@@ -53,26 +53,26 @@ law("a compensation registered inside a compensation does not run", function* ({
 
 law("a detached fork starts no step during compensation", function* ({ does, log, slow }) {
   const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
-  const app = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
+  const app = yield* scenario(() => inOrder(charge, Effect.forkDetach(inOrder(wait3s, does("ship"))), failingStep))
   yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
 
 law("an endless retry around one signal halts the execution at maxJournalEntries", function* () {
-  const app = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
-  yield* Effect.all([app.send("go"), app.work, app.start, aWhile])
+  const app = yield* scenario(() => Activity.retry(inOrder(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
+  yield* Effect.all([app.send("go"), app.work, app.start, wait3s])
   assert.match((yield* app.job)!.failure!, /more than 20 times.*add the index/)
   yield* Effect.all([app.interrupt, Effect.exit(app.result)])
 })
 
 for (const detached of [false, true])
   law(`a child stopped by a lost race can start again, detached: ${detached}`, function* ({ does, log, undone }) {
-    const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+    const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
       workflow: "Child"
     })
     const start = (options = {}) => child.workflow.execute({ key: "a" }, { ...options, discard: true })
-    const loses = race(all(start(), signal("never")), sleep("limit", 3_000))
-    const app = yield* scenario(() => all(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
+    const loses = race(inOrder(start(), signal("never")), sleep("limit", 3_000))
+    const app = yield* scenario(() => inOrder(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
     yield* Effect.all([app.work, child.work, app.result])
     assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
   })
@@ -82,12 +82,12 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
     law(
       `a child started in a ${kind} step is interrupted when its branch loses a race after ${millis} ms`,
       function* ({ does, log, undone }) {
-        const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+        const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
           workflow: "Child"
         })
         const start = make("start", child.workflow.execute({ key: "a" }, { discard: true }))
-        const loses = race(all(start, signal("never")), sleep("limit", millis))
-        const app = yield* scenario(() => all(loses, sleep("rest", 30_000)))
+        const loses = race(inOrder(start, signal("never")), sleep("limit", millis))
+        const app = yield* scenario(() => inOrder(loses, sleep("rest", 30_000)))
         yield* Effect.all([app.work, child.work, app.result])
         assert.deepStrictEqual(log, ["pack", "unpack"])
       }
@@ -97,16 +97,16 @@ law("an uninterruptible branch can wait for another branch that awaits a signal"
   const isReady = yield* Deferred.make<void>()
   const open = Deferred.succeed(isReady, undefined)
   const app = yield* scenario(() =>
-    inParallel(all(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady)))
+    inParallel(inOrder(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady)))
   )
-  yield* Effect.all([app.work, app.start, aWhile, app.send("go"), aWhile])
+  yield* Effect.all([app.work, app.start, wait3s, app.send("go"), wait3s])
   assert.strictEqual(yield* Effect.ensuring(app.state, open), "ended")
 })
 
 law("two compensations both run, although their races have the same name", function* ({ does, log }) {
   const book = (name: string) =>
     Workflow.withCompensation(does(name), () => Effect.orDie(race(does(`cancel ${name}`), signal("by hand"))))
-  const app = yield* scenario(() => all(book("car"), book("room"), fails))
+  const app = yield* scenario(() => inOrder(book("car"), book("room"), failingStep))
   yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
 })
@@ -117,17 +117,17 @@ law("an interrupt compensates the steps before a step with an unstorable result"
     // @effect-diagnostics-next-line lazyPromiseInEffectSync:off -- this is the mistake that the engine refuses
     Effect.sync(() => Promise.resolve(log.push("mail")))
   )
-  const app = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
-  yield* Effect.all([app.work, app.start, aWhile, app.interrupt, aWhile])
+  const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), mail))
+  yield* Effect.all([app.work, app.start, wait3s, app.interrupt, wait3s])
   assert.deepStrictEqual([yield* app.state, log], ["ended", ["charge", "mail", "refund"]])
 })
 
 law("a transactional step restarts a child that is still being interrupted", function* ({ does, log, undone }) {
-  const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+  const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
     workflow: "Child"
   })
   const again = transactional("again", child.workflow.execute({ key: "a" }, { discard: true }))
-  const app = yield* scenario(() => all(race(asChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
+  const app = yield* scenario(() => inOrder(race(executeChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
   yield* Effect.all([app.work, child.work, app.result])
   assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })
@@ -136,9 +136,9 @@ law("an execution stalls if a race with a compensation replays to another result
   let result = "first"
   const branch = Effect.map(undone(does("book"), "cancel"), () => result)
   const app = yield* scenario(() => Effect.tap(race(branch), signal("go")))
-  yield* all(app.work, app.start, aWhile)
+  yield* inOrder(app.work, app.start, wait3s)
   result = "second"
-  yield* all(app.send("go"), aWhile)
+  yield* inOrder(app.send("go"), wait3s)
   assert.include((yield* app.job)?.failure ?? "", "a different result than before")
   result = "first"
   assert.strictEqual(yield* app.result, "first")

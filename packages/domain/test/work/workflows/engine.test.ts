@@ -22,7 +22,7 @@ import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
 import {
   asTimePasses,
   executions,
-  logged,
+  loggedStep,
   race,
   scenario,
   signal,
@@ -62,7 +62,7 @@ describe("errors that stall an execution instead of failing it", () => {
       )
       const app = yield* scenario(() =>
         Effect.andThen(
-          Workflow.withCompensation(Effect.void, () => logged(log, "undo")),
+          Workflow.withCompensation(Effect.void, () => loggedStep(log, "undo")),
           flaky
         )
       )
@@ -85,7 +85,7 @@ describe("errors that stall an execution instead of failing it", () => {
 
   law("a defect that is not captured runs no compensation, until the execution is interrupted", function* () {
     const log: Array<string> = []
-    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const undoable = Workflow.withCompensation(loggedStep(log, "reserve"), () => loggedStep(log, "release"))
     const app = yield* scenario(() => Effect.andThen(undoable, Effect.die("a bug")), { escapes: true })
     const hasStalled = Effect.map(app.job, (job) => job?.failure !== undefined)
     yield* Effect.all([app.work, app.start, waitUntil("it stalls", hasStalled)])
@@ -106,7 +106,7 @@ describe("errors that stall an execution instead of failing it", () => {
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
     const slow = step("slow", Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd)))
     const undo = () => Effect.sync(() => void log.push("undo"))
-    const app = yield* scenario(() => Effect.andThen(Workflow.withCompensation(logged(log, "first"), undo), slow))
+    const app = yield* scenario(() => Effect.andThen(Workflow.withCompensation(loggedStep(log, "first"), undo), slow))
     const { stop } = yield* app.work
     yield* Effect.all([
       app.start,
@@ -149,7 +149,7 @@ describe("a failed execution", () => {
 
   law("runs its compensations when it is interrupted", function* () {
     const log: Array<string> = []
-    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const undoable = Workflow.withCompensation(loggedStep(log, "reserve"), () => loggedStep(log, "release"))
     const app = yield* scenario(() => Effect.andThen(undoable, step("pay", Effect.fail("no"))), { halts: true })
     yield* Effect.all([app.work, app.start, app.reaches("failed"), app.interrupt, app.reaches("ended")])
     assert.deepStrictEqual(log, ["reserve", "release"])
@@ -181,7 +181,7 @@ describe("a failed execution", () => {
 
   law("that has reached maxJournalEntries can be resumed with a higher limit", function* () {
     const log: Array<string> = []
-    const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
+    const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => loggedStep(log, name), { discard: true })
     const app = yield* scenario(body, { maxJournalEntries: 3 })
     const { stop } = yield* app.work
     yield* Effect.all([app.start, app.reaches("failed"), stop])
@@ -220,9 +220,9 @@ describe("compensations", () => {
         { times: 0 }
       )
       const body = Effect.all([
-        undo(logged(log, "release")),
+        undo(loggedStep(log, "release")),
         undo(Effect.mapError(Activity.retry(refund, { times: 1 }), (text) => `wrapped: ${text}`)),
-        undo(Effect.catch(card, () => logged(log, "voucher"))),
+        undo(Effect.catch(card, () => loggedStep(log, "voucher"))),
         last
       ])
       const app = yield* scenario(() => body, options)
@@ -254,10 +254,10 @@ describe("compensations", () => {
       const log: Array<string> = []
       let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
       const app = yield* scenario(() =>
-        Effect.all([undo(Effect.andThen(signal("back"), logged(log, "release"))), undo(logged(log, "refund")), rest])
+        Effect.all([undo(Effect.andThen(signal("back"), loggedStep(log, "release"))), undo(loggedStep(log, "refund")), rest])
       )
       yield* Effect.all([app.work, app.start, app.reaches("suspended")])
-      rest = mended === "returns" ? Effect.void : logged(log, "ship")
+      rest = mended === "returns" ? Effect.void : loggedStep(log, "ship")
       const exit = yield* Effect.andThen(app.send("back"), Effect.exit(app.result))
       assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
     })
@@ -266,7 +266,7 @@ describe("compensations", () => {
     const log: Array<string> = []
     const left = [Effect.interrupt]
     const app = yield* scenario(() =>
-      Effect.andThen(undo(logged(log, "refund")), left.shift() ?? Effect.succeed("sent"))
+      Effect.andThen(undo(loggedStep(log, "refund")), left.shift() ?? Effect.succeed("sent"))
     )
     yield* app.work
     assert.deepStrictEqual([yield* asTimePasses(app.result), log], ["sent", []])
@@ -274,8 +274,8 @@ describe("compensations", () => {
 
   law("an interrupt during a short sleep starts no further step, which would go uncompensated", function* () {
     const log: Array<string> = []
-    const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
-    const charge = Workflow.withCompensation(logged(log, "charge"), refund)
+    const refund = () => Effect.orDie(Effect.andThen(signal("back"), loggedStep(log, "refund")))
+    const charge = Workflow.withCompensation(loggedStep(log, "charge"), refund)
     const began = Deferred.makeUnsafe<void>()
     const app = yield* scenario(() =>
       Effect.all([Deferred.succeed(began, undefined), sleep("nap", 500), charge, signal("never")])
@@ -405,8 +405,8 @@ describe("races", () => {
         Deferred.await(mayEnd)
       )
     )
-    const first = Effect.tap(race(signal("late"), signal("early")), (name) => logged(log, String(name)))
-    const nap = Effect.andThen(sleep("nap", 1_500), logged(log, "woke"))
+    const first = Effect.tap(race(signal("late"), signal("early")), (name) => loggedStep(log, String(name)))
+    const nap = Effect.andThen(sleep("nap", 1_500), loggedStep(log, "woke"))
     const app = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
     const has = (count: number, stepMillis?: number) =>
       waitUntil(
@@ -529,8 +529,8 @@ describe("steps", () => {
     const slow = step("slow", Effect.andThen(counter.add(1), Deferred.await(mayEnd)))
     const body = () =>
       Effect.andThen(
-        Workflow.withCompensation(slow, () => logged(log, "undo")),
-        logged(log, "next")
+        Workflow.withCompensation(slow, () => loggedStep(log, "undo")),
+        loggedStep(log, "next")
       )
     const [safe, unsafe] = [yield* scenario(body), yield* scenario(body, { workflow: "Unsafe" })]
     yield* Effect.all([safe.work, unsafe.work, safe.start, unsafe.start])

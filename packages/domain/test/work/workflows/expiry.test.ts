@@ -18,14 +18,14 @@ import { executions } from "../../support/workflows/support.ts"
 const payload = { json: null, differenceFrom: () => Effect.undefined }
 
 const { ended, journal, results } = executions
-const start = ["Order", "a", "start", ""] as const
+const startKey = ["Order", "a", "start", ""] as const
 const keepMillis = 1_000
 
 it("a delayed expiry commit does not delete the journal of a new execution with the same id", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     const fast = yield* openProcess(remote(server))
-    yield* fast.run(journal.set(start, { at: 1, value: "old" }))
+    yield* fast.run(journal.set(startKey, { at: 1, value: "old" }))
     yield* fast.run(results.set(["Order", "a"], { at: 2, value: null }))
     yield* fast.run(ended.set(["Order", 2, "a"], "success"))
 
@@ -36,8 +36,8 @@ it("a delayed expiry commit does not delete the journal of a new execution with 
     const overtake = Effect.gen(function* () {
       yield* hasSent.await
       yield* fast.run(expireSome(executions, keepMillis))
-      assert.isFalse(yield* fast.run(journal.has(start)))
-      yield* fast.run(journal.set(start, { at: 3, value: "new" }))
+      assert.isFalse(yield* fast.run(journal.has(startKey)))
+      yield* fast.run(journal.set(startKey, { at: 3, value: "new" }))
       yield* arrives.open
     })
     yield* Effect.all([late.run(expireSome(executions, keepMillis)), overtake], { concurrency: 2 })
@@ -61,8 +61,8 @@ const { inbox } = executions
 const [ref, parent] = [["Order", "a"] as const, ["Shop", "a"] as const]
 const names = (length: number) => Array.from({ length }, (_, i) => `${i}`)
 const entry = { at: 1, value: null }
-const end = Effect.all([
-  journal.set(start, entry),
+const storeEndedExecution = Effect.all([
+  journal.set(startKey, entry),
   results.set(ref, { at: 2, value: { cause: [{ error: "no" }] } }),
   ended.set(["Order", 2, "a"], "failure")
 ])
@@ -83,7 +83,7 @@ it.live("in each workflow, only executions that are old enough expire", () =>
 
 it.live("a partly expired execution keeps its result and its parents, but loses its start entry", () =>
   Effect.gen(function* () {
-    yield* Effect.andThen(end, executions.setParents(ref, [parent], parent))
+    yield* Effect.andThen(storeEndedExecution, executions.setParents(ref, [parent], parent))
     yield* journal.setMany(names(499).map((name) => [[...ref, "clock", name], entry]))
     assert.isTrue(yield* Tx.transact(executions.deleteSome(["Order", 2, "a"])))
     assert.deepStrictEqual(yield* journal.keys(), [[...ref, "parents", ""]])
@@ -93,7 +93,7 @@ it.live("a partly expired execution keeps its result and its parents, but loses 
 
 it.live("`removeExecution` deletes all pending signals, however many there are", () =>
   Effect.gen(function* () {
-    yield* Effect.andThen(end, inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry])))
+    yield* Effect.andThen(storeEndedExecution, inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry])))
     yield* removeExecution(executions, ref)
     assert.deepStrictEqual(yield* Effect.all([inbox.size, results.size]), [0, 0])
   }).pipe(inMemory)
@@ -102,11 +102,11 @@ it.live("`removeExecution` deletes all pending signals, however many there are",
 it.live("a restarted child does not expire, keeps signals sent after its end, and drops its interrupt", () =>
   Effect.gen(function* () {
     const send = (name: string) => Tx.transact(executions.signal(ref, name, null, 60_000))
-    yield* Effect.all([end, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])
+    yield* Effect.all([storeEndedExecution, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])
     yield* inbox.set([...ref, "interrupt", ""], entry)
     yield* Tx.transact(executions.startChild(ref, payload, parent, { state: "stopped", child: ref }))
     yield* expireSome(executions, keepMillis)
-    assert.isTrue(yield* journal.has(start))
+    assert.isTrue(yield* journal.has(startKey))
     assert.deepStrictEqual(yield* inbox.keys(), [[...ref, "signal", "late"]])
   }).pipe(inMemory)
 )

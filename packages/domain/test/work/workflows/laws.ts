@@ -14,16 +14,16 @@ import type { Store } from "../../../src/stm/store/Store.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
-import { logged, type scenario, step } from "../../support/workflows/support.ts"
+import { loggedStep, type scenario, step } from "../../support/workflows/support.ts"
 
 /** A part of a workflow's body. Tests simulate a deploy by assigning other code to a variable of this type. */
-export type Code = Effect.Effect<unknown, unknown, any>
+export type WorkflowCode = Effect.Effect<unknown, unknown, any>
 
-export const all = (...parts: ReadonlyArray<Code>) => Effect.all(parts, { discard: true })
-export const inParallel = (...parts: ReadonlyArray<Code>) =>
+export const inOrder = (...parts: ReadonlyArray<WorkflowCode>) => Effect.all(parts, { discard: true })
+export const inParallel = (...parts: ReadonlyArray<WorkflowCode>) =>
   Effect.all(parts, { concurrency: "unbounded", discard: true })
 /** `wait3s` is not durable. A test uses it to let the workers do all that they can. */
-export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
+export const [failingStep, wait3s] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
 export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
   Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
@@ -31,7 +31,7 @@ export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
 /** Starts the execution of another scenario as a child workflow, and waits for its result. */
-export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
+export const executeChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
 
 /** Does what `weft workflow resume --step` does. */
 export const resumeWith = ({ call, id, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
@@ -43,11 +43,11 @@ const toolsOf = (log: Array<string>, server: Parameters<typeof openProcess>[0]) 
     log,
     note,
     // A step that logs its name.
-    does: (name: string) => logged(log, name),
+    does: (name: string) => loggedStep(log, name),
     // A step that logs "NAME begins", and its name 5 seconds later.
-    slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
+    slow: (name: string) => step(name, inOrder(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
     // Gives `self` a compensation: a step that logs `name`.
-    undone: (self: Code, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
+    undone: (self: WorkflowCode, name: string) => Workflow.withCompensation(self, () => loggedStep(log, name)),
     /** Runs an effect in another process of the same store. */
     elsewhere: <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>) =>
       Effect.flatMap(Effect.all([openProcess(server), Effect.scope]), ([{ run }, scope]) =>

@@ -9,7 +9,7 @@ import { Effect, Option, Schedule, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, type Code, law, millisOf } from "./laws.ts"
+import { inOrder, wait3s, inParallel, type WorkflowCode, law, millisOf } from "./laws.ts"
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
@@ -18,120 +18,120 @@ const range = (length: number) => Array.from({ length }, (_, i) => i)
 /** The cheapest way to a long journal. */
 const longJournal = inParallel(...range(61).map((i) => sleep(`fill ${i}`, 1)))
 
-const polls = (look: Code, millis: number, rounds = 1_000) =>
-  Effect.forEach(range(rounds), (i) => all(step(`look ${i}`, look), sleep(`poll ${i}`, millis)))
+const pollingLoop = (look: WorkflowCode, millis: number, rounds = 1_000) =>
+  Effect.forEach(range(rounds), (i) => inOrder(step(`look ${i}`, look), sleep(`poll ${i}`, millis)))
 
 const startMany = ({ call, workflow }: Scenario, count: number) =>
   Effect.forEach(range(count), (i) => call(workflow.execute({ key: `${i}` }, { discard: true })))
 
 const queue = executions.queue("Law")
 
-const inAttempt36 = Activity.CurrentAttempt.use((n) => (n < 36 ? Effect.fail("down") : Effect.void))
+const failsUntilAttempt36 = Activity.CurrentAttempt.use((n) => (n < 36 ? Effect.fail("down") : Effect.void))
 
 for (const [what, loop] of Object.entries({
-  "a loop that polls each minute": polls(Effect.void, 60_000, 36),
-  "a long retry": Activity.retry(step("call", inAttempt36), { schedule: Schedule.spaced("5 seconds") })
+  "a loop that polls each minute": pollingLoop(Effect.void, 60_000, 36),
+  "a long retry": Activity.retry(step("call", failsUntilAttempt36), { schedule: Schedule.spaced("5 seconds") })
 }))
   law(`${what} is not replayed once its journal is long`, function* ({ log, note }) {
-    const app = yield* scenario(() => all(note("run"), loop))
+    const app = yield* scenario(() => inOrder(note("run"), loop))
     yield* Effect.all([app.work, app.result])
     assert.isAtMost(log.length, 31)
   })
 
 law("a run with a long journal still suspends for a sleep of more than a minute", function* () {
-  const app = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(longJournal, sleep("nap", 61_000)))
+  yield* Effect.all([app.work, app.start, wait3s])
   assert.strictEqual((yield* app.job)?.state, "delayed")
 })
 
 law("a run that has lent its slot gets a signal and an interrupt immediately", function* ({ does, log }) {
   const app = yield* scenario(() =>
-    all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("went"), sleep("nap", 60_000))
+    inOrder(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("went"), sleep("nap", 60_000))
   )
-  yield* Effect.all([app.work, app.start, aWhile, app.send("go"), aWhile])
+  yield* Effect.all([app.work, app.start, wait3s, app.send("go"), wait3s])
   assert.deepStrictEqual([log, (yield* app.job)?.state], [["went"], "active"])
-  assert.isBelow(yield* millisOf(all(app.interrupt, Effect.exit(app.result)) as Effect.Effect<void>), 1_000)
+  assert.isBelow(yield* millisOf(inOrder(app.interrupt, Effect.exit(app.result)) as Effect.Effect<void>), 1_000)
 })
 
 law("a run records its timer and the awaited signal before it lends its slot", function* () {
-  const app = yield* scenario(() => all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000))))
+  yield* Effect.all([app.work, app.start, wait3s])
   assert.isDefined(yield* executions.entry(["Law", app.id], "clock", "DurableClock/limit"))
   const awaited = yield* executions.journal.keys({ prefix: ["Law", app.id, "awaited"] })
   assert.isTrue(awaited.some(([, , , label]) => label.endsWith("go")))
 })
 
 law("a repeated step name fails the execution, although a parallel loop keeps running", function* ({ does }) {
-  const app = yield* scenario(() => all(longJournal, inParallel(polls(Effect.void, 5_000), all(does("a"), does("a")))))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(longJournal, inParallel(pollingLoop(Effect.void, 5_000), inOrder(does("a"), does("a")))))
+  yield* Effect.all([app.work, app.start, wait3s])
   assert.strictEqual(yield* app.state, "failed")
 })
 
 law("sleeping runs delay neither a new execution nor a shutdown, and keep their timers", function* () {
-  const nap = all(longJournal, sleep("nap", 30_000))
+  const nap = inOrder(longJournal, sleep("nap", 30_000))
   const app = yield* scenario((key) => (key === "a" ? Effect.void : nap), { concurrency: 1, grace: undefined })
   const { stop } = yield* app.work
-  yield* Effect.all([startMany(app, 3), aWhile])
+  yield* Effect.all([startMany(app, 3), wait3s])
   assert.strictEqual((yield* queue.counts).active, 3)
   assert.isBelow(yield* millisOf(app.result), 1_000)
   assert.isBelow(yield* millisOf(stop), 1_000)
   assert.strictEqual((yield* queue.counts).delayed, 3)
 })
 
-const blocks = step("blocks", Effect.never)
+const endlessStep = step("blocks", Effect.never)
 
 for (const cause of ["its time", "a signal", "an interrupt"])
   law(`a sleeping run woken by ${cause} moves to another worker if no slot is free`, function* ({ does, log }) {
     const waits = Effect.raceFirst(signal("go"), sleep("nap", cause === "its time" ? 7_000 : 60_000))
-    const code = all(longJournal, Effect.ensuring(waits, does("next")))
-    const app = yield* scenario((key) => (key === "a" ? code : blocks), { concurrency: 1 })
-    yield* Effect.all([app.work, app.start, aWhile, startMany(app, 1), aWhile, app.work])
+    const code = inOrder(longJournal, Effect.ensuring(waits, does("next")))
+    const app = yield* scenario((key) => (key === "a" ? code : endlessStep), { concurrency: 1 })
+    yield* Effect.all([app.work, app.start, wait3s, startMany(app, 1), wait3s, app.work])
     if (cause !== "its time") yield* cause === "a signal" ? app.send("go") : app.interrupt
     yield* Effect.sleep("6 seconds")
     assert.deepStrictEqual([yield* app.state, log], ["ended", ["next"]])
   })
 
 law("a new execution goes to another worker if a woken run has taken its slot back", function* ({ does, log }) {
-  const fills = all(longJournal, sleep("nap", 5_000), blocks)
+  const fills = inOrder(longJournal, sleep("nap", 5_000), endlessStep)
   const app = yield* scenario(
-    (key) => (key === "a" ? does("next") : key === "0" ? fills : all(longJournal, sleep("nap", 60_000))),
+    (key) => (key === "a" ? does("next") : key === "0" ? fills : inOrder(longJournal, sleep("nap", 60_000))),
     { concurrency: 1 }
   )
   // Each worker has one active job, so the older one is woken first.
   yield* Effect.all([
     app.work,
     startMany(app, 1),
-    aWhile,
+    wait3s,
     app.work,
-    aWhile,
+    wait3s,
     startMany(app, 2),
-    aWhile,
+    wait3s,
     app.start,
-    aWhile
+    wait3s
   ])
   assert.deepStrictEqual(log, ["next"])
 })
 
-for (const [what, busy] of Object.entries({ "a step": blocks, "a timer in memory": Effect.sleep("1 minute") }))
+for (const [what, busy] of Object.entries({ "a step": endlessStep, "a timer in memory": Effect.sleep("1 minute") }))
   law(`list, get and poll show what a run in memory waits for, but no wait during ${what}`, function* () {
     const app = yield* scenario(() =>
-      all(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)
+      inOrder(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)
     )
     const shown = Effect.gen(function* () {
       const row = Option.getOrThrow(yield* WeftWorkflow.get(app.workflow, app.id))
       assert.deepStrictEqual(yield* Stream.runCollect(WeftWorkflow.list(app.workflow, { state: "running" })), [row])
       return [yield* app.state, ...row.waitsFor!.map(({ kind, name }) => `${kind} ${name}`).sort()]
     }).pipe(app.call)
-    yield* Effect.all([app.work, app.start, aWhile])
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.deepStrictEqual(yield* shown, ["suspended", "sleep first"])
-    yield* aWhile
+    yield* wait3s
     assert.deepStrictEqual(yield* shown, ["suspended", "signal go", "sleep second"])
-    yield* Effect.all([app.send("go"), Effect.sleep(busy === blocks ? 500 : 1_500)])
+    yield* Effect.all([app.send("go"), Effect.sleep(busy === endlessStep ? 500 : 1_500)])
     assert.deepStrictEqual(yield* shown, ["none"])
   })
 
 law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker", function* () {
-  const app = yield* scenario(() => all(longJournal, sleep("nap", 60_000)))
+  const app = yield* scenario(() => inOrder(longJournal, sleep("nap", 60_000)))
   const fewRetries = Workflow.make("Law", {
     payload: app.workflow.payloadSchema,
     idempotencyKey: ({ key }) => key,
@@ -155,7 +155,7 @@ law("polling loops and a backlog of new executions share `concurrency` fairly", 
         done[kind]++
       })
     })
-  const loop = all(longJournal, polls(work("loop"), 1_100))
+  const loop = inOrder(longJournal, pollingLoop(work("loop"), 1_100))
   const app = yield* scenario((key) => (key.startsWith("loop") ? loop : step("one", work("batch"))), { concurrency: 2 })
   for (const i of range(6)) yield* app.call(app.workflow.execute({ key: `loop ${i}` }, { discard: true }))
   yield* Effect.all([app.work, Effect.sleep("8 seconds"), startMany(app, 30)])
@@ -170,16 +170,16 @@ for (const [what, limits] of Object.entries({
   "a rate limit": { rateLimit: { max: 100, per: 1_000 } }
 }))
   law(`under ${what}, a run with a long journal suspends to sleep`, function* ({ log, note }) {
-    const app = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
-    yield* Effect.all([app.work, app.start, aWhile])
+    const app = yield* scenario(() => inOrder(note("run"), longJournal, sleep("nap", 10_000)), limits)
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.strictEqual((yield* app.job)?.state, "delayed")
     yield* app.result
     assert.deepStrictEqual(log, ["run", "run"])
   })
 
 law("pausing the job queue suspends a sleeping run until the queue is resumed", function* ({ does, log }) {
-  const app = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
-  yield* Effect.all([app.work, app.start, aWhile, queue.pause, aWhile])
+  const app = yield* scenario(() => inOrder(longJournal, sleep("nap", 10_000), does("next")))
+  yield* Effect.all([app.work, app.start, wait3s, queue.pause, wait3s])
   assert.strictEqual((yield* app.job)?.state, "delayed")
   yield* Effect.sleep("1 minute")
   assert.deepStrictEqual(log, [])
@@ -187,9 +187,9 @@ law("pausing the job queue suspends a sleeping run until the queue is resumed", 
 })
 
 law("a signalled run that awaits a slot continues only after a pause ends", function* ({ does, log }) {
-  const waits = all(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
+  const waits = inOrder(longJournal, Effect.raceFirst(signal("go"), sleep("limit", 60_000)), does("next"))
   const app = yield* scenario((key) => (key === "a" ? waits : step("slow", Effect.sleep(10_000))), { concurrency: 1 })
-  yield* Effect.all([app.work, app.start, aWhile, startMany(app, 1), aWhile, app.send("go"), aWhile, queue.pause])
+  yield* Effect.all([app.work, app.start, wait3s, startMany(app, 1), wait3s, app.send("go"), wait3s, queue.pause])
   yield* Effect.sleep("10 seconds")
   assert.deepStrictEqual(log, [])
   assert.isBelow(yield* millisOf(Effect.andThen(queue.resume, app.result)), 1_000)
@@ -203,7 +203,7 @@ for (const [where, options] of Object.entries({
   const slow = Effect.sleep(1_000)
 
   law(`with ${where}, a backlog of new executions delays no timer or signal`, function* () {
-    const waits = all(sleep("nap", 2_000), signal("go"))
+    const waits = inOrder(sleep("nap", 2_000), signal("go"))
     const app = yield* scenario((key) => (key === "a" ? waits : step("one", slow)), options)
     yield* Effect.all([app.start, startMany(app, 40), app.work, Effect.sleep("6 seconds")])
     assert.strictEqual(yield* app.state, "suspended")
@@ -211,7 +211,7 @@ for (const [where, options] of Object.entries({
   })
 
   law(`with ${where}, polling loops don't starve a new execution`, function* () {
-    const app = yield* scenario((key) => (key === "a" ? Effect.void : polls(slow, 1_100)), options)
+    const app = yield* scenario((key) => (key === "a" ? Effect.void : pollingLoop(slow, 1_100)), options)
     yield* Effect.all([startMany(app, 10), app.work, Effect.sleep("12 seconds")])
     assert.isAbove((yield* queue.counts).waiting, 2)
     assert.isBelow(yield* millisOf(app.result), 2_500)

@@ -9,16 +9,16 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, step } from "../../support/workflows/support.ts"
-import { all, aWhile, fails, law, type Code, resumeWith } from "./laws.ts"
+import { inOrder, wait3s, failingStep, law, type WorkflowCode, resumeWith } from "./laws.ts"
 
-const whyNot = (self: Code) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
+const errorOf = (self: WorkflowCode) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
 
 law("`list` returns all executions in a state, and only those of its engine", function* () {
-  const body = (key: string) => (key === "a" ? fails : signal("go"))
+  const body = (key: string) => (key === "a" ? failingStep : signal("go"))
   const [app, other] = [yield* scenario(body), yield* scenario(body, { name: "other" })]
   const keys = Array.from({ length: 101 }, (_, i) => `${i}`)
   yield* Effect.forEach(keys, (key) => app.call(app.workflow.execute({ key }, { discard: true })))
-  yield* Effect.all([app.work, app.start, aWhile])
+  yield* Effect.all([app.work, app.start, wait3s])
   const list = (state: inspect.State) => Stream.runCollect(WeftWorkflow.list(app.workflow, { state }))
   assert.sameMembers(
     (yield* app.call(list("suspended"))).map(({ payload }) => Option.getOrThrow(payload).key),
@@ -37,14 +37,14 @@ law("`remove` frees the key of an ended execution, and joins a transaction", fun
     "pay",
     Effect.map(Activity.idempotencyKey("pay"), (key) => log.push(key))
   )
-  const app = yield* scenario(() => all(pay, signal("go"), fails))
+  const app = yield* scenario(() => inOrder(pay, signal("go"), failingStep))
   const remove = app.call(WeftWorkflow.remove(app.workflow, app.id))
   assert.isFalse(yield* remove)
-  yield* Effect.all([app.work, app.start, aWhile])
-  assert.include(yield* whyNot(remove), "has not ended")
-  yield* Effect.all([app.send("go"), aWhile, Effect.flip(Tx.transact(all(remove, Effect.fail("no"))))])
-  assert.include(yield* whyNot(app.resume), `weft workflow remove Law ${app.id}`)
-  yield* Effect.all([Tx.transact(all(remove, app.start)), aWhile])
+  yield* Effect.all([app.work, app.start, wait3s])
+  assert.include(yield* errorOf(remove), "has not ended")
+  yield* Effect.all([app.send("go"), wait3s, Effect.flip(Tx.transact(inOrder(remove, Effect.fail("no"))))])
+  assert.include(yield* errorOf(app.resume), `weft workflow remove Law ${app.id}`)
+  yield* Effect.all([Tx.transact(inOrder(remove, app.start)), wait3s])
   assert.deepStrictEqual([yield* app.state, log], ["suspended", [log[0], log[0]]])
 })
 
@@ -61,12 +61,12 @@ law("a caller whose execution is removed meanwhile does not wait forever", funct
 })
 
 law("a refused `resume` suggests `--step`, which fixed code does not need", function* ({ does, log }) {
-  let rest: Code = Effect.die("a bug")
+  let rest: WorkflowCode = Effect.die("a bug")
   const handled = Effect.catch(step("Ada's card", Effect.fail("no")), () => does("invoice"))
-  const app = yield* scenario(() => all(handled, rest), { halts: true, name: "shop" })
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(handled, rest), { halts: true, name: "shop" })
+  yield* Effect.all([app.work, app.start, wait3s])
   const command = `weft workflow resume shop/Law ${app.id} --step 'Ada'\\''s card'`
-  for (const resume of [app.resume, resumeWith(app, "invoice")]) assert.include(yield* whyNot(resume), command)
+  for (const resume of [app.resume, resumeWith(app, "invoice")]) assert.include(yield* errorOf(resume), command)
   const [found] = inspect.among(["shop/journal", "shop/runs/Law"])
   const [failed] = yield* app.call(Stream.runCollect(WeftWorkflow.list(app.workflow, { state: "failed" })))
   assert.include(failed!.failure, command)

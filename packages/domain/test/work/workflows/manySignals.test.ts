@@ -8,7 +8,7 @@ import * as DSet from "../../../src/data/collections/DSet.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { scenario, sleep, transactional } from "../../support/workflows/support.ts"
-import { aWhile, law } from "./laws.ts"
+import { wait3s, law } from "./laws.ts"
 
 const payments = DMap.make("payments", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Schema.Int })
 const closed = DSet.make("closed", { value: Schema.String })
@@ -35,7 +35,7 @@ const invoice = (id: string) => {
 law("payments that came in time count, although no worker ran before the limit", function* () {
   const app = yield* scenario(invoice)
   const { stop } = yield* app.work
-  yield* Effect.all([app.start, aWhile, pay("a"), aWhile, stop])
+  yield* Effect.all([app.start, wait3s, pay("a"), wait3s, stop])
   yield* Effect.all([pay("a"), pay("a"), pay("b")], { concurrency: 3 })
   yield* Effect.all([Effect.sleep(limitMillis), app.work])
   assert.deepStrictEqual([yield* app.result, yield* pay("a")], [3, false])

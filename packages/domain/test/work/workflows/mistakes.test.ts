@@ -16,37 +16,37 @@ import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, fails, law, type Code } from "./laws.ts"
+import { inOrder, wait3s, inParallel, failingStep, law, type WorkflowCode } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const queue = DQueue.make("queue", { value: Schema.Int })
 const latch = Coordination.latch("latch", { count: 1 })
 const adds = counter.add(1)
-const twice = (part: Code) => all(part, part)
-const nothing = step("nothing", Effect.void)
+const twice = (part: WorkflowCode) => inOrder(part, part)
+const emptyStep = step("nothing", Effect.void)
 
 const takeToken = RateLimiterStore.use((limits) =>
   limits.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
 )
 
-const onlyInSteps: Record<string, Code> = {
+const onlyInSteps: Record<string, WorkflowCode> = {
   "a lock": Lock.write("/a").withLock(adds),
-  "a lock in a scope": all(Lock.write("/a").scoped, adds),
+  "a lock in a scope": inOrder(Lock.write("/a").scoped, adds),
   "a local lock": LocalLock.make("local").write("/a").withLock(adds),
   "a permit": Coordination.semaphore("permits", { permits: 1 }).take().withLock(adds),
   "an election": Coordination.election("leader").lead(() => adds),
   "a leased take": queue.process(() => adds),
-  "a take": all(queue.take, adds),
+  "a take": inOrder(queue.take, adds),
   "a write": adds,
   "a transaction whose error is ignored": Effect.ignore(Tx.transact(adds)),
   "Tx.outside": Tx.outside(adds),
-  "a latch": all(latch.countDown(), adds)
+  "a latch": inOrder(latch.countDown(), adds)
 }
 for (const [what, part] of Object.entries(onlyInSteps))
   law(`${what} outside a step halts the execution, and works once moved into a step`, function* () {
     let code = part
-    const app = yield* scenario(() => all(counter.get, code))
-    yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
+    const app = yield* scenario(() => inOrder(counter.get, code))
+    yield* Effect.all([queue.offer(1), app.work, app.start, wait3s])
     assert.match(
       (yield* app.job)!.failure!,
       /lock|permit|election|leased/.test(what) ? /asks for/ : /writes to a store/
@@ -58,43 +58,43 @@ for (const [what, part] of Object.entries(onlyInSteps))
     assert.strictEqual(yield* counter.get, 1)
   })
 
-const mistakes: Record<string, readonly [Code, RegExp]> = {
-  "a lock": [Lock.write("/a").withLock(nothing), /outside a step/],
+const mistakes: Record<string, readonly [WorkflowCode, RegExp]> = {
+  "a lock": [Lock.write("/a").withLock(emptyStep), /outside a step/],
   "a rate limiter": [Effect.provide(takeToken, WeftRateLimiter.layerStore()), /writes to a store/],
   "a wait under the lock of a step": [step("outer", Lock.write("/a").withLock(signal("go"))), /which has taken/],
   "a compensation inside a step": [
     step(
       "outer",
-      Workflow.withCompensation(nothing, () => Effect.void)
+      Workflow.withCompensation(emptyStep, () => Effect.void)
     ),
     /Move withCompensation out/
   ],
-  "a repeated step": [twice(nothing), /the step "nothing" twice/],
-  "a step inside one of the same name": [step("nothing", nothing), /twice/],
-  "one step in two parallel branches": [inParallel(nothing, nothing), /twice/],
-  "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry with Activity.retry/],
+  "a repeated step": [twice(emptyStep), /the step "nothing" twice/],
+  "a step inside one of the same name": [step("nothing", emptyStep), /twice/],
+  "one step in two parallel branches": [inParallel(emptyStep, emptyStep), /twice/],
+  "Effect.retry": [Effect.retry(failingStep, { times: 1 }), /Effect.retry with Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
-  "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
+  "a repeated time limit that loses": [inOrder(sleep("nap", 100), Effect.raceFirst(emptyStep, sleep("nap", 100))), /twice/]
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
   law(`${what} halts the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {
-    const app = yield* scenario(() => all(undone(does("charge"), "refund"), part, does("ship")))
-    yield* Effect.all([app.work, app.start, aWhile])
+    const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), part, does("ship")))
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.match((yield* app.job)!.failure!, message)
     assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
     yield* Effect.all([app.interrupt, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-const contexts: Record<string, (part: Code) => Code> = {
+const contexts: Record<string, (part: WorkflowCode) => WorkflowCode> = {
   "the function": (part) => part,
   "a plain step": (part) => step("place", part),
   "a transactional step": (part) => transactional("place", part),
   "a race": (part) =>
     DurableDeferred.raceAll({ name: "place", success: Schema.Any, error: Schema.Any, effects: [part] }),
   "a compensation": (part) =>
-    all(
+    inOrder(
       Workflow.withCompensation(step("place", Effect.void), () => Effect.asVoid(Effect.orDie(part))),
       Effect.fail("undo")
     )
@@ -117,7 +117,7 @@ for (const [where, inContext] of Object.entries(contexts)) {
       const app = yield* scenario(() => inContext(part))
       yield* app.work
       for (const run of [Effect.asVoid(app.start), Effect.ignoreCause(app.resume)]) {
-        yield* Effect.andThen(run, aWhile)
+        yield* Effect.andThen(run, wait3s)
         const end = (yield* app.job)?.failure ?? String(yield* Effect.exit(app.result))
         assert.match(end, expectedOf(what, where, message))
       }
@@ -126,8 +126,8 @@ for (const [where, inContext] of Object.entries(contexts)) {
   if (where !== "the function")
     for (const [what, part] of Object.entries(onlyInSteps))
       law(`${what} in ${where} takes effect once, or is refused`, function* () {
-        const app = yield* scenario(() => all(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
-        yield* Effect.all([queue.offer(1), app.work, app.start, aWhile])
+        const app = yield* scenario(() => inOrder(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
+        yield* Effect.all([queue.offer(1), app.work, app.start, wait3s])
         const end = (yield* app.job)?.failure ?? String(yield* Effect.exit(app.result))
         const needsSession = /^a lock|permit|election|leased/.test(what)
         const isAllowed = where === "a plain step" || (where === "a transactional step" && !needsSession)
@@ -138,14 +138,14 @@ for (const [where, inContext] of Object.entries(contexts)) {
 
 law("after a loop's step gets unique names, a resume repeats no iteration", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"
-  const app = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const app = yield* scenario(() => inOrder(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
+  yield* Effect.all([app.work, app.start, wait3s])
   nameOf = (i) => (i === 0 ? "charge" : `charge ${i}`)
   yield* Effect.all([app.resume, app.result])
   assert.deepStrictEqual(log, ["0", "1"])
 })
 
-const insideRetry: Record<string, (index: string, work: Code) => Code> = {
+const insideRetry: Record<string, (index: string, work: WorkflowCode) => WorkflowCode> = {
   "a time limit": (index, work) =>
     DurableDeferred.raceAll({
       name: `race${index}`,
@@ -162,7 +162,7 @@ for (const [what, inner] of Object.entries(insideRetry))
     const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))
     const attempt = Activity.CurrentAttempt.use((n) => inner(isFixed && n > 1 ? ` ${n}` : "", work))
     const app = yield* scenario(() => Activity.retry(attempt, { times: 2 }))
-    yield* Effect.all([app.work, app.start, aWhile])
+    yield* Effect.all([app.work, app.start, wait3s])
     assert.match((yield* app.job)!.failure!, /twice.*Activity.CurrentAttempt/)
     isFixed = true
     yield* Effect.all([app.resume, app.result])
@@ -172,7 +172,7 @@ for (const [what, inner] of Object.entries(insideRetry))
 law(
   "interrupting an unknown execution is a defect for a client, but not in a workflow, where it may have expired",
   function* () {
-    const other = yield* scenario(() => nothing, { workflow: "Other" })
+    const other = yield* scenario(() => emptyStep, { workflow: "Other" })
     const app = yield* scenario(() => other.workflow.interrupt("a"))
     for (const unknown of [other.resume, other.interrupt])
       assert.match(String(yield* Effect.exit(unknown)), /has no execution/)
@@ -181,9 +181,9 @@ law(
 )
 
 law("a failed execution logs only one line, which says to resume or interrupt it", function* ({ log }) {
-  const app = yield* scenario(() => fails, { halts: true })
+  const app = yield* scenario(() => failingStep, { halts: true })
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
-  yield* Effect.all([Effect.provide(app.work, logger), app.start, aWhile])
+  yield* Effect.all([Effect.provide(app.work, logger), app.start, wait3s])
   assert.lengthOf(log, 1)
   assert.match(log[0]!, /waits to be resumed or interrupted/)
 })
@@ -195,7 +195,7 @@ law("finalizers may share the names of their steps and backoffs", function* ({ l
       Effect.flatMap(Activity.CurrentAttempt, (n) => (n === 1 ? Effect.fail("busy") : note(`${i}`)))
     ).pipe(Activity.retry({ schedule: Schedule.spaced("2 minutes") }), Effect.orDie)
   const app = yield* scenario(() =>
-    all(...[1, 2, 3].map((i) => Workflow.withCompensation(Effect.void, () => cancel(i))), fails)
+    inOrder(...[1, 2, 3].map((i) => Workflow.withCompensation(Effect.void, () => cancel(i))), failingStep)
   )
   yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["3", "2", "1"])

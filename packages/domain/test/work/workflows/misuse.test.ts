@@ -10,7 +10,7 @@ import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
 import {
   asTimePasses,
   executions,
-  logged,
+  loggedStep,
   scenario,
   signal,
   step,
@@ -57,7 +57,7 @@ law("an activity inside a transactional step commits with that step, or not at a
 
 law("an activity inside a plain Tx.transact is a defect, and does not run", function* () {
   const log: Array<string> = []
-  const app = yield* scenario(() => Tx.transact(logged(log, "mail")))
+  const app = yield* scenario(() => Tx.transact(loggedStep(log, "mail")))
   yield* app.work
   assert.include(yield* defectOf(app.result), `The activity "mail" can't run inside a transaction`)
   assert.isEmpty(log)

@@ -9,9 +9,9 @@ import { Activity, DurableDeferred } from "effect/workflow"
 import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, law, type Code } from "./laws.ts"
+import { inOrder, wait3s, inParallel, law, type WorkflowCode } from "./laws.ts"
 
-const inRace = (wait: Code, i: number) =>
+const inRace = (wait: WorkflowCode, i: number) =>
   DurableDeferred.raceAll({
     name: `iteration ${i}`,
     success: Schema.Any,
@@ -19,7 +19,7 @@ const inRace = (wait: Code, i: number) =>
     effects: [wait, sleep(`limit ${i}`, 61_000)]
   })
 
-const contexts: Record<string, (wait: Code, i: number) => Code> = {
+const contexts: Record<string, (wait: WorkflowCode, i: number) => WorkflowCode> = {
   "the function": (wait) => wait,
   "a fork": (wait) => Effect.flatMap(Effect.forkChild(wait), Fiber.join),
   "a race": (wait, i) => Effect.raceFirst(wait, sleep(`limit ${i}`, 60_000)),
@@ -37,20 +37,20 @@ for (const [where, inContext] of Object.entries(contexts)) {
     law(`a loop can't receive a signal twice in ${where}${suspends ? ", with a replay" : ""}`, function* ({ does, log }) {
       let nameOf = (_: number) => "payment"
       const iteration = (i: number) =>
-        all(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
-      const app = yield* scenario(() => all(iteration(0), iteration(1)))
-      yield* Effect.all([app.work, app.start, app.send("payment"), aWhile, app.resume, aWhile])
+        inOrder(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
+      const app = yield* scenario(() => inOrder(iteration(0), iteration(1)))
+      yield* Effect.all([app.work, app.start, app.send("payment"), wait3s, app.resume, wait3s])
       assert.match((yield* app.job)!.failure!, /received the signal "payment" already.*add the index/)
       nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
-      yield* Effect.all([app.resume, aWhile])
+      yield* Effect.all([app.resume, wait3s])
       assert.deepStrictEqual([yield* app.state, log], ["suspended", ["book 0"]])
       yield* Effect.all([app.send("payment 1"), app.result])
       assert.deepStrictEqual(log, ["book 0", "book 1"])
     })
 
   law(`two parallel branches receive the same signal in ${where}, one much later`, function* () {
-    const late = all(sleep("nap", 5_000), inContext(signal("go"), 1))
-    const app = yield* scenario(() => all(inParallel(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
+    const late = inOrder(sleep("nap", 5_000), inContext(signal("go"), 1))
+    const app = yield* scenario(() => inOrder(inParallel(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
     yield* Effect.all([app.work, app.start, app.send("go"), app.result])
   })
 }
@@ -58,9 +58,9 @@ for (const [where, inContext] of Object.entries(contexts)) {
 law("a loop may race the same signal against timers until it arrives", function* ({ log, note }) {
   const iteration = (i: number) => Effect.raceFirst(signal("cancel"), Effect.as(sleep(`day ${i}`, 2_000), "day"))
   const app = yield* scenario(() =>
-    all(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
+    inOrder(...[0, 1].map((i) => Effect.tap(iteration(i), (end) => step(`${i}`, note(end)))))
   )
-  yield* Effect.all([app.work, app.start, aWhile, app.send("cancel"), app.result])
+  yield* Effect.all([app.work, app.start, wait3s, app.send("cancel"), app.result])
   assert.deepStrictEqual(log, ["day", "cancel"])
 })
 
@@ -70,7 +70,7 @@ for (const [seconds, expected] of [
 ] as const)
   law(`two races share a 10 s timer, which decides about a signal at ${seconds} s`, function* ({ does }) {
     const limit = Effect.as(sleep("limit", 10_000), "late")
-    const first = all(Effect.raceFirst(signal("a"), limit), does("ask b"))
+    const first = inOrder(Effect.raceFirst(signal("a"), limit), does("ask b"))
     const app = yield* scenario(() => Effect.andThen(first, Effect.raceFirst(signal("b"), limit)))
     yield* Effect.all([app.work, app.start, Effect.delay(app.send("a"), 5_000)])
     yield* Effect.delay(app.send("b"), (seconds - 5) * 1_000)
@@ -78,20 +78,20 @@ for (const [seconds, expected] of [
   })
 
 interface Rewrite {
-  readonly refused: Code
+  readonly refused: WorkflowCode
   readonly advice: string
-  readonly mended: Code
+  readonly mended: WorkflowCode
   /** The work of both versions together. */
   readonly work: ReadonlyArray<string>
 }
 
-const retry = (self: Code) => Activity.retry(self, { times: 3 })
+const retry = (self: WorkflowCode) => Activity.retry(self, { times: 3 })
 const permit = Coordination.semaphore("permits", { permits: 2 }).take()
 
 /** `work` logs its name, and fails in the first `failures` attempts. */
-const rewrites: Record<string, (work: (name: string, failures?: number) => Code) => Rewrite> = {
+const rewrites: Record<string, (work: (name: string, failures?: number) => WorkflowCode) => Rewrite> = {
   "a wait after a released lock": (work) => ({
-    refused: step("call", all(Lock.write("/token").withLock(Effect.void), signal("hook"))),
+    refused: step("call", inOrder(Lock.write("/token").withLock(Effect.void), signal("hook"))),
     advice: "Effect.andThen(stepWithLock, wait)",
     mended: Effect.andThen(step("call", Lock.write("/token").withLock(work("call"))), signal("hook")),
     work: ["call"]
@@ -103,8 +103,8 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
     work: ["call", "call"]
   }),
   "a wait for a signal after a race for it": (work) => {
-    const approved = (hook: Code) =>
-      all(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
+    const approved = (hook: WorkflowCode) =>
+      inOrder(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
     return {
       refused: approved(signal("hook")),
       advice: "fork the wait once",
@@ -113,8 +113,8 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
     }
   },
   "one deadline in parallel races": (work) => {
-    const races = (limit: Code) =>
-      all(inParallel(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
+    const races = (limit: WorkflowCode) =>
+      inOrder(inParallel(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
     return {
       refused: races(sleep("limit", 10_000)),
       advice: "fork the wait once",
@@ -125,14 +125,14 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
   "one step in two branches": (work) => {
     const [user, a, b] = [step("user", work("user")), step("a", work("a")), step("b", work("b"))]
     return {
-      refused: inParallel(all(user, a), all(user, b)),
+      refused: inParallel(inOrder(user, a), inOrder(user, b)),
       advice: "Effect.flatMap(step, rest)",
       mended: Effect.flatMap(user, () => inParallel(a, b)),
       work: ["user", "a", "b"]
     }
   },
   "a retry inside a retry": (work) => {
-    const inner = (name: string) => all(retry(step(name, work("download"))), step("upload", work("upload", 1)))
+    const inner = (name: string) => inOrder(retry(step(name, work("download"))), step("upload", work("upload", 1)))
     return {
       refused: retry(inner("download")),
       advice: "to the later names, or the outer Activity.CurrentAttempt",
@@ -143,7 +143,7 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Code)
   "a retry inside a retry, whose result can be reused,": (work) => {
     const [download, upload] = [retry(step("download", work("download"))), step("upload", work("upload", 1))]
     return {
-      refused: retry(all(download, upload)),
+      refused: retry(inOrder(download, upload)),
       advice: "Effect.flatMap(step, rest)",
       mended: Effect.flatMap(download, () => retry(upload)),
       work: ["download", "upload", "upload"]
@@ -160,7 +160,7 @@ for (const [what, rewriteOf] of Object.entries(rewrites))
     )
     let code = refused
     const app = yield* scenario(() => code)
-    yield* Effect.all([app.work, app.start, app.send("hook"), aWhile])
+    yield* Effect.all([app.work, app.start, app.send("hook"), wait3s])
     assert.include((yield* app.job)!.failure!, advice)
     code = mended
     yield* Effect.all([app.resume, app.result])

@@ -13,20 +13,20 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { race, scenario, signal, sleep, step, workflowNamed } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, type Code, law } from "./laws.ts"
+import { inOrder, wait3s, inParallel, type WorkflowCode, law } from "./laws.ts"
 
 const [wallet, invoiced] = [DCounter.make("wallet"), DCounter.make("invoiced")]
 const balances = Effect.all([wallet.get, invoiced.get])
 
 /** Only its annotation makes this step a transaction. */
-const atomic = (name: string, code: Code) => step(name, code).annotate(ClusterSchema.WithTransaction, true)
+const atomic = (name: string, code: WorkflowCode) => step(name, code).annotate(ClusterSchema.WithTransaction, true)
 /** Adds a fallback, which writes an invoice if `pay` fails. */
-const orInvoice = (pay: Code) => Effect.catchCause(pay, () => atomic("invoice", invoiced.add(30)))
-const namedRace = (name: string, code: Code) =>
+const orInvoice = (pay: WorkflowCode) => Effect.catchCause(pay, () => atomic("invoice", invoiced.add(30)))
+const namedRace = (name: string, code: WorkflowCode) =>
   DurableDeferred.raceAll({ name, success: Schema.Any, error: Schema.Any, effects: [code] })
 
-const overdraws = all(wallet.add(-30), Effect.fail("overdrawn"))
-const debits: Record<string, Code> = {
+const overdraws = inOrder(wallet.add(-30), Effect.fail("overdrawn"))
+const debits: Record<string, WorkflowCode> = {
   fails: atomic("debit", overdraws),
   "fails under Transact": step("debit", overdraws).annotate(WeftWorkflow.Transact, Tx.transact),
   "returns an invalid value": Activity.make({
@@ -55,8 +55,8 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
       )
     })
     const fail = Activity.make({ name: "fail", error: Id, execute: Effect.fail(value) })
-    const noteResult = (code: Code) => Effect.flatMap(code, (result) => note(JSON.stringify(result)))
-    const app = yield* scenario(() => outer("outer", all(noteResult(load), noteResult(Effect.flip(fail)))))
+    const noteResult = (code: WorkflowCode) => Effect.flatMap(code, (result) => note(JSON.stringify(result)))
+    const app = yield* scenario(() => outer("outer", inOrder(noteResult(load), noteResult(Effect.flip(fail)))))
     yield* Effect.all([app.work, app.result])
     assert.deepStrictEqual(log, ["closed", '{"id":1}', '{"id":1}'])
   })
@@ -75,15 +75,15 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     const inOwnFiber = inParallel(funded, invoiced.get)
     const execute = Effect.catchDefect(inOwnFiber, (cause) => Effect.fail(new Cause.UnknownError(cause)))
     const app = yield* scenario(() => outer("pay", atomic("outer", step("check", execute))))
-    yield* all(app.work, app.start, aWhile)
+    yield* inOrder(app.work, app.start, wait3s)
     assert.strictEqual(yield* app.state, "suspended")
-    yield* all(wallet.add(1), app.result)
+    yield* inOrder(wallet.add(1), app.result)
   })
 
   law(`in ${where}, a defect runs no fallback without CaptureDefects`, function* () {
-    let debit: Code = Effect.die("bug")
+    let debit: WorkflowCode = Effect.die("bug")
     const app = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))), { escapes: true })
-    yield* all(app.work, app.start, aWhile)
+    yield* inOrder(app.work, app.start, wait3s)
     debit = wallet.add(-30)
     yield* app.result
     assert.deepStrictEqual(yield* balances, [-30, 0])
@@ -92,7 +92,7 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
   law(`in ${where}, two parallel steps wait for funds, and both debit one counter`, function* () {
     const debit = Effect.flatMap(wallet.addAndGet(-30), (left) => Tx.check(left >= 0))
     const app = yield* scenario(() => outer("pay", inParallel(atomic("a", debit), atomic("b", debit))))
-    yield* Effect.all([app.work, app.start, aWhile, wallet.add(70), app.result])
+    yield* Effect.all([app.work, app.start, wait3s, wallet.add(70), app.result])
     assert.strictEqual(yield* wallet.get, 10)
   })
 }
@@ -103,9 +103,9 @@ for (const [what, work] of Object.entries({
 }))
   law(`withCompensation of ${what} inside a transactional step is refused after a wait`, function* ({ log, undone }) {
     const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
-    let code: Code = atomic("pay", all(funded, orInvoice(undone(work, "refund"))))
-    const app = yield* scenario(() => all(code, Effect.fail("no")))
-    yield* Effect.all([app.work, app.start, aWhile, wallet.add(30), aWhile])
+    let code: WorkflowCode = atomic("pay", inOrder(funded, orInvoice(undone(work, "refund"))))
+    const app = yield* scenario(() => inOrder(code, Effect.fail("no")))
+    yield* Effect.all([app.work, app.start, wait3s, wallet.add(30), wait3s])
     assert.match((yield* app.job)!.failure!, /Move withCompensation out/)
     assert.deepStrictEqual(yield* balances, [30, 0])
     code = undone(atomic("pay", work), "refund")
@@ -129,14 +129,14 @@ law("a race in Tx.transact is a defect, unless the transaction is in a step", fu
   assert.match(String(yield* app.result), /Put the transaction into an Activity,0$/)
 })
 
-const wrappers: Record<string, (name: string, code: Code) => Code> = {
+const wrappers: Record<string, (name: string, code: WorkflowCode) => WorkflowCode> = {
   "a step": step,
   "a race": namedRace,
   "a race in a step": (name, code) => step(name, namedRace(name, code)),
   "a step that loses a race": (name, code) =>
-    Effect.raceFirst(step(name, all(code, signal("never"))), sleep(name, 70_000))
+    Effect.raceFirst(step(name, inOrder(code, signal("never"))), sleep(name, 70_000))
 }
-const waits: Record<string, (name: string) => Code> = {
+const waits: Record<string, (name: string) => WorkflowCode> = {
   step: (name) => step(name, Effect.void),
   race: (name) => namedRace(name, Effect.void),
   sleep: (name) => sleep(name, 61_000)
@@ -146,8 +146,8 @@ for (const [where, wrap] of Object.entries(wrappers))
     law(`reusing the name of a ${kind} in ${where} is refused after a replay`, function* ({ does, log }) {
       let second = "charge"
       const month = (i: number, name: string) =>
-        all(wrap(`month ${i}`, all(wait(name), does(`book ${i}`))), sleep(`nap ${i}`, 1_500))
-      const app = yield* scenario(() => all(month(1, "charge"), month(2, second)))
+        inOrder(wrap(`month ${i}`, inOrder(wait(name), does(`book ${i}`))), sleep(`nap ${i}`, 1_500))
+      const app = yield* scenario(() => inOrder(month(1, "charge"), month(2, second)))
       yield* Effect.all([app.work, app.start, Effect.sleep(75_000)])
       assert.include((yield* app.job)?.failure, `the ${kind} "charge" twice`)
       assert.deepStrictEqual(log, ["book 1"])
@@ -157,9 +157,9 @@ for (const [where, wrap] of Object.entries(wrappers))
     })
 
 law("reusing a nested step's name is refused while its outer step is suspended", function* ({ does, log }) {
-  const later = all(sleep("nap", 1_500), does("charge"), does("ship"))
-  const app = yield* scenario(() => inParallel(step("bill", all(does("charge"), signal("go"))), later))
-  yield* Effect.all([app.work, app.start, aWhile])
+  const later = inOrder(sleep("nap", 1_500), does("charge"), does("ship"))
+  const app = yield* scenario(() => inParallel(step("bill", inOrder(does("charge"), signal("go"))), later))
+  yield* Effect.all([app.work, app.start, wait3s])
   assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
 })
 
@@ -167,15 +167,15 @@ law("a timer that has lost one race can still fire in another branch's race", fu
   const limit = sleep("limit", 4_000)
   const first = Effect.raceFirst(limit, sleep("a", 1_500))
   const app = yield* scenario(() =>
-    all(inParallel(race(all(sleep("b", 3_000), limit)), all(sleep("c", 1), first)), sleep("rest", 1_500))
+    inOrder(inParallel(race(inOrder(sleep("b", 3_000), limit)), inOrder(sleep("c", 1), first)), sleep("rest", 1_500))
   )
   yield* Effect.all([app.work, app.result])
 })
 
 law("compensations may share the names of their nested steps across a replay", function* ({ does, log }) {
-  const undo = () => Effect.orDie(all(step("undo", does("mail")), sleep("nap", 1_500)))
+  const undo = () => Effect.orDie(inOrder(step("undo", does("mail")), sleep("nap", 1_500)))
   const book = (name: string) => Workflow.withCompensation(step(name, Effect.void), undo)
-  const app = yield* scenario(() => all(step("greet", does("mail")), book("a"), book("b"), Effect.fail("no")))
+  const app = yield* scenario(() => inOrder(step("greet", does("mail")), book("a"), book("b"), Effect.fail("no")))
   yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["mail", "mail", "mail"])
 })

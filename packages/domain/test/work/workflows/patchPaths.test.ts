@@ -11,49 +11,49 @@ import { Activity } from "effect/workflow"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
 import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, inParallel, type Code, law, resumeWith } from "./laws.ts"
+import { inOrder, executeChild, wait3s, inParallel, type WorkflowCode, law, resumeWith } from "./laws.ts"
 
-const ifPatched = (name: string, before: Next, next: Code, old: Code = Effect.void) =>
+const ifPatched = (name: string, before: Next, next: WorkflowCode, old: WorkflowCode = Effect.void) =>
   Effect.flatMap(patched(name, { before }), (isNew) => (isNew ? next : old))
 
 /** Starts an execution with the code `first`. `deploy` replaces the worker by a fresh one with other code. */
-const startRelease = Effect.fnUntraced(function* (first: Code, options?: Parameters<typeof scenario>[1]) {
+const startRelease = Effect.fnUntraced(function* (first: WorkflowCode, options?: Parameters<typeof scenario>[1]) {
   let code = first
   const app = yield* scenario(() => code, options)
   let worker = yield* app.work
-  yield* all(app.start, aWhile)
-  const deploy = Effect.fnUntraced(function* (next: Code) {
+  yield* inOrder(app.start, wait3s)
+  const deploy = Effect.fnUntraced(function* (next: WorkflowCode) {
     yield* worker.stop
     code = next
     worker = yield* app.work
   })
-  return { ...app, deploy, failure: Effect.map(Effect.andThen(aWhile, app.job), (job) => job?.failure ?? "") }
+  return { ...app, deploy, failure: Effect.map(Effect.andThen(wait3s, app.job), (job) => job?.failure ?? "") }
 })
 
 for (const [what, grace, around] of [
-  ["without a grace period", 0, (self: Code) => self],
-  ["after its grace period", 1_000, (self: Code) => self],
-  ["although it began in the grace period", 1_000, (self: Code) => step("outer", Effect.delay(self, 3_500))]
+  ["without a grace period", 0, (self: WorkflowCode) => self],
+  ["after its grace period", 1_000, (self: WorkflowCode) => self],
+  ["although it began in the grace period", 1_000, (self: WorkflowCode) => step("outer", Effect.delay(self, 3_500))]
 ] as const)
   law(`patched is false if a shutdown has cut off the old step ${what}`, function* ({ does, log, slow }) {
     const app = yield* startRelease(around(slow("A")), { grace })
-    yield* all(app.deploy(around(ifPatched("B", { step: "A" }, does("B"), slow("A")))), app.result)
+    yield* inOrder(app.deploy(around(ifPatched("B", { step: "A" }, does("B"), slow("A")))), app.result)
     assert.deepStrictEqual(log, ["A begins", "A begins", "A"])
   })
 
 law("a worker records its running step as soon as its shutdown begins", function* ({ slow }) {
   const app = yield* startRelease(slow("A"), { grace: 1_000 })
-  yield* all(Effect.forkChild(app.deploy(Effect.void)), Effect.sleep(200))
+  yield* inOrder(Effect.forkChild(app.deploy(Effect.void)), Effect.sleep(200))
   assert.isDefined(yield* executions.entry(["Law", app.id], "awaited", "step A/1"))
 })
 
 law("patched is false before a short sleep, if a shutdown cut off the next step", function* ({ does, log, slow }) {
-  const old = all(sleep("nap", 10), slow("A"))
-  const app = yield* startRelease(all(signal("go"), old))
-  yield* all(
+  const old = inOrder(sleep("nap", 10), slow("A"))
+  const app = yield* startRelease(inOrder(signal("go"), old))
+  yield* inOrder(
     app.send("go"),
     Effect.sleep(500),
-    app.deploy(all(ifPatched("B", { sleep: "nap" }, does("B")), old)),
+    app.deploy(inOrder(ifPatched("B", { sleep: "nap" }, does("B")), old)),
     app.result
   )
   assert.notInclude(log, "B")
@@ -66,64 +66,64 @@ const declined = (name: string, times = 1) =>
     Effect.suspend(() => (times-- > 0 ? Effect.fail(`${name} is declined`) : Effect.void))
   )
 /** Adds a fallback for `card`. The fallback has the patch "wallet", whose new step fails once. */
-const orWallet = (card: Code) => Effect.catch(card, () => ifPatched("wallet", { step: "ship" }, declined("wallet")))
+const orWallet = (card: WorkflowCode) => Effect.catch(card, () => ifPatched("wallet", { step: "ship" }, declined("wallet")))
 const halts = { halts: true }
 
-for (const [what, pay] of Object.entries<() => Code>({
+for (const [what, pay] of Object.entries<() => WorkflowCode>({
   "a step": () => orWallet(declined("card")),
   "a retry": () => orWallet(Activity.retry(declined("card", 2), { times: 1, schedule: Schedule.spaced(1_500) })),
   "a timer": () => Effect.delay(orWallet(declined("card")), 100)
 }))
   law(`patched code continues if a resume bypasses the patch after ${what}`, function* ({ does, log }) {
-    const code = all(pay(), signal("go"), does("ship"))
+    const code = inOrder(pay(), signal("go"), does("ship"))
     const app = yield* startRelease(code, halts)
-    yield* all(app.deploy(code), resumeWith(app, "card"), aWhile, app.deploy(code), app.send("go"), aWhile)
+    yield* inOrder(app.deploy(code), resumeWith(app, "card"), wait3s, app.deploy(code), app.send("go"), wait3s)
     assert.deepStrictEqual(log, ["ship"])
   })
 
-for (const [where, around] of Object.entries({ function: (self: Code) => self, race }))
+for (const [where, around] of Object.entries({ function: (self: WorkflowCode) => self, race }))
   law(`a bypassed patch in a ${where} stalls old code, but not patched code`, function* ({ does, log }) {
     const card = declined("card")
-    const code = around(all(orWallet(card), does("ship")))
+    const code = around(inOrder(orWallet(card), does("ship")))
     const app = yield* startRelease(code, halts)
-    yield* all(app.deploy(around(all(card, does("ship")))), resumeWith(app, "card"), aWhile, app.resume)
+    yield* inOrder(app.deploy(around(inOrder(card, does("ship")))), resumeWith(app, "card"), wait3s, app.resume)
     assert.include(yield* app.failure, 'without the patch "wallet"')
     assert.deepStrictEqual(log, [])
-    yield* all(app.deploy(code), app.result)
+    yield* inOrder(app.deploy(code), app.result)
     assert.deepStrictEqual(log, ["ship"])
   })
 
 law("a restarted child completes, although it no longer reaches its patch", function* ({ does, log }) {
   const card = Effect.tapError(declined("card"), () => patched("alert", { before: { step: "ship" } }))
-  const child = yield* scenario(() => all(card, does("ship")), { workflow: "Child" })
+  const child = yield* scenario(() => inOrder(card, does("ship")), { workflow: "Child" })
   const { stop } = yield* child.work
-  const app = yield* startRelease(asChild(child), halts)
-  yield* all(stop, child.work, app.resume, aWhile)
+  const app = yield* startRelease(executeChild(child), halts)
+  yield* inOrder(stop, child.work, app.resume, wait3s)
   assert.deepStrictEqual(log, ["ship"])
 })
 
 law("a bypassed patch inside a step stalls until `resume --step` waives it", function* ({ does, log }) {
-  const code = step("outer", all(orWallet(declined("card")), does("ship")))
+  const code = step("outer", inOrder(orWallet(declined("card")), does("ship")))
   const app = yield* startRelease(code, halts)
-  yield* all(app.deploy(code), resumeWith(app, "card"), aWhile)
+  yield* inOrder(app.deploy(code), resumeWith(app, "card"), wait3s)
   assert.include(yield* app.failure, `weft workflow resume Law ${app.id} --step ship`)
-  yield* all(Effect.flip(resumeWith(app, "card")), resumeWith(app, "ship"), aWhile)
+  yield* inOrder(Effect.flip(resumeWith(app, "card")), resumeWith(app, "ship"), wait3s)
   assert.deepStrictEqual(log, ["ship"])
 })
 
 law("repeating a `resume --step` does not waive a patch by accident", function* ({ does, log }) {
-  const [hint, old] = [Effect.ignore(declined("hint")), all(declined("pay 1"), does("pay 2"))]
-  const app = yield* startRelease(all(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old), halts)
-  yield* all(app.deploy(all(hint, old)), resumeWith(app, "pay 1"), aWhile, Effect.ignore(resumeWith(app, "pay 1")))
+  const [hint, old] = [Effect.ignore(declined("hint")), inOrder(declined("pay 1"), does("pay 2"))]
+  const app = yield* startRelease(inOrder(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old), halts)
+  yield* inOrder(app.deploy(inOrder(hint, old)), resumeWith(app, "pay 1"), wait3s, Effect.ignore(resumeWith(app, "pay 1")))
   assert.include(yield* app.failure, 'without the patch "approve"')
   assert.deepStrictEqual(log, [])
 })
 
 law("a retried step completes, although it bypasses a patch inside itself", function* ({ does, log }) {
-  let card: Code = Effect.fail("declined")
-  const app = yield* startRelease(step("order", all(orWallet(Effect.suspend(() => card)), does("ship"))), halts)
+  let card: WorkflowCode = Effect.fail("declined")
+  const app = yield* startRelease(step("order", inOrder(orWallet(Effect.suspend(() => card)), does("ship"))), halts)
   card = Effect.void
-  yield* all(app.resume, aWhile)
+  yield* inOrder(app.resume, wait3s)
   assert.deepStrictEqual(log, ["ship"])
 })
 
@@ -131,27 +131,27 @@ for (const what of ["comes before the failure", "is on the new path, too"])
   law(`resume --step can't waive a patch that ${what}`, function* ({ does, log }) {
     const isBefore = what.includes("before")
     const first = isBefore ? Effect.void : Effect.ignore(declined("hint"))
-    const old = all(declined("card"), signal("go"), does("ship"))
-    const app = yield* startRelease(all(first, patched("check", { before: { step: "ship" } }), old), halts)
-    yield* isBefore ? all(app.deploy(old), app.resume) : all(app.resume, aWhile, app.deploy(old))
-    yield* all(app.send("go"), aWhile)
+    const old = inOrder(declined("card"), signal("go"), does("ship"))
+    const app = yield* startRelease(inOrder(first, patched("check", { before: { step: "ship" } }), old), halts)
+    yield* isBefore ? inOrder(app.deploy(old), app.resume) : inOrder(app.resume, wait3s, app.deploy(old))
+    yield* inOrder(app.send("go"), wait3s)
     assert.include(yield* app.failure, "Deploy code that calls patched")
-    yield* all(Effect.flip(resumeWith(app, "ship")), aWhile)
+    yield* inOrder(Effect.flip(resumeWith(app, "ship")), wait3s)
     assert.deepStrictEqual(log, [])
   })
 
 for (const what of ["step", "interrupt", "detached child"] as const)
   law(`a replay of the old failure, to find the patch, starts no new ${what}`, function* ({ does, log }) {
     const other = yield* scenario((key) => (key === "a" ? signal("never") : does("child")), { workflow: "Other" })
-    const handler: Code = {
+    const handler: WorkflowCode = {
       step: does("alert"),
       interrupt: other.workflow.interrupt(other.id),
       "detached child": other.workflow.execute({ key: "b" }, { detached: true } as {})
     }[what]
     const card = declined("card")
     const app = yield* startRelease(orWallet(card), halts)
-    yield* all(other.work, other.start, app.deploy(Effect.catch(card, () => handler)))
-    yield* all(resumeWith(app, "card"), app.result, aWhile)
+    yield* inOrder(other.work, other.start, app.deploy(Effect.catch(card, () => handler)))
+    yield* inOrder(resumeWith(app, "card"), app.result, wait3s)
     assert.deepStrictEqual([log, yield* other.state], [[], "suspended"])
   })
 
@@ -160,21 +160,21 @@ for (const suspends of [false, true])
     const month = (i: number, prefix?: string) => {
       const fee = inParallel(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
       const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
-      return all(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
+      return inOrder(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
     }
-    const year = (prefix?: string) => all(...[1, 2, 3, 4].map((i) => month(i, prefix)))
+    const year = (prefix?: string) => inOrder(...[1, 2, 3, 4].map((i) => month(i, prefix)))
     const app = yield* startRelease(year())
-    yield* all(
+    yield* inOrder(
       app.send("month 1"),
       app.send("month 2"),
-      aWhile,
+      wait3s,
       app.deploy(year("month-")),
       app.resume,
-      aWhile,
+      wait3s,
       app.resume
     )
     assert.match(yield* app.failure, /has failed.*patch "fee 1".*step "charge 2".*signal month-1/)
-    yield* all(app.deploy(year("month ")), app.send("month 3"), app.send("month 4"), app.resume, app.result)
+    yield* inOrder(app.deploy(year("month ")), app.send("month 3"), app.send("month 4"), app.resume, app.result)
     assert.deepStrictEqual(log, ["fee 1", "fee 4"])
   })
 
@@ -182,36 +182,36 @@ for (const what of ["begins a step", "suspends", "fails"] as const)
   law(
     `a wrong 'before' halts the execution before it ${what}, and an interrupt compensates it`,
     function* ({ does, log, undone }) {
-      const old = all(undone(does("book"), "cancel"), signal("go"))
+      const old = inOrder(undone(does("book"), "cancel"), signal("go"))
       const app = yield* startRelease(old)
       yield* app.deploy(
-        all(ifPatched("fee", { step: "typo" }, does("fee")), old, what === "fails" ? Effect.fail("no") : does("ship"))
+        inOrder(ifPatched("fee", { step: "typo" }, does("fee")), old, what === "fails" ? Effect.fail("no") : does("ship"))
       )
       yield* what === "suspends" ? app.resume : app.send("go")
       assert.include(yield* app.failure, 'had already finished the step "book"')
       assert.deepStrictEqual(log, ["book", "fee"])
-      yield* all(app.interrupt, Effect.exit(app.result))
+      yield* inOrder(app.interrupt, Effect.exit(app.result))
       assert.deepStrictEqual(log, ["book", "fee", "cancel"])
     }
   )
 
 const [book, ship] = [step("book", Effect.void), step("ship", Effect.void)]
-const replaced = ifPatched("post", { step: "ship" }, all(step("post", Effect.void), step("track", Effect.void)), ship)
+const replaced = ifPatched("post", { step: "ship" }, inOrder(step("post", Effect.void), step("track", Effect.void)), ship)
 
-for (const [what, code] of Object.entries<Code>({
+for (const [what, code] of Object.entries<WorkflowCode>({
   "runs in parallel": inParallel(replaced, book),
-  "was moved after the step in `before`": all(patched("fee", { before: { step: "ship" } }), ship, book),
+  "was moved after the step in `before`": inOrder(patched("fee", { before: { step: "ship" } }), ship, book),
   "is the patched step itself": ifPatched("book", { step: "ship" }, book)
 }))
   law(`a new patch is not reported as misplaced if the finished step ${what}`, function* () {
-    const app = yield* startRelease(all(book, signal("go")))
-    yield* all(app.deploy(all(code, sleep("replay", 1_500))), app.resume, aWhile)
+    const app = yield* startRelease(inOrder(book, signal("go")))
+    yield* inOrder(app.deploy(inOrder(code, sleep("replay", 1_500))), app.resume, wait3s)
     assert.strictEqual(yield* app.state, "ended")
   })
 
 law("a patch reached after a resume is not misplaced, although a finalizer step has run", function* () {
-  const code = Effect.ensuring(all(declined("card"), replaced), Effect.orDie(book))
-  const app = yield* startRelease(all(code, sleep("replay", 1_500)), halts)
-  yield* all(resumeWith(app, "card"), aWhile)
+  const code = Effect.ensuring(inOrder(declined("card"), replaced), Effect.orDie(book))
+  const app = yield* startRelease(inOrder(code, sleep("replay", 1_500)), halts)
+  yield* inOrder(resumeWith(app, "card"), wait3s)
   assert.strictEqual(yield* app.state, "ended")
 })

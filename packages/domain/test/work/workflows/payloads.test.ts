@@ -12,7 +12,7 @@ import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, type Code, fails, law } from "./laws.ts"
+import { inOrder, wait3s, inParallel, type WorkflowCode, failingStep, law } from "./laws.ts"
 
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
 const withVault = Effect.provideService(Vault, { iv: 0 })
@@ -29,23 +29,23 @@ const Salary = Workflow.make("Salary", { payload: { cents: Encrypted }, error: S
 const approved = DurableDeferred.make("approved")
 const approval = DurableDeferred.await(approved)
 const salary = (cents: number) => withVault(Salary.execute({ cents }))
-const begin = (cents: number, detached = false) => withVault(Salary.execute({ cents }, { discard: true, detached }))
+const startSalary = (cents: number, detached = false) => withVault(Salary.execute({ cents }, { discard: true, detached }))
 
-const startPayroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: number) => Code, halts = false) {
+const startPayroll = Effect.fnUntraced(function* (parent: () => WorkflowCode, child: (cents: number) => WorkflowCode, halts = false) {
   const app = yield* scenario(parent, { halts })
   const executionId = yield* Salary.executionId({ cents: 0 })
   const token = DurableDeferred.tokenFromExecutionId(approved, { workflow: Salary, executionId })
-  yield* all(
-    app.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))),
+  yield* inOrder(
+    app.call(withVault(Layer.build(Salary.toLayer(({ cents }) => inOrder(child(cents)))))),
     app.work,
     app.start,
-    aWhile
+    wait3s
   )
   return {
     ...app,
-    anew: all(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, aWhile),
-    approve: all(app.call(DurableDeferred.succeed(approved, { token, value: undefined })), aWhile),
-    keep: all(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), aWhile),
+    anew: inOrder(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, wait3s),
+    approve: inOrder(app.call(DurableDeferred.succeed(approved, { token, value: undefined })), wait3s),
+    keep: inOrder(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), wait3s),
     removeChild: app.call(WeftWorkflow.remove(Salary, executionId)),
     isRefused: Effect.map(app.job, (job) => {
       assert.strictEqual(job?.state, "dead")
@@ -67,22 +67,22 @@ const taxed = (log: Array<string>) => {
     )
 }
 
-const starts: Record<string, (cents: number) => Code> = {
+const starts: Record<string, (cents: number) => WorkflowCode> = {
   "awaited directly": salary,
   "awaited in a step": (cents) => step("outer", salary(cents)),
-  "not awaited": (cents) => all(begin(cents), sleep("rest", 2_000)),
-  "started in a transaction": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
+  "not awaited": (cents) => inOrder(startSalary(cents), sleep("rest", 2_000)),
+  "started in a transaction": (cents) => inOrder(transactional("starts", startSalary(cents)), sleep("rest", 2_000))
 }
 for (const [how, start] of Object.entries(starts))
   law(`a changed payload halts the parent until its child (${how}) is removed`, function* ({ does, log, undone }) {
     let code = start(100_000)
     const app = yield* startPayroll(() => code, taxed(log))
-    code = all(
+    code = inOrder(
       undone(does("fee"), "refund"),
       Effect.catchCause(start(1_000), () => does("handler"))
     )
-    yield* all(app.anew, app.isRefused, app.resume, aWhile, app.isRefused)
-    yield* all(app.removeChild, app.resume, app.result)
+    yield* inOrder(app.anew, app.isRefused, app.resume, wait3s, app.isRefused)
+    yield* inOrder(app.removeChild, app.resume, app.result)
     assert.deepStrictEqual(log, ["fee", "pay 800"])
   })
 
@@ -91,15 +91,15 @@ for (const [how, start] of Object.entries(starts))
     let cents = 100
     const app = yield* startPayroll(() => start(cents), taxed(log))
     cents = 200
-    yield* all(app.anew, app.isRefused, app.keep, app.result)
+    yield* inOrder(app.anew, app.isRefused, app.keep, app.result)
     assert.deepStrictEqual(log, ["pay 80"])
   })
 
 law("a parent whose child is refused finishes its step, and can be interrupted", function* ({ log, slow, undone }) {
-  let code: Code = salary(100)
+  let code: WorkflowCode = salary(100)
   const app = yield* startPayroll(() => code, taxed(log))
-  code = inParallel(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
-  yield* all(app.anew, aWhile, app.isRefused, app.interrupt, Effect.exit(app.result))
+  code = inParallel(undone(slow("fee"), "refund"), inOrder(sleep("nap", 100), undone(salary(200), "recall")))
+  yield* inOrder(app.anew, wait3s, app.isRefused, app.interrupt, Effect.exit(app.result))
   assert.deepStrictEqual(log, ["fee begins", "fee", "refund"])
 })
 
@@ -109,19 +109,19 @@ for (const advice of ["the old payload", "a removal"])
     const app = yield* startPayroll(() => salary(cents), taxed(log), true)
     assert.include((yield* Effect.flip(app.removeChild)).message, "has not ended")
     cents = 200
-    yield* all(app.resume, aWhile, app.isRefused)
+    yield* inOrder(app.resume, wait3s, app.isRefused)
     if (advice === "a removal") yield* app.removeChild
     else cents = 100
-    yield* all(app.resume, app.result)
+    yield* inOrder(app.resume, app.result)
     assert.deepStrictEqual(log, [`pay ${cents * 0.8}`])
   })
 
 law("an interrupted child with a completed step refuses a detached start with a new payload", function* ({ does }) {
   const app = yield* startPayroll(
-    () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), begin(2, true)),
-    () => all(does("tax"), approval)
+    () => inOrder(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), startSalary(2, true)),
+    () => inOrder(does("tax"), approval)
   )
-  yield* all(Effect.flip(app.removeChild), aWhile, app.isRefused)
+  yield* inOrder(Effect.flip(app.removeChild), wait3s, app.isRefused)
 })
 
 for (const by of ["its parent", "itself"])
@@ -129,55 +129,55 @@ for (const by of ["its parent", "itself"])
     law(
       `a child compensated by ${by} keeps its signal only if restarted with the same payload: 100, then ${second}`,
       function* ({ does, log, undone }) {
-        let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
-        const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
+        let [cents, rest]: [number, WorkflowCode] = [100, Effect.fail("no")]
+        const undoing = (who: string, self: WorkflowCode) => (who === by ? inOrder(undone(self, "refund"), rest) : self)
         const app = yield* startPayroll(
           () => undoing("its parent", salary(cents)),
-          (amount) => all(approval, undoing("itself", does(`pay ${amount}`)))
+          (amount) => inOrder(approval, undoing("itself", does(`pay ${amount}`)))
         )
         yield* app.approve
         cents = second
         rest = Effect.void
         yield* app.anew
         assert.lengthOf(log, second === 100 ? 3 : 2)
-        yield* all(app.approve, app.result)
+        yield* inOrder(app.approve, app.result)
         assert.deepStrictEqual(log, ["pay 100", "refund", `pay ${second}`])
       }
     )
 
 law("an interrupted child that ran no step accepts a new payload, and drops old signals", function* ({ does, log }) {
   const app = yield* startPayroll(
-    () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
-    (cents) => all(sleep("nap", 10), approval, does(`pay ${cents}`))
+    () => inOrder(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
+    (cents) => inOrder(sleep("nap", 10), approval, does(`pay ${cents}`))
   )
   yield* app.approve
   assert.deepStrictEqual(log, [])
-  yield* all(app.approve, app.result)
+  yield* inOrder(app.approve, app.result)
   assert.deepStrictEqual(log, ["pay 2"])
 })
 
 law("a compensated child reruns its steps, even if its restart was first aborted", function* ({ log, note, undone }) {
-  let code = all(undone(salary(100), "refund"), Effect.fail("no"))
+  let code = inOrder(undone(salary(100), "refund"), Effect.fail("no"))
   const app = yield* startPayroll(
     () => code,
     (cents) => step("pay", note(`pay ${cents}`))
   )
   const [runs, id] = [executions.queue("Salary"), yield* Salary.executionId({ cents: 0 })]
   code = salary(200)
-  yield* all(runs.pause, app.anew, inspect.stop(inspect.of(executions, "Salary"), id, "abort"), aWhile)
-  yield* all(runs.resume, app.anew)
+  yield* inOrder(runs.pause, app.anew, inspect.stop(inspect.of(executions, "Salary"), id, "abort"), wait3s)
+  yield* inOrder(runs.resume, app.anew)
   assert.deepStrictEqual(log, ["pay 100", "refund", "pay 200"])
 })
 
 law("a running or successful child ignores a changed payload", function* ({ does, log }) {
-  let code = all(begin(1), salary(2))
+  let code = inOrder(startSalary(1), salary(2))
   const app = yield* startPayroll(
     () => code,
-    (cents) => all(approval, does(`pay ${cents}`))
+    (cents) => inOrder(approval, does(`pay ${cents}`))
   )
   yield* app.approve
   code = salary(3)
-  yield* all(app.anew, app.result)
+  yield* inOrder(app.anew, app.result)
   assert.deepStrictEqual(log, ["pay 1"])
 })
 
@@ -185,7 +185,7 @@ law("keepPayload has no effect on a child that was removed after the refusal", f
   let cents = 100
   const app = yield* startPayroll(() => salary(cents), taxed(log))
   cents = 200
-  yield* all(app.anew, app.isRefused, app.removeChild, app.keep, app.result)
+  yield* inOrder(app.anew, app.isRefused, app.removeChild, app.keep, app.result)
   assert.deepStrictEqual(log, ["pay 160"])
 })
 
@@ -197,25 +197,25 @@ law("keepPayload applies to only one resume", function* () {
     true
   )
   cents = 200
-  yield* all(app.resume, aWhile, app.isRefused, app.keep)
+  yield* inOrder(app.resume, wait3s, app.isRefused, app.keep)
   assert.include((yield* app.job)?.failure, 'The child "Salary" has failed')
-  yield* all(app.resume, aWhile, app.isRefused)
+  yield* inOrder(app.resume, wait3s, app.isRefused)
 })
 
 law("keepPayload accepts only children that differ in the fields that the error listed", function* ({ does, log }) {
   const requestedAt = Schema.DateTimeUtc.pipe(Schema.withConstructorDefault(DateTime.now))
   const payload = { key: Schema.String, cents: Schema.Int, requestedAt }
   const Ship = Workflow.make("Ship", { payload, error: Schema.Any, idempotencyKey: ({ key }) => key })
-  let [cents, carrier]: [number, Code] = [1, Effect.fail("down")]
+  let [cents, carrier]: [number, WorkflowCode] = [1, Effect.fail("down")]
   const ship = (key: string, cents: number) => Effect.ignore(Ship.execute({ key, cents }))
   const app = yield* scenario(() => inParallel(ship("x", 1), ship("y", 1), ship("z", cents)))
   const children = Ship.toLayer(({ cents, key }) =>
-    all(does(`charge ${key}`), step("ship", carrier), does(`${key} ${cents}`))
+    inOrder(does(`charge ${key}`), step("ship", carrier), does(`${key} ${cents}`))
   )
-  const anew = all(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, aWhile)
-  const keep = all(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), aWhile)
+  const anew = inOrder(app.call(WeftWorkflow.remove(app.workflow, app.id)), app.start, wait3s)
+  const keep = inOrder(app.call(WeftWorkflow.resume(app.workflow, app.id, { keepPayload: true })), wait3s)
   const failure = Effect.map(app.job, (job) => job?.failure)
-  yield* all(app.call(Layer.build(children)), app.work, app.result)
+  yield* inOrder(app.call(Layer.build(children)), app.work, app.result)
   ;[cents, carrier] = [2, Effect.void]
   yield* anew
   assert.match((yield* failure)!, /: "requestedAt" differs.*--keep-payload \(keepPayload\)/)
@@ -229,7 +229,7 @@ law("the error about a changed payload truncates a long list of steps, and keeps
   let cents = 100
   const app = yield* startPayroll(
     () => salary(cents),
-    () => all(reserve, does("charge the card"), fails)
+    () => inOrder(reserve, does("charge the card"), failingStep)
   )
   cents = 200
   yield* app.anew

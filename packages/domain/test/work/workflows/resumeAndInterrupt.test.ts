@@ -8,7 +8,7 @@ import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { all, asChild, aWhile, inParallel, fails, law, type Code, resumeWith } from "./laws.ts"
+import { inOrder, executeChild, wait3s, inParallel, failingStep, law, type WorkflowCode, resumeWith } from "./laws.ts"
 
 /** A step that fails `failures` times, each with a new error object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
@@ -17,10 +17,10 @@ const flaky = (log: Array<string>, name: string, failures = 1) =>
     Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
   )
 
-const startParentAndChild = Effect.fnUntraced(function* (body: () => Code, options?: { readonly keep: number }) {
+const startParentAndChild = Effect.fnUntraced(function* (body: () => WorkflowCode, options?: { readonly keep: number }) {
   const child = yield* scenario(body, { ...options, workflow: "Child" })
-  const parent = yield* scenario(() => asChild(child), { ...options, halts: true })
-  yield* Effect.all([parent.work, child.work, parent.start, aWhile])
+  const parent = yield* scenario(() => executeChild(child), { ...options, halts: true })
+  yield* Effect.all([parent.work, child.work, parent.start, wait3s])
   return { child, parent }
 })
 
@@ -39,7 +39,7 @@ describe("resuming the parent of a failed child", () => {
         Effect.tap(DurableDeferred.await(booking), ship)
       )
     )
-    yield* Effect.all([parent.resume, aWhile])
+    yield* Effect.all([parent.resume, wait3s])
     assert.strictEqual(yield* parent.result, 2)
   })
 
@@ -47,14 +47,14 @@ describe("resuming the parent of a failed child", () => {
     const ship = flaky(log, "ship", 2)
     const reserve = undone(step("outer", does("reserve")), "release")
     const { child, parent } = yield* startParentAndChild(() =>
-      all(undone(signal("before"), "thank"), reserve, does("charge"), ship, signal("after"))
+      inOrder(undone(signal("before"), "thank"), reserve, does("charge"), ship, signal("after"))
     )
     yield* Effect.all([
       child.send("before"),
-      aWhile,
+      wait3s,
       child.send("after"),
       parent.resume,
-      aWhile,
+      wait3s,
       parent.resume,
       parent.result
     ])
@@ -70,9 +70,9 @@ describe("resuming the parent of a failed child", () => {
       const reserve = Workflow.withCompensation(step("reserve", noted("reserve")), () =>
         Effect.orDie(step("release", noted("release")))
       )
-      const ship = step("ship", all(noted("ship"), flaky(log, "call", 2).execute))
-      const { parent } = yield* startParentAndChild(() => all(reserve, ship))
-      yield* Effect.all([parent.resume, aWhile, parent.resume, parent.result])
+      const ship = step("ship", inOrder(noted("ship"), flaky(log, "call", 2).execute))
+      const { parent } = yield* startParentAndChild(() => inOrder(reserve, ship))
+      yield* Effect.all([parent.resume, wait3s, parent.resume, parent.result])
       assert.deepStrictEqual(
         Object.values(keys).map(({ size }) => size),
         [3, 2, 1]
@@ -83,39 +83,39 @@ describe("resuming the parent of a failed child", () => {
   law("requires --step if a compensation has run that belongs to no step", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship")
     const { child, parent } = yield* startParentAndChild(() =>
-      all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
+      inOrder(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
     )
-    yield* Effect.all([parent.resume, aWhile, Effect.flip(Effect.sandbox(child.resume))])
+    yield* Effect.all([parent.resume, wait3s, Effect.flip(Effect.sandbox(child.resume))])
     assert.match((yield* child.job)!.failure!, /which of its steps are undone, after the step "cancel"/)
     yield* Effect.all([resumeWith(child, "book"), parent.result])
     assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
   })
 
   law("requires --step if the failed step is known for only one side of a race", function* ({ does }) {
-    let card: Code = Effect.fail("declined")
+    let card: WorkflowCode = Effect.fail("declined")
     const charge = Effect.suspend(() => step("charge", card))
-    const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
-    const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
-    const app = yield* scenario(() => asChild(child), { halts: true })
-    yield* Effect.all([app.work, child.work, app.start, aWhile, app.resume, aWhile])
+    const wrapped = Effect.catch(charge, () => inOrder(does("alert"), Effect.fail("no payment")))
+    const child = yield* scenario(() => race(wrapped, Effect.delay(failingStep, 500)), { workflow: "Child" })
+    const app = yield* scenario(() => executeChild(child), { halts: true })
+    yield* Effect.all([app.work, child.work, app.start, wait3s, app.resume, wait3s])
     assert.match((yield* child.job)!.failure!, /--step.*charge/)
     card = Effect.void
     yield* Effect.all([resumeWith(child, "charge"), app.result])
   })
 
   law("fails if the child has expired, and does not rerun it", function* ({ does, log }) {
-    const { parent } = yield* startParentAndChild(() => all(does("charge"), fails), { keep: 5_000 })
-    yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, aWhile])
+    const { parent } = yield* startParentAndChild(() => inOrder(does("charge"), failingStep), { keep: 5_000 })
+    yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, wait3s])
     assert.match((yield* parent.job)!.failure!, /has expired/)
     assert.deepStrictEqual(log, ["charge"])
   })
 })
 
 describe("a resume", () => {
-  const forms: Record<string, (charge: Code, other: Code) => Code> = {
+  const forms: Record<string, (charge: WorkflowCode, other: WorkflowCode) => WorkflowCode> = {
     "is rethrown after a refund": (charge, other) => Effect.tapError(charge, () => other),
     "is rethrown after a finalizer": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
-    "is rethrown after a race": (charge, other) => Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
+    "is rethrown after a race": (charge, other) => Effect.tapError(charge, () => inOrder(race(other), sleep("nap", 1_500))),
     "interrupts a branch that has a finalizer": (charge, other) =>
       inParallel(
         charge,
@@ -123,7 +123,7 @@ describe("a resume", () => {
       ),
     "interrupts a step that has a finalizer": (charge, other) =>
       inParallel(
-        all(sleep("nap", 500), charge),
+        inOrder(sleep("nap", 500), charge),
         step(
           "outer",
           step(
@@ -135,7 +135,7 @@ describe("a resume", () => {
     "reaches another branch through a Deferred": (charge, other) =>
       Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
         inParallel(
-          all(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
+          inOrder(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
           Effect.tapError(Deferred.await(charged), () => other)
         ).pipe(Effect.raceFirst(Effect.catch(Deferred.await(charged), () => Effect.never)))
       ),
@@ -154,8 +154,8 @@ describe("a resume", () => {
   for (const [how, form] of Object.entries(forms))
     law(`requires --step to rerun a step whose error ${how}`, function* ({ does, log }) {
       const charge = flaky(log, "charge")
-      const app = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
-      yield* Effect.all([app.work, app.start, aWhile])
+      const app = yield* scenario(() => inOrder(form(charge, does("other")), does("ship")), { halts: true })
+      yield* Effect.all([app.work, app.start, wait3s])
       assert.match(Cause.pretty(yield* Effect.flip(Effect.sandbox(app.resume))), /not resumed.*--step charge\n/s)
       assert.match((yield* app.job)!.failure!, /only if you name it.*--step charge\)/)
       assert.deepStrictEqual(log, ["charge", "other"])
@@ -166,29 +166,29 @@ describe("a resume", () => {
   law("reruns a failed step without --step if only a sleep has run since the failure", function* ({ log }) {
     const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
     const app = yield* scenario(() => charge, { halts: true })
-    yield* Effect.all([app.work, app.start, aWhile, app.resume, app.result])
+    yield* Effect.all([app.work, app.start, wait3s, app.resume, app.result])
     assert.deepStrictEqual(log, ["charge", "charge"])
   })
 
   law("reruns only the last attempt of a retry that has several steps", function* ({ log, note }) {
     const compute = flaky(log, "compute", 2)
     const attempt = Effect.flatMap(step("rent", Activity.CurrentAttempt), (machine) =>
-      all(compute, note(`on ${machine}`))
+      inOrder(compute, note(`on ${machine}`))
     )
     const app = yield* scenario(() => Activity.retry(attempt, { times: 1 }), { halts: true })
-    yield* Effect.all([app.work, app.start, aWhile, app.resume, app.result])
+    yield* Effect.all([app.work, app.start, wait3s, app.resume, app.result])
     assert.deepStrictEqual(log, ["compute", "compute", "compute", "on 2"])
   })
 
   for (const where of ["function", "step", "child"] as const)
     law(`requires --step if another step has run since the failure, in a ${where}`, function* ({ does, log }) {
-      const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
+      const body = Effect.catch(flaky(log, "card"), () => inOrder(does("invoice"), Effect.fail("no")))
       const child = yield* scenario(() => body, { workflow: "Child" })
-      const app = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
+      const app = yield* scenario(() => ({ function: body, step: step("outer", body), child: executeChild(child) })[where], {
         halts: true
       })
       const halted = where === "child" ? child : app
-      yield* Effect.all([app.work, child.work, app.start, aWhile, Effect.exit(app.resume), aWhile])
+      yield* Effect.all([app.work, child.work, app.start, wait3s, Effect.exit(app.resume), wait3s])
       assert.match((yield* halted.job)!.failure!, /--step .*card/)
       assert.deepStrictEqual(log, ["card", "invoice"])
       yield* Effect.all([resumeWith(halted, "card"), app.result])
@@ -202,12 +202,12 @@ describe("a resume", () => {
         return { alone: late, "in a step": step(`outer ${i}`, late), "with a compensation": undone(late, "undo") }[how]
       })
       const app = yield* scenario(() => inParallel(...parts), { halts: true })
-      yield* Effect.all([app.work, app.start, aWhile, app.resume, aWhile])
+      yield* Effect.all([app.work, app.start, wait3s, app.resume, wait3s])
       assert.deepStrictEqual([yield* app.state, log.join("")], ["ended", "123123"])
     })
 
   law("is not needed for an error that the workflow body handles", function* ({ does }) {
-    const app = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
+    const app = yield* scenario(() => Effect.catch(failingStep, () => does("invoice")), { halts: true })
     yield* Effect.all([app.work, app.result])
   })
 })
@@ -225,10 +225,10 @@ describe("an interrupt", () => {
             "a step with a compensation": undone(read, "unread"),
             "a finalizer": Effect.ensuring(signal("never"), Effect.orDie(read))
           }
-          const app = yield* scenario(() => all(undone(does("charge"), "refund"), parts[where]))
-          yield* Effect.all([app.work, app.start, aWhile])
+          const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), parts[where]))
+          yield* Effect.all([app.work, app.start, wait3s])
           assert.deepStrictEqual(log, ["charge"])
-          yield* Effect.all([app.interrupt, aWhile])
+          yield* Effect.all([app.interrupt, wait3s])
           // A lost connection is transient, so the interrupt waits: a compensable step may have taken effect, and a
           // finalizer must run.
           const waits = code === "08006" && where !== "a step"

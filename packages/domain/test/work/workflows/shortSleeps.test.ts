@@ -7,14 +7,14 @@ import { Duration, Effect, Schedule } from "effect"
 import { Activity, DurableClock } from "effect/workflow"
 import { isFullScale } from "../../../testing/scale.ts"
 import { executions, scenario, sleep, step } from "../../support/workflows/support.ts"
-import { all, aWhile, inParallel, type Code, fails, law, millisOf } from "./laws.ts"
+import { inOrder, wait3s, inParallel, type WorkflowCode, failingStep, law, millisOf } from "./laws.ts"
 
 const [count, concurrency] = isFullScale ? [10_000, undefined] : [6, 3]
 
 const polls = (millis: number) => Effect.forEach(Array.from({ length: 100 }), (_, i) => sleep(`poll ${i}`, millis))
 
 const waits = [
-  ["back off for 30 s", count, Activity.retry(fails, { schedule: Schedule.spaced("30 seconds") })],
+  ["back off for 30 s", count, Activity.retry(failingStep, { schedule: Schedule.spaced("30 seconds") })],
   ["poll each 30 s", count, polls(30_000)],
   ["poll each 400 ms", concurrency ?? 100, polls(400)]
 ] as const
@@ -34,7 +34,7 @@ for (const [what, total, wait] of waits)
 law("a sleep below the user's InMemoryThreshold stays in memory, and does not suspend the execution", function* () {
   const app = yield* scenario(() => sleep("nap", 30_000))
   yield* Effect.provideService(app.work, DurableClock.InMemoryThreshold, Duration.minutes(1))
-  yield* Effect.all([app.start, aWhile])
+  yield* Effect.all([app.start, wait3s])
   assert.strictEqual((yield* app.job)?.state, "active")
 })
 
@@ -43,24 +43,24 @@ const receipt = step(
   Activity.CurrentAttempt.use((n) => (n < 4 ? Effect.fail("not yet") : Effect.void))
 )
 
-const pauses: Record<string, Code> = {
-  "polls each 5 s": all(sleep("poll 1", 5_000), sleep("poll 2", 5_000), sleep("poll 3", 5_000)),
+const pauses: Record<string, WorkflowCode> = {
+  "polls each 5 s": inOrder(sleep("poll 1", 5_000), sleep("poll 2", 5_000), sleep("poll 3", 5_000)),
   "retries another step": Activity.retry(receipt, { schedule: Schedule.exponential("1 second") }),
-  "sleeps twice under one name": all(sleep("pause", 600), sleep("pause", 600)),
+  "sleeps twice under one name": inOrder(sleep("pause", 600), sleep("pause", 600)),
   "sleeps for 600 ms": sleep("pause", 600),
   "sleeps for a minute": sleep("pause", 60_000),
   "sleeps in two branches of an inner step": step("inner", inParallel(sleep("left", 5_000), sleep("right", 9_000)))
 }
 for (const [what, pause] of Object.entries(pauses))
   law(`a step that ${what} runs once`, function* ({ log, note }) {
-    const app = yield* scenario(() => all(sleep("before", 600), step("pay", all(note("transfer"), pause))))
+    const app = yield* scenario(() => inOrder(sleep("before", 600), step("pay", inOrder(note("transfer"), pause))))
     yield* Effect.all([app.work, app.result])
     assert.deepStrictEqual(log, ["transfer"])
   })
 
 law("several steps can use the same sleep name, and each sleeps in full, even across a replay", function* () {
   const poll = (name: string) => step(name, sleep("pause", 5_000))
-  const app = yield* scenario(() => all(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
+  const app = yield* scenario(() => inOrder(poll("first"), poll("second"), sleep("between", 100_000), poll("third")))
   yield* app.work
   assert.isAtLeast(yield* millisOf(app.result), 115_000)
 })

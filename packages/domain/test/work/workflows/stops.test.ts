@@ -12,7 +12,7 @@ import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import { itemQueue } from "../../../src/work/workflows/stored/items.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, step, workflowNamed } from "../../support/workflows/support.ts"
-import { all, aWhile, law } from "./laws.ts"
+import { inOrder, wait3s, law } from "./laws.ts"
 
 const persistedQueues = Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore())
 const services = Layer.merge(WeftWorkflow.layer(), persistedQueues)
@@ -26,7 +26,7 @@ const millisToStop = (fiber: Fiber.Fiber<unknown, unknown>) =>
 
 for (const seconds of [8, 60])
   law(`six workers with handlers of ${seconds} seconds stop within one grace period`, function* ({ log, note }) {
-    const work = Effect.orDie(all(note("begins"), Effect.sleep(seconds * 1_000), ended.add(1))) as Effect.Effect<void>
+    const work = Effect.orDie(inOrder(note("begins"), Effect.sleep(seconds * 1_000), ended.add(1))) as Effect.Effect<void>
     const [names, keys] = [
       ["a", "b"],
       ["1", "2", "3"]
@@ -53,7 +53,7 @@ for (const seconds of [8, 60])
       for (const queue of jobs) yield* queue.add(key, { id: key })
       for (const flow of [...flows, Offers]) yield* call(flow.execute({ key }, { discard: true }))
     }
-    const first = yield* Effect.tap(start, aWhile)
+    const first = yield* Effect.tap(start, wait3s)
     const running = 2 + 6 + 3
     assert.lengthOf(log, running)
 
@@ -75,7 +75,7 @@ law("the worker of a DurableQueue stops immediately if it is idle after handling
   const call = Effect.provideContext(yield* Layer.build(services))
   const app = yield* scenario(() => oneItem)
   const worker = yield* Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), () => Effect.void)))
-  yield* Effect.all([app.work, app.result, aWhile])
+  yield* Effect.all([app.work, app.result, wait3s])
   assert.isBelow(yield* millisToStop(worker), 100)
 })
 
@@ -85,7 +85,7 @@ law("a queue item interrupted by a shutdown is rerun before it is compensated", 
   const handler = () => Effect.andThen(note("begins"), Effect.delay(note("ends"), "20 seconds"))
   const start = Effect.forkChild(call(DurableQueue.makeWorker(durableQueue("a"), handler)))
   const worker = yield* start
-  yield* Effect.all([app.work, app.start, aWhile, Fiber.interrupt(worker), app.interrupt, aWhile])
+  yield* Effect.all([app.work, app.start, wait3s, Fiber.interrupt(worker), app.interrupt, wait3s])
   yield* Effect.all([start, Effect.exit(app.result)])
   assert.deepStrictEqual(log, ["begins", "begins", "ends", "undo"])
 })

@@ -28,18 +28,18 @@ export const formatIdentity = (identity: number): string => identity.toString(16
  * Each message carries its sender's identity in `Message.stamp`, as `identity * 4 + stage`. The *stage* is one of the
  * four values below, and says how certain the identity is. (This is not the stamp of a store's keys.)
  */
-const stages = 4
-const proposed = 0
-const settled = 1
+const stageCount = 4
+const stageProposed = 0
+const stageSettled = 1
 /**
  * The identity is settled, and the receiver once had the log of this cluster. If the receiver has no data now, it has
  * lost its disk.
  */
-const settledWithReceiver = 2
+const stageSettledWithReceiver = 2
 /** The sender asks for votes to found a cluster. In place of an identity, the stamp has the hash of its first members. */
-const founding = 3
+const stageFounding = 3
 
-const foundingStamp = (s: State): number => hashOfVoters(s.configurations.inForce.configuration) * stages + founding
+const foundingStamp = (s: State): number => hashOfVoters(s.configurations.inForce.configuration) * stageCount + stageFounding
 
 const asksForVote = ({ _tag }: Message): boolean => _tag === "Vote" || _tag === "PreVote"
 
@@ -81,10 +81,10 @@ export const stampMessages = (s: State, messages: ReadonlyArray<Message>): Reado
     for (const message of messages.filter(asksForVote)) (message as { stamp?: number }).stamp = foundingStamp(s)
   if (lineage === undefined) return messages
   const { absent, identity } = lineage
-  const least = settledLineage(s) === undefined ? proposed : settled
+  const defaultStage = settledLineage(s) === undefined ? stageProposed : stageSettled
   for (const message of messages) {
-    const stage = absent === undefined || absent.includes(message.to) ? least : settledWithReceiver
-    ;(message as { stamp?: number }).stamp = identity * stages + stage
+    const stage = absent === undefined || absent.includes(message.to) ? defaultStage : stageSettledWithReceiver
+    ;(message as { stamp?: number }).stamp = identity * stageCount + stage
   }
   return messages
 }
@@ -118,13 +118,13 @@ export const admit = (s: State, message: Message): boolean => {
   const { configuration, index } = s.configurations.inForce
   const { stamp = 0 } = message
   const own = configuration.lineage?.identity ?? 0
-  const stage = stamp % stages
+  const stage = stamp % stageCount
   // A node that is founding a cluster responds only to founders with the same list of first members. If it voted for
   // founders with different lists, it could help each of them to a cluster of its own.
-  if (stage === founding) return wouldFound(s) ? stamp === foundingStamp(s) : settledLineage(s) === undefined
-  if (Math.floor(stamp / stages) === own) return true
-  if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)
-  if (stage === settledWithReceiver) abstain(s)
+  if (stage === stageFounding) return wouldFound(s) ? stamp === foundingStamp(s) : settledLineage(s) === undefined
+  if (Math.floor(stamp / stageCount) === own) return true
+  if (settledLineage(s) !== undefined) return stage === stageProposed && isHarmless(message)
+  if (stage === stageSettledWithReceiver) abstain(s)
   // A leader has another identity than the one proposed in this node's log, so that proposal is overruled. Raft's
   // comparison of terms may not remove its entry, because two clusters can have the same terms. So truncate it here.
   const isOverruled = own !== 0 && stamp !== 0 && isFromLeader(message) && message.term >= s.term

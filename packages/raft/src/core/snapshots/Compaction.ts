@@ -18,7 +18,7 @@ const MAX_DELAY_FACTOR = 4
 const STATE_FRACTION = 1 / 4
 
 /** Up to this many bytes, keeping the log is cheaper than making or sending a snapshot of the state. */
-const cheapBytes = ({ limits, snapshot }: State): number =>
+const cheapLogBytes = ({ limits, snapshot }: State): number =>
   Math.min((snapshot?.bytes ?? 0) * STATE_FRACTION, limits.snapshotBytes * MAX_DELAY_FACTOR)
 
 const isSendingSnapshot = (s: State): boolean => {
@@ -34,7 +34,7 @@ export const isSnapshotDue = (s: State): boolean => {
   if (s.isCompactionRequested) return true
   const { snapshotBytes, snapshotEntries } = s.limits
   const bytes = s.bytesSinceSnapshot
-  if ((entries < snapshotEntries && bytes < snapshotBytes) || bytes < cheapBytes(s)) return false
+  if ((entries < snapshotEntries && bytes < snapshotBytes) || bytes < cheapLogBytes(s)) return false
   return !isSendingSnapshot(s) || bytes >= snapshotBytes * MAX_DELAY_FACTOR
 }
 
@@ -97,7 +97,7 @@ export const compactLog = (s: State): void => {
   const { limits, log, snapshot } = s
   if (snapshot === undefined || log.compactedTo >= snapshot.index) return
   const lastUnneeded = lastUnneededIndex(s)
-  const cheap = s.role === "leader" ? cheapBytes(s) : 0
+  const cheap = s.role === "leader" ? cheapLogBytes(s) : 0
   // The common case first: no live follower needs entries below the snapshot.
   let target = lastUnneeded >= snapshot.index ? snapshot.index : log.compactedTo
   let kept = target === log.compactedTo ? s.keptBytes : 0

@@ -28,7 +28,7 @@ import type { Entry, Message } from "../../../src/core/Types.ts"
 const seed = Number(process.env["SEED"] ?? 20240611)
 
 /** Numbers below `n` from the seed. */
-const dice = (salt: number) => {
+const randomIntegers = (salt: number) => {
   const random = makeRandom(seed + salt)
   return (n: number): number => Math.floor(nextRandom(random) * n)
 }
@@ -43,7 +43,7 @@ const majorities = (voters: ReadonlyArray<string>): ReadonlyArray<ReadonlyArray<
 
 describe(`quorums (seed ${seed})`, () => {
   it("the value reached by a quorum is the largest that a majority of each half has reached", () => {
-    const roll = dice(1)
+    const roll = randomIntegers(1)
     for (let run = 0; run < 400; run++) {
       const voterSets = Array.from({ length: 1 + roll(2) }, () =>
         names.slice(0, 1 + roll(7)).filter((_, i) => i === 0 || roll(4) > 0)
@@ -58,7 +58,7 @@ describe(`quorums (seed ${seed})`, () => {
   })
 
   it("an election is won with a majority of each half, and lost once some half can't reach a majority", () => {
-    const roll = dice(2)
+    const roll = randomIntegers(2)
     for (let run = 0; run < 400; run++) {
       const voterSets = Array.from({ length: 1 + roll(2) }, () => names.slice(0, 1 + roll(7)))
       const votes = new Map<string, boolean>()
@@ -86,7 +86,7 @@ describe(`quorums (seed ${seed})`, () => {
       return (first ?? []).flatMap((x) => second.map((y) => [...new Set([...x, ...y])]))
     }
     const meet = (x: ReadonlyArray<string>, y: ReadonlyArray<string>) => x.some((name) => y.includes(name))
-    const roll = dice(3)
+    const roll = randomIntegers(3)
     for (let run = 0; run < 60; run++) {
       const pick = () => {
         const set = names.slice(0, 6).filter(() => roll(2) === 0)
@@ -296,7 +296,7 @@ const messages = (roll: (n: number) => number): ReadonlyArray<Message> => {
 
 describe(`codec (seed ${seed})`, () => {
   it("every message round-trips", () => {
-    const roll = dice(4)
+    const roll = randomIntegers(4)
     for (let run = 0; run < 50; run++) {
       for (const message of messages(roll)) assert.deepStrictEqual(decodeMessage(encodeMessage(message)), message)
     }
@@ -313,7 +313,7 @@ describe(`codec (seed ${seed})`, () => {
   })
 
   it("encodeMessageChunks agrees with encodeMessage for many consecutive messages that share entries", () => {
-    const roll = dice(8)
+    const roll = randomIntegers(8)
     const [first, second] = [messages(roll), messages(roll)]
     const sent = Array.from({ length: 2000 }, () => (roll(2) === 0 ? first : second)[roll(first.length)]!)
     const chunks = sent.map((message) => Buffer.concat(encodeMessageChunks(message, 8)))
@@ -323,7 +323,7 @@ describe(`codec (seed ${seed})`, () => {
   })
 
   it("entries and snapshot metadata round-trip", () => {
-    const roll = dice(5)
+    const roll = randomIntegers(5)
     for (let run = 0; run < 200; run++) {
       const entry = randomEntry(roll, 1 + roll(1e9))
       assert.deepStrictEqual(roundTrip(entry, writeEntry, readEntry), entry)
@@ -334,7 +334,7 @@ describe(`codec (seed ${seed})`, () => {
   })
 
   it("bytes truncated at any position are refused, never read as something else", () => {
-    for (const message of messages(dice(6))) {
+    for (const message of messages(randomIntegers(6))) {
       const whole = encodeMessage(message)
       for (let length = 0; length < whole.length; length++) {
         assert.throws(() => decodeMessage(whole.subarray(0, length)), undefined, undefined, `${message._tag} ${length}`)
@@ -344,7 +344,7 @@ describe(`codec (seed ${seed})`, () => {
   })
 
   it("flipped bits give an error or another message, never a hang or another kind of error", () => {
-    const roll = dice(7)
+    const roll = randomIntegers(7)
     for (const message of messages(roll)) {
       const whole = encodeMessage(message)
       for (let run = 0; run < 200; run++) {

@@ -62,12 +62,12 @@ export class Past {
  * Returns the baseline, given the worst figure of each day. This is the highest figure, or the second highest if there
  * are at least three days, so that one bad day doesn't make the next one look usual.
  */
-const usual = (byDay: ReadonlyArray<number>): number | undefined =>
+const baselineOf = (byDay: ReadonlyArray<number>): number | undefined =>
   byDay.toSorted((a, b) => b - a)[byDay.length < 3 ? 0 : 1]
 
 /** Returns how long the longest call of a day usually runs, in milliseconds. */
 export const usualRun = (track: Track | undefined): number | undefined =>
-  usual(track?.days.flatMap(({ times }) => Histogram.percentile(times, 1) ?? []) ?? [])
+  baselineOf(track?.days.flatMap(({ times: minOccurrences }) => Histogram.percentile(minOccurrences, 1) ?? []) ?? [])
 
 /**
  * Returns, for each day with calls, the longest pause between two calls. A pause counts for the day on which it ends.
@@ -83,9 +83,9 @@ export const gapsOf = ({ days }: Track): ReadonlyArray<number> =>
  * that count for a track with few calls. Waits that last days can't occur that often, so two waits of at least half a
  * week each are enough.
  */
-const recurring = ({ days }: Track, waits: ReadonlyArray<number>, chances = Infinity): number => {
-  const times = Math.min(chances, Math.max(3, Math.ceil(days.length / 3)))
-  const hasRecurred = (millis: number, i: number) => i + 1 >= times || (i === 1 && 2 * millis >= 7 * dayMillis)
+const longestRecurring = ({ days }: Track, waits: ReadonlyArray<number>, maxOccurrences = Infinity): number => {
+  const minOccurrences = Math.min(maxOccurrences, Math.max(3, Math.ceil(days.length / 3)))
+  const hasRecurred = (millis: number, i: number) => i + 1 >= minOccurrences || (i === 1 && 2 * millis >= 7 * dayMillis)
   return waits.toSorted((a, b) => b - a).find(hasRecurred) ?? 0
 }
 
@@ -117,8 +117,8 @@ export const usualWait = (track: Track | undefined, nowMillis: number): number =
   const { firstWaitMillis, stallsMillis } = track.total.course
   const todayMillis = nowMillis - (nowMillis % dayMillis)
   const daily = track.days.flatMap(({ course }) => (course!.firstMillis < todayMillis ? [course!.waitMillis] : []))
-  const forWorker = recurring(track, [firstWaitMillis, ...stallsMillis], Math.max(2, track.total.calls))
-  return Math.max(forWorker, recurring(track, daily), weekendWait(track))
+  const forWorker = longestRecurring(track, [firstWaitMillis, ...stallsMillis], Math.max(2, track.total.calls))
+  return Math.max(forWorker, longestRecurring(track, daily), weekendWait(track))
 }
 
 /**
@@ -139,5 +139,5 @@ export const usualItemWait = (offers: Track | undefined, takes: Track | undefine
   if (2 * promptDays.length >= takes.days.length) return 0
   // Two weeks show only one pause of a consumer that runs weekly.
   const isWeekly = takes.days.length === 2 && isWeekApart(takes.days[0]!, takes.days[1]!)
-  return recurring(takes, takes.total.course!.stallsMillis, isWeekly ? 1 : takes.total.calls - 1)
+  return longestRecurring(takes, takes.total.course!.stallsMillis, isWeekly ? 1 : takes.total.calls - 1)
 }

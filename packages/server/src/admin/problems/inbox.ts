@@ -14,15 +14,15 @@ import { problemsAbout, isLate, overdue } from "./questions.ts"
 /** The maximum number of refused jobs that are counted for each queue. Counting one costs a read. */
 const maxRefused = 20
 
-const see = "See `weft inbox list`"
+const seeInboxList = "See `weft inbox list`"
 
-const ofInbox = Effect.fnUntraced(function* (context: CheckContext, collection: string, isKnown: boolean) {
+const checkInbox = Effect.fnUntraced(function* (context: CheckContext, collection: string, isKnown: boolean) {
   const [refused, [oldest]] = yield* Effect.all(
     [InspectInbox.list(collection, maxRefused, "refused"), InspectInbox.list(collection, 1, "waiting")],
     { concurrency: 2 }
   )
   const waitedMillis = oldest === undefined ? 0 : context.nowMillis - oldest.addedMillis
-  const waits = (message: string, advice: string) => overdue(message, { level: "error", detail: `${advice}. ${see}` })
+  const overdueError = (message: string, advice: string) => overdue(message, { level: "error", detail: `${advice}. ${seeInboxList}` })
   return problemsAbout(
     { subject: "inbox", collection },
     refused[0] && {
@@ -30,18 +30,18 @@ const ofInbox = Effect.fnUntraced(function* (context: CheckContext, collection: 
       level: "error",
       cause: refused[0].error ?? "The row is corrupt",
       message: `has refused ${refused.length === maxRefused ? "at least " : ""}${plural(refused.length, "job")} from SQL`,
-      detail: see
+      detail: seeInboxList
     },
     oldest &&
       !isKnown &&
-      waits("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
+      overdueError("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
     isLate(waitedMillis, usualWaitIn(context, collection)) &&
-      waits(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker is relaying them. Check that one is running")
+      overdueError(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker is relaying them. Check that one is running")
   )
 })
 
-const tooMany = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueues} queues`, {
-  detail: `Jobs for other unknown queues may be missing from this list. ${see}`
+const tooManyQueues = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueues} queues`, {
+  detail: `Jobs for other unknown queues may be missing from this list. ${seeInboxList}`
 })
 
 /**
@@ -62,6 +62,6 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const unlisted = listed === undefined || isTruncated ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))
-  const found = yield* Effect.forEach(readable, (name) => ofInbox(context, name, known.has(name)), manyConcurrently)
-  return [...found.flat(), ...problemsAbout({ subject: "inbox" }, isTruncated && viewer.user === undefined && tooMany)]
+  const found = yield* Effect.forEach(readable, (name) => checkInbox(context, name, known.has(name)), manyConcurrently)
+  return [...found.flat(), ...problemsAbout({ subject: "inbox" }, isTruncated && viewer.user === undefined && tooManyQueues)]
 })

@@ -28,13 +28,13 @@ import {
  * This many recent reads of unreadable values are a problem. Fewer are normal during a deploy, when old processes read
  * a few values that new ones have written.
  */
-const manyUnreadable = 4
+const minUnreadableReads = 4
 
 /**
  * This many old tuples of one kind count as a backlog. Fewer may be tuples that serve as locks or permits, and are
  * meant to stay in their space.
  */
-const manyTuples = 10
+const minBacklogTuples = 10
 
 /** Reports a collection whose values workers have repeatedly failed to decode. `noun` names a value in the message. */
 export const unreadable = (
@@ -43,7 +43,7 @@ export const unreadable = (
   noun: string
 ): Finding | undefined => {
   const track = past.of("unreadable", collection)
-  return checkRecurring(track, manyUnreadable, () => ({
+  return checkRecurring(track, minUnreadableReads, () => ({
     ...lastFault(track!, nowMillis),
     message: `workers can't read some ${noun}s`
   }))
@@ -99,7 +99,7 @@ const heldTooLong = Effect.fnUntraced(function* (
 })
 
 /** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
-const ofHandlers = Effect.fnUntraced(function* (
+const checkHandlers = Effect.fnUntraced(function* (
   context: CheckContext,
   collection: string,
   items: InspectItems.Items,
@@ -128,7 +128,7 @@ const ofHandlers = Effect.fnUntraced(function* (
 const isIdle = (takes: Track | undefined, nowMillis: number): boolean =>
   isLate(nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
 
-const lateItems = Effect.fnUntraced(function* (
+const checkLateItem = Effect.fnUntraced(function* (
   context: CheckContext,
   collection: string,
   item: InspectItems.Found,
@@ -148,10 +148,10 @@ const lateItems = Effect.fnUntraced(function* (
 
 export const queueProblems = Effect.fnUntraced(function* (context: CheckContext, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofQueue(collection)
-  const late = yield* Effect.forEach(items.waiting, (item) => lateItems(context, collection, item, "item"))
+  const late = yield* Effect.forEach(items.waiting, (item) => checkLateItem(context, collection, item, "item"))
   return problemsAbout(
     { subject: "queue", collection },
-    ...(yield* ofHandlers(context, collection, items, "item")),
+    ...(yield* checkHandlers(context, collection, items, "item")),
     ...late
   )
 })
@@ -164,11 +164,11 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
   // A tuple that is delayed for a retry is a work item and not mere data, whatever its kind.
   const delayed = items.waiting.find(({ dueMillis }) => dueMillis !== undefined)
-  const overdueRetry = delayed && (yield* lateItems(context, collection, delayed, "tuple"))
+  const overdueRetry = delayed && (yield* checkLateItem(context, collection, delayed, "tuple"))
   const problems = [
     ...problemsAbout(
       { subject: "space", collection },
-      ...(yield* ofHandlers(context, collection, items, "tuple")),
+      ...(yield* checkHandlers(context, collection, items, "tuple")),
       overdueRetry
     )
   ]
@@ -179,9 +179,9 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
     (yield* SpaceStatus.hasTakers(collection))
   for (const { total } of offers) {
     if (!isStarved && context.past.of("take", collection, total.job) === undefined) continue
-    const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, manyTuples)
-    if (versions.length < manyTuples) continue
-    const late = yield* lateItems(context, collection, { version: versions[0]! }, "tuple", total.job)
+    const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, minBacklogTuples)
+    if (versions.length < minBacklogTuples) continue
+    const late = yield* checkLateItem(context, collection, { version: versions[0]! }, "tuple", total.job)
     problems.push(...problemsAbout({ subject: "space", collection, name: total.job || undefined }, late))
   }
   return problems

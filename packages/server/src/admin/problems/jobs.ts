@@ -21,7 +21,7 @@ import {
   overdue,
   checkRecurring,
   tolerances,
-  usually,
+  describeUsualRun,
   withLatency
 } from "./questions.ts"
 
@@ -50,16 +50,16 @@ const manyCrashes = 3
  */
 const manyPostponements = 10
 
-const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
+const jobsNamed = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
 
 /**
  * Formats the number of jobs with one name, as in "at least 3 dead jobs". `sample` has some or all of the `total` jobs
  * in a state, and `matching` has the sampled jobs with that name.
  */
-const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
-  if (own.length === sample.length && own[0]!.metadata.name === undefined)
-    return plural(Math.max(total, own.length), noun)
-  return `${sample.length < total ? "at least " : ""}${plural(own.length, noun)}`
+const formatCount = (matching: Jobs, sample: Jobs, total: number, noun: string): string => {
+  if (matching.length === sample.length && matching[0]!.metadata.name === undefined)
+    return plural(Math.max(total, matching.length), noun)
+  return `${sample.length < total ? "at least " : ""}${plural(matching.length, noun)}`
 }
 
 const whyFailed = (queue: string, job: InspectJobs.Job) =>
@@ -72,10 +72,10 @@ const whyFailed = (queue: string, job: InspectJobs.Job) =>
  * the statistics that processes report. These reports count only if the stored jobs show no problem.
  */
 const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
-  const [dead, failing] = [named(sample.dead, name), named(sample.failing, name)]
+  const [dead, failing] = [jobsNamed(sample.dead, name), jobsNamed(sample.failing, name)]
   const findings: Array<Finding> = []
   if (dead.length > 0) {
-    const message = counted(dead, sample.dead, queue.counts.dead, "dead job")
+    const message = formatCount(dead, sample.dead, queue.counts.dead, "dead job")
     findings.push({
       kind: "failing",
       level: "error",
@@ -86,7 +86,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   }
   const times = failing[0]?.metadata.logged ?? 0
   if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
-    const jobs = counted(failing, sample.failing, queue.failing, "job")
+    const jobs = formatCount(failing, sample.failing, queue.failing, "job")
     const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
     const message = `${jobs} ${times === 1 ? "have failed and are waiting for a retry" : often}`
     const level = times >= manyFailures ? "error" : "warning"
@@ -97,7 +97,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
   const reported = checkFailing(past.of("queue", queue.name, name), tolerance, nowMillis)
   if (findings.length > 0 || reported === undefined) return findings
-  const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
+  const failed = [...failing, ...jobsNamed([sample.next ?? [], sample.active].flat(), name)].find(
     ({ metadata }) => metadata.failure
   )
   const { cause = reported.cause } = causeOf(failed?.metadata.failure)
@@ -113,13 +113,13 @@ const processOf = ({ processNames }: CheckContext, { metadata }: InspectJobs.Job
  * Reports the oldest of these active jobs if it has run for unusually long. `noun` is the word for a job in the
  * message.
  */
-export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs, noun: string) {
+export const checkLongRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs, noun: string) {
   const [job] = jobs.toSorted((a, b) => a.metadata.started! - b.metadata.started!)
   if (job === undefined) return undefined
   const millis = facts.nowMillis - job.metadata.started!
   const usual = usualRun(facts.past.of("queue", facts.queue.name, job.metadata.name))
   if (!isLong(millis, usual)) return undefined
-  const detail = `In ${yield* processOf(facts, job)}. ${usually(usual)}. If it is stuck, stop it and give it a timeout`
+  const detail = `In ${yield* processOf(facts, job)}. ${describeUsualRun(usual)}. If it is stuck, stop it and give it a timeout`
   return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
 })
 
@@ -152,7 +152,7 @@ export const usualWaitIn = ({ nowMillis, past }: CheckContext, queue: string): n
   Math.max(0, ...past.breakdown("queue", queue).map((track) => usualWait(track, nowMillis)))
 
 /** Finds the problems of a queue as a whole, and of its workers. */
-export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
+export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
   const { nowMillis, past, queue, sample } = facts
   const { counts, isPaused, name, oldestAgeMillis } = queue
   const paused = (message: string, list: string): Finding => ({ kind: "paused", level: "warning", list, message })
@@ -191,7 +191,7 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
   ]
 })
 
-const runOf = ({ sample }: JobFacts, schedule: string) =>
+const activeJobOfSchedule = ({ sample }: JobFacts, schedule: string) =>
   sample.active.find(
     ({ id, metadata }) => metadata.scheduled !== undefined && id.slice(0, id.lastIndexOf("@")) === schedule
   )
@@ -200,7 +200,7 @@ const runOf = ({ sample }: JobFacts, schedule: string) =>
  * A schedule is overdue if no worker adds its job, or if it has been skipping its scheduled times for longer than its
  * jobs usually take.
  */
-const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata }: InspectJobs.Job) {
+const checkSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata }: InspectJobs.Job) {
   const { nowMillis, past, queue } = facts
   const { last = metadata.added, skipped = 0 } = metadata.schedule ?? {}
   const waitMillis = usualWaitIn(facts, queue.name)
@@ -212,7 +212,7 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
     })
   const runMillis = usualRun(past.of("queue", queue.name, metadata.name)) ?? 0
   if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
-  const job = runOf(facts, id)
+  const job = activeJobOfSchedule(facts, id)
   const detail = job
     ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it is stuck, cancel it and give the schedule a timeout`
     : "Its last job had not finished, or no worker ran within `startWithin`"
@@ -227,7 +227,7 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
  * Reports the oldest job in the queue's outbox, which has the jobs sent to other partitions, if that job is late. A job
  * that can't be relayed stays there forever.
  */
-const ofOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
+const checkOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
   const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
   const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)
   if (job === undefined) return undefined
@@ -245,33 +245,33 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const problems: Array<Problem> = []
   for (const schedule of sample.schedules)
     problems.push(
-      ...problemsAbout({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule))
+      ...problemsAbout({ subject: "schedule", collection, name: schedule.id }, yield* checkSchedule(facts, schedule))
     )
   // Avoid reporting the same cause twice. `reportedJobs` has the active jobs that the problem of a schedule names
   // already.
-  const reportedJobs = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
+  const reportedJobs = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [activeJobOfSchedule(facts, name!)] : [])))
   // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
-  const whole = problemsAbout({ subject: "job", collection }, ...(yield* ofQueue(facts, "job")))
-  problems.push(...whole.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
+  const queueLevelProblems = problemsAbout({ subject: "job", collection }, ...(yield* checkQueue(facts, "job")))
+  problems.push(...queueLevelProblems.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
   // If the queue or a schedule has a problem, that is probably also why some jobs have stopped running.
   const explainsSilence = problems.length > 0
-  problems.push(...problemsAbout({ subject: "job", collection }, ofOutbox(facts)))
+  problems.push(...problemsAbout({ subject: "job", collection }, checkOutbox(facts)))
   const names = new Set([
     ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
     ...past.breakdown("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {
     const subject = { subject: "job", collection, name } as const
-    const active = named(sample.active, name).filter((job) => !reportedJobs.has(job))
+    const active = jobsNamed(sample.active, name).filter((job) => !reportedJobs.has(job))
     problems.push(
       ...(yield* failures(facts, name)).flatMap((finding) => problemsAbout(subject, finding)),
       ...problemsAbout(
         subject,
-        yield* longRun(facts, active, "job"),
-        ...named(sample.delayed, name).map((job) => checkPostponed(facts, job)),
+        yield* checkLongRun(facts, active, "job"),
+        ...jobsNamed(sample.delayed, name).map((job) => checkPostponed(facts, job)),
         !explainsSilence &&
-          named(sample.schedules, name).length === 0 &&
+          jobsNamed(sample.schedules, name).length === 0 &&
           checkStopped(past.of("queue", collection, name), nowMillis)
       )
     )

@@ -10,7 +10,7 @@ import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, plural } from "../words.ts"
 import type { CheckContext } from "./CheckContext.ts"
 import { usualRun } from "./Past.ts"
-import { problemsAbout, isLate, isLong, overdue, usually } from "./questions.ts"
+import { problemsAbout, isLate, isLong, overdue, describeUsualRun } from "./questions.ts"
 
 type Request = InspectProcesses.LockRequest
 
@@ -43,14 +43,14 @@ export const lockProblems = (
   // The store does not know when a lock was granted. So the age of a lock and its usual duration are both measured from
   // the request.
   const ageOf = ({ since = nowMillis }: Request) => nowMillis - since
-  const usualOf = ({ path, tree }: Request) => usualRun(past.of("lock", lockName(tree, path)))
-  const isOld = (request: Request) => isLate(ageOf(request)) && isLate(ageOf(request), usualOf(request))
+  const usualMillisOf = ({ path, tree }: Request) => usualRun(past.of("lock", lockName(tree, path)))
+  const isOld = (request: Request) => isLate(ageOf(request)) && isLate(ageOf(request), usualMillisOf(request))
   const late = oldestOf(waiters.filter(isOld))
-  const ofWaiters = late.flatMap((first) => {
-    const near = holders.filter((each) => overlap(each, first))
+  const waiterProblems = late.flatMap((first) => {
+    const overlappingHolders = holders.filter((each) => overlap(each, first))
     // An operator may end the session that the message names, so name a holder that really blocks. A read lock does not
     // block another read lock.
-    const holder = near.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
+    const holder = overlappingHolders.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
     const count = waiters.filter((each) => overlap(each, first)).length
     const message = `has kept ${plural(count, "request")} waiting for up to ${minutes(ageOf(first))}`
     return problemsAbout(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
@@ -58,21 +58,21 @@ export const lockProblems = (
   // A *skip* is a request that found the lock taken or gave up its wait, so that its caller's work did not run.
   const causesSkips = (holder: Request) => {
     const skips = past.of("skip", lockName(holder.tree, holder.path))?.total.course
-    return skips !== undefined && isLate(skips.lastMillis - holder.since!, usualOf(holder))
+    return skips !== undefined && isLate(skips.lastMillis - holder.since!, usualMillisOf(holder))
   }
   // A lock that was never released before, and that nobody else requests, may be held on purpose for the lifetime of
   // its process.
   const stuck = holders.filter(
-    (each) => isOld(each) && (causesSkips(each) || isLong(ageOf(each), usualOf(each), Infinity))
+    (each) => isOld(each) && (causesSkips(each) || isLong(ageOf(each), usualMillisOf(each), Infinity))
   )
-  const ofHolders = oldestOf(stuck.filter((each) => !late.some((waiter) => overlap(each, waiter)))).flatMap(
+  const holderProblems = oldestOf(stuck.filter((each) => !late.some((waiter) => overlap(each, waiter)))).flatMap(
     (holder) => {
       const message = `has been held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
       return problemsAbout(
         subjectOf(holder),
-        overdue(message, { detail: `${holder.owner} holds it. ${usually(usualOf(holder))}` })
+        overdue(message, { detail: `${holder.owner} holds it. ${describeUsualRun(usualMillisOf(holder))}` })
       )
     }
   )
-  return [...ofWaiters, ...ofHolders]
+  return [...waiterProblems, ...holderProblems]
 }

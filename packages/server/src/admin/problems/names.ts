@@ -15,13 +15,13 @@ const useOneMap = "Instead of a collection per entity, use one map with the enti
 const warning = (message: string, detail: string): Finding => ({ kind: "failing", level: "warning", message, detail })
 
 /** Returns the warnings for a store with `collectionCount` collections. Reads one cell. */
-export const nameProblems = (living: number) =>
+export const nameProblems = (collectionCount: number) =>
   Effect.map(InspectCollections.droppedNames, (dropped) =>
     problemsAbout(
       { subject: "store" },
-      living >= manyNames &&
+      collectionCount >= manyNames &&
         warning(
-          `The store has ${plural(living, "collection")}`,
+          `The store has ${plural(collectionCount, "collection")}`,
           `Each check for problems reads them all. ${useOneMap}`
         ),
       dropped >= manyNames &&

@@ -60,7 +60,7 @@ interface Tolerance {
   readonly healMillis: number
 }
 
-const retried = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 / 3, healMillis: 5_000 }
+const retriedTolerance = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 / 3, healMillis: 5_000 }
 
 /**
  * The tolerance for each kind of subject. Transactions have the strictest, because their caller sees each fault.
@@ -69,10 +69,10 @@ const retried = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 /
  */
 export const tolerances = {
   transaction: { noun: "call", streak: 1, lastStreak: 1, faults: 3, share: 0, healMillis: recentMillis },
-  lock: { ...retried, noun: "call", streak: 3 },
-  subscription: { ...retried, streak: 3 },
-  item: retried,
-  job: { ...retried, lastStreak: 3 }
+  lock: { ...retriedTolerance, noun: "call", streak: 3 },
+  subscription: { ...retriedTolerance, streak: 3 },
+  item: retriedTolerance,
+  job: { ...retriedTolerance, lastStreak: 3 }
 } satisfies Record<string, Tolerance>
 
 /** Says why and where the latest call has failed. */
@@ -94,16 +94,16 @@ export const checkFailing = (
   if (track?.total.course?.fault === undefined) return undefined
   const { fault, lastMillis, streak } = track.total.course
   const { noun } = tolerance
-  const isOver = nowMillis - lastMillis >= recentMillis
+  const isInactive = nowMillis - lastMillis >= recentMillis
   const why = { kind: "failing", ...lastFault(track, nowMillis) } as const
-  if (streak >= (isOver ? tolerance.lastStreak : tolerance.streak)) {
+  if (streak >= (isInactive ? tolerance.lastStreak : tolerance.streak)) {
     const message = streak === 1 ? `the last ${noun} failed` : `the last ${plural(streak, noun)} failed`
-    return { ...why, level: isOver || streak >= tolerance.faults ? "error" : "warning", message }
+    return { ...why, level: isInactive || streak >= tolerance.faults ? "error" : "warning", message }
   }
-  const { calls, course } = (isOver ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
+  const { calls, course } = (isInactive ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
   const faults = course?.faults ?? 0
   // If the last run of a handler has succeeded, and none has followed, the retries have recovered from the faults.
-  const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isOver && tolerance.share > 0)
+  const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isInactive && tolerance.share > 0)
   if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
   return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${plural(calls, noun)} failed` }
 }
@@ -114,11 +114,11 @@ export const checkFailing = (
  */
 export const checkRecurring = (
   track: Track | undefined,
-  least: number,
-  words: (count: number) => Omit<Finding, "kind" | "level">
+  minCount: number,
+  describe: (count: number) => Omit<Finding, "kind" | "level">
 ): Finding | undefined => {
   const count = sumOf(track?.recent ?? [])?.calls ?? 0
-  return count < least ? undefined : { kind: "failing", level: "warning", ...words(count) }
+  return count < minCount ? undefined : { kind: "failing", level: "warning", ...describe(count) }
 }
 
 // Is it overdue? -------------------------------------------------------------------------------------------------------
@@ -141,7 +141,7 @@ export const isLate = (millis: number, usualMillis = 0): boolean =>
 export const isLong = (millis: number, usualMillis: number | undefined, firstMillis = hourMillis): boolean =>
   millis >= (usualMillis === undefined ? firstMillis : Math.max(minOverdueMillis, 10 * usualMillis))
 
-export const usually = (millis: number | undefined): string =>
+export const describeUsualRun = (millis: number | undefined): string =>
   millis === undefined ? "Its usual duration is not known yet" : `Others took at most ${roughly(millis)}`
 
 /**
@@ -169,14 +169,14 @@ export const checkHanging = (
   const isRunning = nowMillis - running.atMillis < staleReportMillis
   if (!isRunning && running.atMillis < (course?.lastMillis ?? 0)) return undefined
   const message = `a ${noun} ${isRunning ? "has run for" : "was cut off after"} ${minutes(running.millis)}`
-  return overdue(message, { detail: `In ${running.process}. ${usually(usualRun(track))}` })
+  return overdue(message, { detail: `In ${running.process}. ${describeUsualRun(usualRun(track))}` })
 }
 
 /**
  * Calls are slow if there were at least `calls` in the last minute, and their median time is at least `millis`, and
  * also at least `times` as long as most earlier calls took.
  */
-const slow = { calls: 5, millis: 1_000, times: 10 }
+const slowThresholds = { calls: 5, millis: 1_000, times: 10 }
 
 /**
  * How long the calls of the last minute took. `before` is the latency of most earlier calls, or `undefined` unless that
@@ -189,31 +189,31 @@ const latencyOf = ({ recent, total }: Track, nowMillis: number) => {
   // `total` includes the latest calls. If the latest calls are the slowest, this rank gives the 75th percentile of the
   // earlier calls.
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
-  return { job: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
+  return { job: total.job, calls: latest.calls, median, before: median < slowThresholds.times * before ? undefined : before }
 }
 
-const earlier = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
+const describeEarlierLatency = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
 
 export const checkSlow = (track: Track, nowMillis: number): Finding | undefined => {
-  const pace = latencyOf(track, nowMillis)
-  if (pace?.before === undefined || pace.calls < slow.calls || pace.median < slow.millis) return undefined
-  return overdue(`calls take ${roughly(pace.median)}`, { detail: earlier(pace.before) })
+  const latency = latencyOf(track, nowMillis)
+  if (latency?.before === undefined || latency.calls < slowThresholds.calls || latency.median < slowThresholds.millis) return undefined
+  return overdue(`calls take ${roughly(latency.median)}`, { detail: describeEarlierLatency(latency.before) })
 }
 
 /** Explains a backlog: adds to `sentence` how long the handlers take. Of several tracks, it names the one that keeps them busiest. */
 export const withLatency = (sentence: string, tracks: ReadonlyArray<Track>, nowMillis: number): string => {
-  const paces = tracks.flatMap((track) => latencyOf(track, nowMillis) ?? [])
-  const [pace] = paces.toSorted((a, b) => b.calls * b.median - a.calls * a.median)
-  if (pace === undefined) return sentence
-  const runs = tracks.length > 1 && pace.job !== "" ? `Runs of ${JSON.stringify(pace.job)}` : "Runs"
-  return `${sentence}. ${runs} take ${roughly(pace.median)}${pace.before === undefined ? "" : `. ${earlier(pace.before)}`}`
+  const latencies = tracks.flatMap((track) => latencyOf(track, nowMillis) ?? [])
+  const [latency] = latencies.toSorted((a, b) => b.calls * b.median - a.calls * a.median)
+  if (latency === undefined) return sentence
+  const runs = tracks.length > 1 && latency.job !== "" ? `Runs of ${JSON.stringify(latency.job)}` : "Runs"
+  return `${sentence}. ${runs} take ${roughly(latency.median)}${latency.before === undefined ? "" : `. ${describeEarlierLatency(latency.before)}`}`
 }
 
 /**
  * A subject runs regularly if its longest pause of the day is about the same on at least `days` days, and on at least
  * half of all its days. "About the same" means within `deviation` of the median.
  */
-const regular = { days: 3, deviation: 0.05 }
+const regularity = { days: 3, deviation: 0.05 }
 
 const weekendMillis = 3 * dayMillis + 2 * hourMillis
 
@@ -223,11 +223,11 @@ export const checkStopped = (track: Track | undefined, nowMillis: number): Findi
   const { firstMillis, gapMillis, lastMillis } = track.total.course
   const gaps = gapsOf(track).toSorted((a, b) => a - b)
   const median = gaps[gaps.length >> 1]!
-  const alike = gaps.filter((gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regular.deviation * median))
-  if (alike.length < Math.max(regular.days, gaps.length / 2)) return undefined
+  const typicalGaps = gaps.filter((gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regularity.deviation * median))
+  if (typicalGaps.length < Math.max(regularity.days, gaps.length / 2)) return undefined
   // A subject whose calls span less than five days may be one that pauses at weekends. So allow it a weekend.
-  const leastMillis = lastMillis - firstMillis < 5 * dayMillis ? weekendMillis : hourMillis
-  if (nowMillis - lastMillis < Math.max(leastMillis, gapMillis + median / 2)) return undefined
+  const minSilenceMillis = lastMillis - firstMillis < 5 * dayMillis ? weekendMillis : hourMillis
+  if (nowMillis - lastMillis < Math.max(minSilenceMillis, gapMillis + median / 2)) return undefined
   const detail = `It used to run at least every ${roughly(median)}. Check what starts it`
   return overdue(`has not run for ${minutes(nowMillis - lastMillis)}`, { detail })
 }

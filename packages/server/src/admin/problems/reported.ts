@@ -26,16 +26,16 @@ import {
 } from "./questions.ts"
 
 /** How many conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
-const least = { conflicts: 50, refusals: 10 }
+const minCounts = { conflicts: 50, refusals: 10 }
 
 /** The maximum number of problems that are listed for each combination of subject, kind and level. */
 const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: CheckContext) {
-  if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.conflicts) return []
+  if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < minCounts.conflicts) return []
   return hotKeysOf(recent, yield* InspectCollections.kindsAndIndexes).flatMap(({ collection, key, losers }) => {
     const worst = losers.filter(({ share }) => share > 0.5)
-    if (worst.reduce((all, { lost }) => all + lost, 0) < least.conflicts) return []
+    if (worst.reduce((all, { lost }) => all + lost, 0) < minCounts.conflicts) return []
     const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)
     return problemsAbout(
       { subject: "key", collection, name: key },
@@ -49,7 +49,7 @@ const atMaxBusy = (tenants: string) =>
     detail: `The oldest busy tenants are ${tenants}. If their jobs hang, give these a timeout. Otherwise raise maxBusy, or add a process`
   })
 
-const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray<Problem> => {
+const checkTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray<Problem> => {
   const { course, detail, job, kind, name } = track.total
   switch (kind) {
     case "transaction":
@@ -86,7 +86,7 @@ const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray
     case "refusal":
       return problemsAbout(
         { subject: "store" },
-        checkRecurring(track, least.refusals, (calls) => ({
+        checkRecurring(track, minCounts.refusals, (calls) => ({
           message: `Servers have refused ${plural(calls, "call")} in ${minutes(recentMillis)} (${name})`,
           detail: `${detail === "" ? "" : `The last was for ${detail}. `}The server log says why`
         }))
@@ -114,7 +114,7 @@ const ofTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyArray
  * permissions.
  */
 export const reportedProblems = Effect.fnUntraced(function* (context: CheckContext) {
-  const found = context.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(context, track)))
-  const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)
-  return [...[...alike.values()].flatMap((all) => all.slice(0, maxListed)), ...(yield* hotKeys(context))]
+  const found = context.past.all.flatMap((track) => (track.total.name === otherNames ? [] : checkTrack(context, track)))
+  const byCategory = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)
+  return [...[...byCategory.values()].flatMap((all) => all.slice(0, maxListed)), ...(yield* hotKeys(context))]
 })

@@ -6,7 +6,7 @@ import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes } from "../words.ts"
 
 /** The subjects whose overdue work runs when the tenant is woken. */
-const woken: ReadonlySet<Problem["subject"]> = new Set(["job", "schedule", "workflow", "inbox"])
+const subjectsRunOnWake: ReadonlySet<Problem["subject"]> = new Set(["job", "schedule", "workflow", "inbox"])
 
 /**
  * Rewords a problem of a closed tenant whose wake-up is due in `inMillis`. A closed tenant is expected to have no
@@ -14,7 +14,7 @@ const woken: ReadonlySet<Problem["subject"]> = new Set(["job", "schedule", "work
  * directory.
  */
 export const whileClosed = (problem: Problem, inMillis: number): Problem => {
-  if (problem.kind !== "overdue" || problem.level !== "error" || !woken.has(problem.subject)) return problem
+  if (problem.kind !== "overdue" || problem.level !== "error" || !subjectsRunOnWake.has(problem.subject)) return problem
   const detail = `The tenant is closed, and its wake-up is due${inMillis > 0 ? ` in ${minutes(inMillis)}` : ""}`
   return { ...problem, level: "warning", detail }
 }

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { minutes, plural } from "../words.ts"
-import { type JobFacts, longRun, ofQueue } from "./jobs.ts"
+import { type JobFacts, checkLongRun, checkQueue } from "./jobs.ts"
 import { dayMillis, usualRun } from "./Past.ts"
 import {
   problemsAbout,
@@ -15,7 +15,7 @@ import {
   checkStopped,
   overdue,
   tolerances,
-  usually
+  describeUsualRun
 } from "./questions.ts"
 
 type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
@@ -24,7 +24,7 @@ type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
  * From this attempt on, a stalled execution is an error instead of a warning. Its backoffs have then taken about a
  * minute. Before that, the cause may be a short outage.
  */
-const lateAttempt = 9
+const minAttemptsForError = 9
 
 /** Nothing retries an execution that has ended. So this many defects in a row are an error, as for a transaction. */
 const manyDefects = tolerances.transaction.faults
@@ -33,22 +33,22 @@ const manyDefects = tolerances.transaction.faults
  * Limits for executions that wait for a signal. Signals often come from people, whose speeds vary widely. Until `least`
  * such waits have ended, the usual time is unknown, and a wait may take up to `firstMillis`: a long weekend.
  */
-const signals = { least: 5, firstMillis: 3 * dayMillis }
+const signalWaits = { least: 5, firstMillis: 3 * dayMillis }
 
 /** Reports an execution that waits without a time limit, and for far longer than other executions did. */
-const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
+const checkLongWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
   const track = past.of("signal", queue.name)
-  const usual = (track?.total.calls ?? 0) < signals.least ? undefined : usualRun(track)
-  const endless = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
-  const [job] = endless.toSorted((a, b) => a.metadata.added - b.metadata.added)
-  if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signals.firstMillis)) return undefined
+  const usual = (track?.total.calls ?? 0) < signalWaits.least ? undefined : usualRun(track)
+  const withoutTimeout = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
+  const [job] = withoutTimeout.toSorted((a, b) => a.metadata.added - b.metadata.added)
+  if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signalWaits.firstMillis)) return undefined
   // Ignore waits for child workflows, which may sleep for a month. A stuck child is reported under its own workflow.
   const waits = (yield* Workflows.waitsFor(found, job.id)).filter(({ kind }) => kind !== "child")
   if (waits.length === 0) return undefined
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
   return overdue(`an execution has waited ${minutes(nowMillis - job.metadata.added)} for ${what}`, {
     list: "suspended",
-    detail: `Execution ${job.id}. ${usual === undefined ? "It has no timeout" : usually(usual)}`
+    detail: `Execution ${job.id}. ${usual === undefined ? "It has no timeout" : describeUsualRun(usual)}`
   })
 })
 
@@ -74,7 +74,7 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       ...causeOf(Workflows.whyFailed(firstFailed))
     },
     worstStall && {
-      level: worstStall.attempts >= lateAttempt ? "error" : "warning",
+      level: worstStall.attempts >= minAttemptsForError ? "error" : "warning",
       list: "stalled",
       message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${plural(counts.stalled, "stalled execution")}`,
       ...causeOf(Workflows.whyFailed(worstStall))
@@ -98,22 +98,22 @@ export const workflowProblems = Effect.fnUntraced(function* (
   const { nowMillis, past, queue, sample } = facts
   const subject = { subject: "workflow", collection: queue.name, name: found.name } as const
   const unsettled = yield* Workflows.overdue(found)
-  const ofExecutions = [
+  const executionFindings = [
     ...(yield* failures(found, summary)),
     unsettled &&
       overdue(`${plural(unsettled.count, "execution")} with work that does not end`, {
         level: "error",
         detail: `Execution ${unsettled.id} has waited for ${unsettled.what} for longer than settleTime. Nothing is undone until that ends`
       }),
-    yield* longRun(facts, sample.active.map(sinceLastSleep), "execution"),
-    yield* longWait(facts, found)
+    yield* checkLongRun(facts, sample.active.map(sinceLastSleep), "execution"),
+    yield* checkLongWait(facts, found)
   ]
   return [
     ...problemsAbout(
       subject,
-      ...(yield* ofQueue(facts, "execution")),
+      ...(yield* checkQueue(facts, "execution")),
       checkStopped(past.of("queue", queue.name), nowMillis)
     ),
-    ...ofExecutions.flatMap((finding) => problemsAbout(subject, finding))
+    ...executionFindings.flatMap((finding) => problemsAbout(subject, finding))
   ]
 })

@@ -33,7 +33,7 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
  * Runs the steps of a search until it has found `maxMatches` entries, or the search has ended. Of the entries that
  * can't be read, it keeps only their number and the first one.
  */
-const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, most: number) {
+const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, maxMatches: number) {
   const count = yield* progress("entries", yield* entry.handle.size)
   const matches = new Map<string, Found>()
   const warnings = new Set<string>()
@@ -51,8 +51,8 @@ const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps
     unreadable.first ??= step.unreadable[0]
     yield* count(step.compared)
     cursor = step.next
-  } while (cursor !== undefined && matches.size < most)
-  return { matches: [...matches.values()].slice(0, most), warnings, unreadable }
+  } while (cursor !== undefined && matches.size < maxMatches)
+  return { matches: [...matches.values()].slice(0, maxMatches), warnings, unreadable }
 }, Effect.scoped)
 
 export const find = Command.make(

@@ -23,7 +23,7 @@ const { states } = JobSchemas
 const text = (flag: string, description: string) =>
   Flag.map(optional(Flag.String(flag), description), Option.getOrUndefined)
 
-const period = (flag: string, which: string) => ({
+const periodFlags = (flag: string, which: string) => ({
   from: text(`${flag}-from`, `Only jobs that ${which} at or after this time, such as 2030-01-31T07:00Z`),
   before: text(`${flag}-before`, `Only jobs that ${which} before this time`)
 })
@@ -32,7 +32,7 @@ const period = (flag: string, which: string) => ({
  * A flag for a text to search for. It refuses the empty text, because that would match every job, and a shell passes it
  * by accident when a variable is not set.
  */
-const part = (flag: string, description: string) =>
+const searchFlag = (flag: string, description: string) =>
   Flag.map(optional(Flag.withSchema(Flag.String(flag), Schema.NonEmptyString), description), Option.getOrUndefined)
 
 const conditions = {
@@ -40,14 +40,14 @@ const conditions = {
     Flag.withDescription("Only jobs in this state. Can be repeated"),
     Flag.atLeast(0)
   ),
-  name: part("name", "Only jobs with this name"),
-  value: part("value", "Only jobs whose value contains this string, or has this exact field value: order.id=17"),
+  name: searchFlag("name", "Only jobs with this name"),
+  value: searchFlag("value", "Only jobs whose value contains this string, or has this exact field value: order.id=17"),
   group: text("group", "Only jobs of this group"),
-  error: part("error", "Only jobs whose last error contains this string"),
+  error: searchFlag("error", "Only jobs whose last error contains this string"),
   failed: toggle("failed", "Only jobs that have failed at least once"),
-  added: period("added", "were added"),
-  ready: period("ready", "can start"),
-  finished: period("finished", "ended")
+  added: periodFlags("added", "were added"),
+  ready: periodFlags("ready", "can start"),
+  finished: periodFlags("finished", "ended")
 }
 
 type Conditions = Command.Command.Config.Infer<typeof conditions>
@@ -130,7 +130,7 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
           last = step
           return json ? Console.error(JSON.stringify(step)) : count(more)
         }
-        const offerCursor = () =>
+        const printResumeHint = () =>
           last === undefined || json
             ? Effect.void
             : Console.error(`\nStopped after ${last.changed} jobs. To continue, add --resume ${last.cursor}`)
@@ -143,7 +143,7 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
           // The cast is harmless, because the method checks its filter.
           return yield* queue.handle[`${verb}All`](filter as { state: DJobs.State }, { from, onProgress })
         })
-        yield* printValue(json, yield* Effect.onError(onStore(options, change), offerCursor))
+        yield* printValue(json, yield* Effect.onError(onStore(options, change), printResumeHint))
       },
       Effect.scoped,
       showStoreError

@@ -132,8 +132,8 @@ const commandForIds = (command: "retry" | "cancel" | "remove", description: stri
         const { handle } = yield* open(name, "DJobs")
         return yield* Effect.forEach(ids, (id) => handle[command](id))
       })
-      const left = (yield* onStore(options, write)).flatMap((isDone, i) => (isDone ? [] : [ids[i]!]))
-      if (left.length > 0) return yield* new NothingThere({ message: missing(left.join(", ")) })
+      const unchangedIds = (yield* onStore(options, write)).flatMap((isDone, i) => (isDone ? [] : [ids[i]!]))
+      if (unchangedIds.length > 0) return yield* new NothingThere({ message: missing(unchangedIds.join(", ")) })
     }, showStoreError)
   ).pipe(Command.withDescription(description))
 

@@ -25,10 +25,10 @@ const name = Argument.String("workflow").pipe(Argument.withDescription("The name
 
 const execution = Argument.String("execution").pipe(Argument.withDescription("Its id, or its idempotency key"))
 
-const all = Effect.map(readable, (entries) => Workflows.among(entries.map(({ name }) => name)))
+const readableWorkflows = Effect.map(readable, (entries) => Workflows.among(entries.map(({ name }) => name)))
 
 const open = Effect.fnUntraced(function* (name: string) {
-  const workflows = yield* all
+  const workflows = yield* readableWorkflows
   const found = workflows.filter((each) => each.name === name || each.queue === name)
   if (found.length === 1) return found[0]!
   if (found.length > 1)
@@ -72,7 +72,7 @@ const list = Command.make(
   Effect.fnUntraced(function* ({ json, limit, name, states }) {
     if (Option.isNone(name)) {
       if (states.length > 0) return yield* refuse("--state needs the name of a workflow.")
-      const rows = yield* Effect.forEach(yield* all, (each) =>
+      const rows = yield* Effect.forEach(yield* readableWorkflows, (each) =>
         Effect.zipWith(Workflows.summaryOf(each), Workflows.recentErrors(each), ({ counts }, errors) => ({
           name: each.name,
           ...counts,
@@ -142,7 +142,7 @@ const show = Command.make(
 /**
  * Prints an execution that was ended by force, with the compensations that did not run. A person must undo that work.
  */
-const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: string, json: boolean) {
+const printSkippedCompensations = Effect.fnUntraced(function* (workflow: Workflows.Found, id: string, json: boolean) {
   const owed = (yield* Workflows.show(workflow, id))?.owed ?? []
   if (json) return yield* printValue(json, { id, owed })
   yield* Console.log([id, ...owed.map((what) => `  not undone: ${what}`)].join("\n"))
@@ -173,7 +173,7 @@ const change = Effect.fnUntraced(function* (
     )
     if (id === undefined) left.push(text)
     else if (typeof id !== "string") refusals.push(id.message)
-    else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
+    else yield* action === "abort" ? printSkippedCompensations(workflow, id, json) : printValue(json, id)
   }
   const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has already ended"}.`
   // The commands that a refusal suggests have no `--store`, and the default store may have an execution with the same

@@ -67,7 +67,7 @@ const isZeroOrNull = ({ literal }: Accuracy): boolean => literal === 0 || litera
 const isPowerOfTwo = ({ literal }: Accuracy): boolean => Number.isInteger(Math.log2(Math.abs(literal ?? 0)))
 
 /** Whether a double holds a number exactly, as it does 5 and 2.75. */
-const isBinary = ({ isNearest, isWhole, literal }: Accuracy): boolean =>
+const isExactAsDouble = ({ isNearest, isWhole, literal }: Accuracy): boolean =>
   isNearest && (isWhole || Number.isInteger((literal ?? NaN) * 1024))
 
 const isExactIfWhole = (number: Accuracy): boolean => number.isNearest || number.keepsWholes
@@ -76,7 +76,7 @@ const isExactIfWhole = (number: Accuracy): boolean => number.isNearest || number
  * Whether an inexact `number` still compares correctly with `other`, because that is zero, NULL or exact as a double.
  */
 const isExactAt = (number: Accuracy, other: Accuracy): boolean =>
-  (number.keepsSign && isZeroOrNull(other)) || (isExactIfWhole(number) && isBinary(other))
+  (number.keepsSign && isZeroOrNull(other)) || (isExactIfWhole(number) && isExactAsDouble(other))
 
 export const areComparable = (a: Accuracy, b: Accuracy): boolean =>
   ![a, b].some(isQuotient) || areNearest([a, b]) || isExactAt(a, b) || isExactAt(b, a)
@@ -122,15 +122,15 @@ export const oneOf = (all: ReadonlyArray<Accuracy>): Accuracy => {
 /** Returns the accuracy of an operator's result. `/` is floating-point division. */
 export const arithmetic = (operator: "+" | "-" | "*" | "/" | "%", a: Accuracy, b: Accuracy): Accuracy => {
   const areWhole = a.isWhole && b.isWhole
-  const scales = operator === "*" || operator === "/"
-  const roundsOnce = areWhole || (scales && isPowerOfTwo(b)) || (operator === "*" && isPowerOfTwo(a))
+  const isMultiplicative = operator === "*" || operator === "/"
+  const roundsOnce = areWhole || (isMultiplicative && isPowerOfTwo(b)) || (operator === "*" && isPowerOfTwo(a))
   return resultOf([a, b], {
     ...(operator === "/"
-      ? { kind: "quotient", keepsWholes: isExactIfWhole(a) && isBinary(b), wholeDigits: a.wholeDigits - b.wholeDigits }
+      ? { kind: "quotient", keepsWholes: isExactIfWhole(a) && isExactAsDouble(b), wholeDigits: a.wholeDigits - b.wholeDigits }
       : { isWhole: areWhole }),
     isNearest: roundsOnce && areNearest([a, b]),
     keepsTies: operator !== "%" && ((a.keepsTies && b.isConstant) || (b.keepsTies && a.isConstant)),
-    keepsSign: scales ? a.keepsSign && b.keepsSign : operator !== "%" && areNearest([a, b])
+    keepsSign: isMultiplicative ? a.keepsSign && b.keepsSign : operator !== "%" && areNearest([a, b])
   })
 }
 

@@ -66,14 +66,14 @@ export const fieldsFor = (
   name: string,
   source: string | undefined,
   all: ReadonlyArray<Member>,
-  above: ReadonlyArray<Member> = []
+  ancestors: ReadonlyArray<Member> = []
 ): ReadonlyArray<Field> => {
-  const only = (type: SqlType) => [{ name, source, type, kinds: undefined, isDirect: false }]
-  if (all.some(({ isSecret }) => isSecret)) return only({ is: "hidden" })
+  const singleField = (type: SqlType) => [{ name, source, type, kinds: undefined, isDirect: false }]
+  if (all.some(({ isSecret }) => isSecret)) return singleField({ is: "hidden" })
   const members = all.filter(({ isRetired }) => !isRetired)
   // SQL has no recursive types.
-  const isJson = ({ shape, type }: Member) => type === "any" || above.some((outer) => outer.shape === shape)
-  if (members.length === 0 || members.some(isJson)) return only({ is: "any" })
+  const isJson = ({ shape, type }: Member) => type === "any" || ancestors.some((outer) => outer.shape === shape)
+  if (members.length === 0 || members.some(isJson)) return singleField({ is: "any" })
   const has = (type: Type) => members.some((member) => member.type === type)
   const exact = has("decimal") ? "decimal" : has("bigint") ? "bigint" : undefined
   const isExact = ({ type }: Member) =>
@@ -81,22 +81,22 @@ export const fieldsFor = (
   const groups = Map.groupBy(members, (member) => (isExact(member) && exact) || kindOfMember(member))
   return Array.from(groups, ([kind, own]): Field => {
     const retired = all.filter((member) => member.isRetired && kindOfMember(member) === kind)
-    const [type, isDirect] = typeOf(kind, [...own, ...retired], [...above, ...own])
+    const [type, isDirect] = typeOf(kind, [...own, ...retired], [...ancestors, ...own])
     if (groups.size > 1) return { name: `${name}_${kind}`, source, type, kinds: own.map(kindOfMember), isDirect: false }
     return { name, source, type, kinds: undefined, isDirect: isDirect && own.every((member) => member.isDirect) }
   })
 }
 
 /** Returns the type for members of one kind, and whether `isDirect` holds for everything nested in them. */
-const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArray<Member>): [SqlType, boolean] => {
+const typeOf = (kind: string, members: ReadonlyArray<Member>, ancestors: ReadonlyArray<Member>): [SqlType, boolean] => {
   if (kind === "bigint" || kind === "decimal") return [{ is: kind, whole: 0, scale: 0 }, true]
   const inUse = members.filter(({ isRetired }) => !isRetired)
   if (kind === "number") return [{ is: inUse.every(({ type }) => type === "integer") ? "integer" : "real" }, true]
   if (kind !== "list" && kind !== "struct") return [{ is: kind as "text" }, true]
   const names = fieldsOf(inUse)
   const fields =
-    names?.flatMap((name) => fieldsFor(name, name, membersAt(name, members), above)) ??
-    fieldsFor("", undefined, membersBelow(members), above).map((field) => ({ ...field, name: field.name.slice(1) }))
+    names?.flatMap((name) => fieldsFor(name, name, membersAt(name, members), ancestors)) ??
+    fieldsFor("", undefined, membersBelow(members), ancestors).map((field) => ({ ...field, name: field.name.slice(1) }))
   if (!fields.some(isShown)) return [{ is: "hidden" }, false]
   const isDirect = fields.every((field) => field.isDirect)
   const struct: SqlType = { is: "struct", fields: withDistinctNames(fields) }

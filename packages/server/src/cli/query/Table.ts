@@ -49,14 +49,14 @@ export class Table {
     // If a field is `Redacted` in any of the Schemas, it is hidden in the entries of all Schemas.
     this.redactKey = this.reveal ? (json) => json : redactor(schemas.map(({ key }) => key))
     this.redactValue = this.reveal ? (json) => json : redactor(schemas.flatMap(({ value }) => value ?? []))
-    const number = (from: Column["from"]): ReadonlyArray<Column> => [
+    const integerColumn = (from: Column["from"]): ReadonlyArray<Column> => [
       { from, name: `_${from}`, source: undefined, type: { is: "integer" }, kinds: undefined, isDirect: true }
     ]
     this.columns = withDistinctNames([
       ...this.keyColumns(),
       ...this.valueColumns(),
-      ...(schemas.filter(({ isRetired, value }) => value && !isRetired).length > 1 ? number("schema") : []),
-      ...(options.isPartitioned ? number("partition") : [])
+      ...(schemas.filter(({ isRetired, value }) => value && !isRetired).length > 1 ? integerColumn("schema") : []),
+      ...(options.isPartitioned ? integerColumn("partition") : [])
     ])
   }
 
@@ -112,13 +112,13 @@ export class Table {
       if (schema.isRetired) throw new TypeError("its Schema is retired, and should have no entries")
       const key = hasKey ? keys.read(this.redactKey(entry.key())) : null
       const decoded = entry.decode()
-      const fast = direct!.length > 0 ? values!.read(decoded, directFields) : null
-      const slow =
+      const directValue = direct!.length > 0 ? values!.read(decoded, directFields) : null
+      const jsonValue =
         values && others!.length > 0 ? values.read(this.redactValue(entry.toJson(decoded)), otherFields) : null
       return columns.map(({ from, index, isDirect: isFast, source }): Plain => {
         if (from === "key") return index !== undefined && Array.isArray(key) ? (key[index] ?? null) : key
         if (from === "schema" || from === "partition") return from === "schema" ? schema.number : partition
-        const value = isDirect && isFast ? fast : slow
+        const value = isDirect && isFast ? directValue : jsonValue
         if (from === "value") return isStruct ? null : value
         return !isStruct ? null : value instanceof Map ? (value.get(source) ?? null) : value === hidden ? hidden : null
       })

@@ -30,7 +30,7 @@ const isNested = (type: SqlType): boolean => "of" in type || "fields" in type
 /**
  * Returns the value if it belongs in this field, and NULL if it belongs in a sibling field for another kind of value.
  */
-const ownOf = ({ kinds }: Field, value: Plain): Plain =>
+const valueForField = ({ kinds }: Field, value: Plain): Plain =>
   kinds === undefined || value === hidden || kinds.includes(kindOf(value)) ? value : null
 
 /** DuckDB works on this many rows at a time. */
@@ -79,7 +79,7 @@ export class TableCopy {
     const before = this.bytes
     for (let i = 0; i < row.length; i++) {
       const column = (this.column = this.columns[i]!)
-      this.append(column.type, this.conform(column.type, ownOf(column, row[i]!)))
+      this.append(column.type, this.conform(column.type, valueForField(column, row[i]!)))
     }
     if (row.length === 0) this.appender.appendNull()
     this.appender.endRow()
@@ -110,7 +110,7 @@ export class TableCopy {
     await this.database.connection.run(`CREATE VIEW main.${name} AS SELECT ${casts.join() || "_"} FROM stored.${name}`)
   }
 
-  private report(oddity: Oddity): null {
+  private countOddity(oddity: Oddity): null {
     increment(this.oddities.get(this.column!)!, oddity)
     return null
   }
@@ -119,12 +119,12 @@ export class TableCopy {
   private conform(type: SqlType, value: Plain): Plain {
     if (value === null || type.is === "any") return value
     const kind = kindOf(value)
-    if (value === hidden || type.is === "hidden") return this.report("hidden")
+    if (value === hidden || type.is === "hidden") return this.countOddity("hidden")
     if ("fields" in type && type.fields[0]!.source === undefined) return value
     const isWhole = kind === "bigint" || Number.isSafeInteger(value)
-    if ("whole" in type) return isWhole || kind === "decimal" ? value : this.report("unfit")
+    if ("whole" in type) return isWhole || kind === "decimal" ? value : this.countOddity("unfit")
     const isValid = type.is === "integer" ? isWhole : type.is !== "date" || !Number.isNaN(Number(value))
-    return kind === (kinds[type.is] ?? type.is) && isValid ? value : this.report("unfit")
+    return kind === (kinds[type.is] ?? type.is) && isValid ? value : this.countOddity("unfit")
   }
 
   private append(type: SqlType, value: Plain): void {
@@ -137,19 +137,19 @@ export class TableCopy {
     if (type.is === "date")
       return appender.appendTimestamp(this.database.driver.timestampValue(BigInt((value as Date).getTime()) * 1000n))
     const isJson = type.is !== "text" && type.is !== "bytes"
-    const long = "whole" in type ? this.digitsOf(type, value) : isJson ? this.jsonOf(type, value) : value
-    this.bytes += Buffer.byteLength(long as string | Uint8Array)
-    return typeof long === "string" ? appender.appendVarchar(long) : appender.appendBlob(long as Uint8Array)
+    const payload = "whole" in type ? this.digitsOf(type, value) : isJson ? this.jsonOf(type, value) : value
+    this.bytes += Buffer.byteLength(payload as string | Uint8Array)
+    return typeof payload === "string" ? appender.appendVarchar(payload) : appender.appendBlob(payload as Uint8Array)
   }
 
-  private digitsOf(most: Digits, value: Plain): string {
+  private digitsOf(digits: Digits, value: Plain): string {
     const text = BigDecimal.isBigDecimal(value) ? digitsOf(value) : String(value as bigint)
     const [whole, fraction = ""] = text.replace(/^-?0?/, "").split(".")
     // Some integers of 19 digits fit into a `BIGINT`, too.
-    const isSmall = typeof value === "bigint" && most.is === "bigint" && BigInt.asIntN(64, value) === value
-    most.whole = Math.max(most.whole, isSmall ? Math.min(bigintDigits, whole!.length) : whole!.length)
-    most.scale = Math.max(most.scale, fraction.length)
-    if (most.whole + most.scale > maxDigits) this.report("long")
+    const isSmall = typeof value === "bigint" && digits.is === "bigint" && BigInt.asIntN(64, value) === value
+    digits.whole = Math.max(digits.whole, isSmall ? Math.min(bigintDigits, whole!.length) : whole!.length)
+    digits.scale = Math.max(digits.scale, fraction.length)
+    if (digits.whole + digits.scale > maxDigits) this.countOddity("long")
     return text
   }
 
@@ -167,10 +167,10 @@ export class TableCopy {
     if (type.is === "list") return `[${(value as ReadonlyArray<Plain>).map((part) => below(type.of, part))}]`
     const map = value as ReadonlyMap<string, Plain>
     if (type.is === "map") return `{${Array.from(map, ([name, part]) => entry(name, type.of, part))}}`
-    if (type.is !== "struct") return jsonText(value, () => this.report("hidden"))
+    if (type.is !== "struct") return jsonText(value, () => this.countOddity("hidden"))
     const entries = type.fields.flatMap((field) => {
-      const part = ownOf(field, field.source === undefined ? value : (map.get(field.source) ?? null))
-      return isShown(field) ? entry(field.name, field.type, part) : (this.report("hidden") ?? [])
+      const part = valueForField(field, field.source === undefined ? value : (map.get(field.source) ?? null))
+      return isShown(field) ? entry(field.name, field.type, part) : (this.countOddity("hidden") ?? [])
     })
     return `{${entries}}`
   }

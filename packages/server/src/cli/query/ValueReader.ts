@@ -29,7 +29,7 @@ const timePattern = /^([+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]+(?:Z|[+-]\d\d:\d\d))?|.*
  * Converts a string that stands for a value of `type`. A string that can't be parsed stays as it is, because an
  * application may have its own encoding of that type.
  */
-const ofText = (type: Member["type"] | undefined, text: string): Plain => {
+const fromText = (type: Member["type"] | undefined, text: string): Plain => {
   switch (type) {
     case "date": {
       const millis = Date.parse(timePattern.exec(text)?.[1] ?? "")
@@ -50,7 +50,7 @@ const ofText = (type: Member["type"] | undefined, text: string): Plain => {
 }
 
 /** Converts the JSON of a `Duration` to milliseconds. */
-const ofDuration = ({ _tag, value }: Schema.JsonObject): Plain => {
+const durationToMillis = ({ _tag, value }: Schema.JsonObject): Plain => {
   if (_tag === "Millis") return value as number
   if (_tag === "Nanos") return Number(value) / 1e6
   return _tag === "Infinity" ? Infinity : -Infinity
@@ -85,7 +85,7 @@ export class ValueReader {
   /** Set if the only non-null member is a struct, so that an object needs no matching against a union. */
   private readonly onlyStruct: ReadonlyArray<Member> | undefined
   /** The readers of the fields and elements of this value. Each is made when it is first needed. */
-  private readonly below = new Map<string, ValueReader>()
+  private readonly childReaders = new Map<string, ValueReader>()
 
   static of(shape: Shape, options = { isRetired: false, reveal: false }): ValueReader {
     return new ValueReader(
@@ -107,7 +107,7 @@ export class ValueReader {
   /** Converts a value. For a struct, `only` lists the fields to convert. */
   read(value: unknown, only?: ReadonlyArray<string>): Plain {
     if (typeof value === "number") return this.areNumbersDates ? new Date(value) : value
-    if (typeof value === "string") return ofText(this.textType, value)
+    if (typeof value === "string") return fromText(this.textType, value)
     if (typeof value !== "object" || value === null) return (value ?? null) as Plain
     if (Array.isArray(value)) return this.readArray(value)
     if (value instanceof Date || value instanceof Uint8Array || BigDecimal.isBigDecimal(value)) return value
@@ -146,7 +146,7 @@ export class ValueReader {
   private readTagged(typeTag: string, value: Schema.Json): Plain {
     // If two members have the same name, the type tag of the second one ends with a number, as in "Date 2".
     const name = typeTag.replace(/ \d+$/, "")
-    if (typeof value === "string") return ofText(typeOfTag(name), value)
+    if (typeof value === "string") return fromText(typeOfTag(name), value)
     return Predicate.isObject(value) ? this.readObject(value as Schema.JsonObject) : this.read(value)
   }
 
@@ -176,7 +176,7 @@ export class ValueReader {
       const inner = this.reader("?", () => this.members.filter(({ type }) => type === "option").flatMap(inOption))
       return inner.read(object["value"], only)
     }
-    if (this.has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
+    if (this.has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return durationToMillis(object)
     const structs = matching.map(({ member }) => member)
     return this.readFields(object, structs, matching.map((struct) => this.structs.indexOf(struct)).join(), only)
   }
@@ -204,6 +204,6 @@ export class ValueReader {
   }
 
   private reader(id: string, members: () => ReadonlyArray<Member>): ValueReader {
-    return this.below.get(id) ?? this.below.set(id, new ValueReader(members())).get(id)!
+    return this.childReaders.get(id) ?? this.childReaders.set(id, new ValueReader(members())).get(id)!
   }
 }

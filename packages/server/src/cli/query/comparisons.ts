@@ -13,13 +13,13 @@ import { type Node, nodesOf } from "./trees.ts"
 
 type Columns = ReadonlyArray<Accuracy>
 
-const picked = (columns: Columns, positions: ReadonlyArray<number> = []): Columns =>
+const projectColumns = (columns: Columns, positions: ReadonlyArray<number> = []): Columns =>
   positions.length === 0 ? columns : positions.map((i) => columns[i]!)
 
-const united = (all: ReadonlyArray<Columns>): Columns => all[0]!.map((_, i) => oneOf(all.map((each) => each[i]!)))
+const unionColumns = (all: ReadonlyArray<Columns>): Columns => all[0]!.map((_, i) => oneOf(all.map((each) => each[i]!)))
 
 /** Whether a window function is an aggregate with `OVER ()`. */
-const isOverAll = ({ end, orders, partitions, type }: Node): boolean =>
+const hasEmptyWindow = ({ end, orders, partitions, type }: Node): boolean =>
   type === "WINDOW_AGGREGATE" && partitions.length + orders.length === 0 && end === "CURRENT_ROW_RANGE"
 
 class PlanWalk {
@@ -34,7 +34,7 @@ class PlanWalk {
    * The outer column of each parameter of a correlated subquery. DuckDB groups by these parameters, and joins them with
    * their columns again. That grouping and that join are safe even for an inexact double.
    */
-  private readonly outer = new Map<Accuracy, Accuracy>()
+  private readonly outerColumns = new Map<Accuracy, Accuracy>()
 
   constructor(syntax: ReadonlyArray<Node>, tables: ReadonlyArray<Table>) {
     this.syntax = syntax
@@ -46,21 +46,21 @@ class PlanWalk {
       syntax: this.syntax,
       column: ({ binding, index }) =>
         (binding ? this.byIndex.get(binding.table_index)?.[binding.column_index] : input[index]) ?? oneOf(input),
-      isParameter: (column) => this.outer.has(column),
+      isParameter: (column) => this.outerColumns.has(column),
       refuse: (action) => void (this.refused ??= action)
     }
   }
 
-  private named(index: number, columns: Columns): Columns {
+  private registerColumns(index: number, columns: Columns): Columns {
     this.byIndex.set(index, columns)
     return columns
   }
 
   columnsOf(operator: Node): Columns {
-    return this.named(operator["table_index"], isView(operator) ? this.ofView(operator) : this.ofOperator(operator))
+    return this.registerColumns(operator["table_index"], isView(operator) ? this.columnsOfView(operator) : this.columnsOfOperator(operator))
   }
 
-  private ofView({ children: [scan], expressions }: Node): Columns {
+  private columnsOfView({ children: [scan], expressions }: Node): Columns {
     const table = this.tables.find(({ name }) => name === scan.function_data.table)
     return expressions.map((expression: Node) => {
       const column = table?.columns.find(({ name }) => name === expression["alias"])
@@ -73,17 +73,17 @@ class PlanWalk {
     })
   }
 
-  private ofOperator(operator: Node): Columns {
+  private columnsOfOperator(operator: Node): Columns {
     const { children, expressions, type } = operator
-    if (type === "LOGICAL_MATERIALIZED_CTE") return this.ofCte(operator)
-    if (type === "LOGICAL_RECURSIVE_CTE") return this.ofRecursion(operator)
+    if (type === "LOGICAL_MATERIALIZED_CTE") return this.columnsOfCte(operator)
+    if (type === "LOGICAL_RECURSIVE_CTE") return this.columnsOfRecursion(operator)
     const inputs: ReadonlyArray<Columns> = children.map((child: Node) => this.columnsOf(child))
     const input = inputs.flat()
     const scope = this.scopeOf(input)
-    if (operator["join_type"] !== undefined) return this.ofJoin(operator, inputs[0]!, inputs[1]!)
+    if (operator["join_type"] !== undefined) return this.columnsOfJoin(operator, inputs[0]!, inputs[1]!)
     switch (type) {
       case "LOGICAL_GET":
-        return this.ofTableFunction(operator, input)
+        return this.columnsOfFunction(operator, input)
       case "LOGICAL_CTE_REF":
         return this.ctes.get(operator["cte_index"])!
       case "LOGICAL_DUMMY_SCAN":
@@ -93,22 +93,22 @@ class PlanWalk {
       case "LOGICAL_EMPTY_RESULT":
         return operator["return_types"].map(ofType)
       case "LOGICAL_EXPRESSION_GET":
-        return united(expressions.map((row: ReadonlyArray<Node>) => accuraciesOf(row, scope)))
+        return unionColumns(expressions.map((row: ReadonlyArray<Node>) => accuraciesOf(row, scope)))
       case "LOGICAL_PROJECTION":
         return accuraciesOf(expressions, scope)
       case "LOGICAL_AGGREGATE_AND_GROUP_BY":
-        return this.ofGroups(operator, scope)
+        return this.columnsOfGroups(operator, scope)
       case "LOGICAL_WINDOW":
       case "LOGICAL_UNNEST": {
-        const added = expressions.map((each: Node) => ({ ...accuracyOf(each, scope), isConstant: isOverAll(each) }))
-        return [...input, ...this.named(operator["window_index"] ?? operator["unnest_index"], added)]
+        const added = expressions.map((each: Node) => ({ ...accuracyOf(each, scope), isConstant: hasEmptyWindow(each) }))
+        return [...input, ...this.registerColumns(operator["window_index"] ?? operator["unnest_index"], added)]
       }
       case "LOGICAL_UNION":
       case "LOGICAL_EXCEPT":
       case "LOGICAL_INTERSECT":
         // A UNION without ALL has a DISTINCT above it.
-        if (type !== "LOGICAL_UNION") groupBy(united(inputs), scope)
-        return united(inputs)
+        if (type !== "LOGICAL_UNION") groupBy(unionColumns(inputs), scope)
+        return unionColumns(inputs)
       case "LOGICAL_PIVOT":
         return operator["bound_pivot"].types.map((_: Node, i: number) => {
           const groups: number = operator["bound_pivot"].group_count
@@ -119,12 +119,12 @@ class PlanWalk {
         accuraciesOf(expressions, scope)
         groupBy(accuraciesOf(operator["distinct_targets"], scope), scope)
         sortBy(operator["orders"] ?? operator["order_by"]?.orders, scope)
-        return picked(input, operator["projection_map"] ?? operator["projections"])
+        return projectColumns(input, operator["projection_map"] ?? operator["projections"])
     }
   }
 
   /** The results of a table function, such as `unnest`, may come from any of its arguments. */
-  private ofTableFunction(operator: Node, input: Columns): Columns {
+  private columnsOfFunction(operator: Node, input: Columns): Columns {
     const given = input.slice(0, operator["input_table_types"]?.length)
     const results = operator["column_indexes"].map(({ index }: Node) => {
       const plain = ofType(operator["returned_types"][index] ?? {})
@@ -134,8 +134,8 @@ class PlanWalk {
     return [...(results.length > 0 ? results : [exact]), ...operator["projected_input"].map((i: number) => input[i]!)]
   }
 
-  private ofGroups(operator: Node, scope: Scope): Columns {
-    const keys = this.named(operator["group_index"], accuraciesOf(operator["groups"], scope))
+  private columnsOfGroups(operator: Node, scope: Scope): Columns {
+    const keys = this.registerColumns(operator["group_index"], accuraciesOf(operator["groups"], scope))
     groupBy(keys, scope)
     const results = accuraciesOf(operator["expressions"], scope).map((each) => ({
       ...each,
@@ -143,12 +143,12 @@ class PlanWalk {
     }))
     return [
       ...keys,
-      ...this.named(operator["aggregate_index"], results),
+      ...this.registerColumns(operator["aggregate_index"], results),
       ...operator["grouping_functions"].map(() => exact)
     ]
   }
 
-  private ofJoin(join: Node, left: Columns, right: Columns): Columns {
+  private columnsOfJoin(join: Node, left: Columns, right: Columns): Columns {
     const both = this.scopeOf([...left, ...right])
     if (join["condition"]) accuracyOf(join["condition"], both)
     for (const condition of join["conditions"] ?? []) {
@@ -156,26 +156,26 @@ class PlanWalk {
       const a = accuracyOf(condition.left, both)
       if (!condition.right) continue
       const b = accuracyOf(condition.right, this.scopeOf(right))
-      const isParameter = this.outer.get(a) === b || this.outer.get(b) === a || (a === b && this.outer.has(a))
+      const isParameter = this.outerColumns.get(a) === b || this.outerColumns.get(b) === a || (a === b && this.outerColumns.has(a))
       if (!isParameter || condition.comparison !== "COMPARE_NOT_DISTINCT_FROM") compare(a, b, both)
     }
-    const [first, second] = [picked(left, join["left_projection_map"]), picked(right, join["right_projection_map"])]
+    const [first, second] = [projectColumns(left, join["left_projection_map"]), projectColumns(right, join["right_projection_map"])]
     if (/SEMI|ANTI/.test(join["join_type"])) return join["join_type"].startsWith("RIGHT") ? second : first
     return [...first, ...(join["join_type"] === "MARK" ? [exact] : second)]
   }
 
-  private ofCte({ children: [definition, body], ctename, table_index: index }: Node): Columns {
+  private columnsOfCte({ children: [definition, body], ctename, table_index: index }: Node): Columns {
     const isParameters = ctename.startsWith("__duckdb_delim_dedup")
-    const columns = isParameters ? this.ofParameters(definition) : this.columnsOf(definition)
+    const columns = isParameters ? this.parameterColumns(definition) : this.columnsOf(definition)
     this.ctes.set(index, columns)
     // Outside its subquery, a parameter is an ordinary column again.
-    return this.columnsOf(body).map((each) => (isParameters && columns.includes(each) ? this.outer.get(each)! : each))
+    return this.columnsOf(body).map((each) => (isParameters && columns.includes(each) ? this.outerColumns.get(each)! : each))
   }
 
-  private ofParameters({ children: [rows], groups }: Node): Columns {
+  private parameterColumns({ children: [rows], groups }: Node): Columns {
     return accuraciesOf(groups, this.scopeOf(this.columnsOf(rows))).map((column) => {
       const parameter = { ...column }
-      this.outer.set(parameter, column)
+      this.outerColumns.set(parameter, column)
       return parameter
     })
   }
@@ -184,12 +184,12 @@ class PlanWalk {
    * Iterates a recursive CTE to a fixed point. Each round may carry a quotient to one more column, so it runs one round
    * per column, and two more to check the comparisons.
    */
-  private ofRecursion(cte: Node): Columns {
+  private columnsOfRecursion(cte: Node): Columns {
     const [start, step] = cte["children"]
     let columns = this.columnsOf(start)
     for (let round = 0; round < columns.length + 2; round++) {
       this.ctes.set(cte["table_index"], columns)
-      columns = united([columns, this.columnsOf(step)])
+      columns = unionColumns([columns, this.columnsOf(step)])
     }
     if (cte["union_all"] !== true) groupBy(columns, this.scopeOf(columns))
     return columns

@@ -14,7 +14,7 @@ import type { Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
 
 /** Runs a step that writes to the copy. */
-const writing = <A>(database: Database, step: () => Promise<A>) =>
+const runWrite = <A>(database: Database, step: () => Promise<A>) =>
   Effect.catch(attempt(database, step), (why) =>
     refuse(
       `The copy could not be written: ${why}\nThe store is unchanged. If the disk is full, set TMPDIR or --to to another one. If memory is short, raise --memory.`
@@ -87,7 +87,7 @@ export const copy = Effect.fnUntraced(function* (
     const wanted = megabytes ?? defaultMegabytes + large
     if (wanted !== limit) await database.connection.run(`SET memory_limit = '${(limit = wanted)}MB'`)
   }
-  for (const each of copies) yield* writing(database, () => setLimit().then(() => each.begin()))
+  for (const each of copies) yield* runWrite(database, () => setLimit().then(() => each.begin()))
   for (const [partition, { sizes, store }] of sources.entries()) {
     const own = new Map(
       copies.map((each) => [each.table.collection, each] as const).filter(([name]) => sizes.has(name))
@@ -95,10 +95,10 @@ export const copy = Effect.fnUntraced(function* (
     const adders = new Map<string, ReturnType<typeof adderOf>>()
     const add = Effect.fnUntraced(function* ({ entries, name, schemas }: Entries.Batch) {
       if (!adders.has(name)) adders.set(name, adderOf(own.get(name)!, schemas, partition, reveal))
-      const problem = yield* writing(database, async () => adders.get(name)!(entries))
+      const problem = yield* runWrite(database, async () => adders.get(name)!(entries))
       if (problem !== undefined)
         return yield* refuse(sources.length > 1 ? `Partition ${partition}: ${problem}` : problem)
-      yield* writing(database, () => setLimit().then(() => own.get(name)!.flushIfFull()))
+      yield* runWrite(database, () => setLimit().then(() => own.get(name)!.flushIfFull()))
       yield* count(entries.length)
     })
     const collections = Array.from(own, ([name, { table }]) => ({
@@ -107,7 +107,7 @@ export const copy = Effect.fnUntraced(function* (
     }))
     yield* Effect.provideService(Stream.runForEach(Entries.stream(collections), add), Store, store)
   }
-  for (const each of copies) yield* writing(database, () => each.finish())
+  for (const each of copies) yield* runWrite(database, () => each.finish())
   return copies
 }, Effect.scoped)
 
@@ -128,5 +128,5 @@ export const save = (database: Database, tables: ReadonlyArray<Table>, path: str
         "CHECKPOINT kept",
         "DETACH kept"
       ]
-  return Effect.forEach(statements, (sql) => writing(database, () => database.connection.run(sql)))
+  return Effect.forEach(statements, (sql) => runWrite(database, () => database.connection.run(sql)))
 }

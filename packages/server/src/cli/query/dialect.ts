@@ -2,7 +2,7 @@
  * Makes DuckDB give PostgreSQL's results in `weft query`, and refuses SQL that both accept with different meanings.
  * Pure. `docs/operations/query.md` lists the differences that remain.
  */
-import { folded } from "./names.ts"
+import { foldCase } from "./names.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
 /**
@@ -13,16 +13,16 @@ import { calledBy, type Node, nodesOf } from "./trees.ts"
  * decimal if the argument is one.
  */
 const roundingMacro = (name: string): string => {
-  const own = `system.main.${name}`
+  const builtin = `system.main.${name}`
   const body = (digits: string, plain: string) => {
     const unit = `pow(10, ${digits})`
-    const rounded = `system.main.round(${own}(printf('%.14e', x * ${unit})::DOUBLE) / ${unit}, ${digits})`
+    const rounded = `system.main.round(${builtin}(printf('%.14e', x * ${unit})::DOUBLE) / ${unit}, ${digits})`
     return `CASE WHEN typeof(x) = 'DOUBLE' AND abs(x * ${unit}) < 1e14
       THEN cast_to_type(${rounded}, ${plain}) ELSE ${plain} END`
   }
   const withDigits =
-    name === "round" || name === "trunc" ? `, (x, digits) AS ${body("digits", `${own}(x, digits)`)}` : ""
-  return `CREATE MACRO ${name}(x) AS ${body("0", `${own}(x)`)}${withDigits}`
+    name === "round" || name === "trunc" ? `, (x, digits) AS ${body("digits", `${builtin}(x, digits)`)}` : ""
+  return `CREATE MACRO ${name}(x) AS ${body("0", `${builtin}(x)`)}${withDigits}`
 }
 
 /**
@@ -43,17 +43,17 @@ const firstArgumentOf = (call: Node): Node | undefined => call["arguments"][0]?.
 /** Returns a refusal for words that mean something else in PostgreSQL. */
 export const otherMeaningIn = (sql: string, syntax: Node): string | undefined => {
   const nodes = nodesOf(syntax)
-  const callsOf = (name: string) => nodes.filter((node) => folded(node["function_name"] ?? "") === name)
+  const callsOf = (name: string) => nodes.filter((node) => foldCase(node["function_name"] ?? "") === name)
   // The parser turns SIMILAR TO into this call.
   if (callsOf("regexp_full_match").length > 0 && /\bSIMILAR\b/i.test(sql))
     return "DuckDB would read the pattern of SIMILAR TO as a regular expression, without % and _. Use LIKE, or ~ with a regular expression such as '^(a|b)'."
   if (callsOf("format").some((call) => !firstArgumentOf(call)?.["literal"]?.text?.includes("{")))
     return "DuckDB's format fills in {}, and would leave %s as it is. Use printf('%s!', name), or format('{}!', name) with a literal pattern."
-  const givingRows = [...nodes.map((node) => node["function"]), ...callsOf("unnest").map(firstArgumentOf)]
-  if (callsOf("generate_series").some((call) => !givingRows.includes(call)))
+  const rowProducingCalls = [...nodes.map((node) => node["function"]), ...callsOf("unnest").map(firstArgumentOf)]
+  if (callsOf("generate_series").some((call) => !rowProducingCalls.includes(call)))
     return "Outside FROM, DuckDB's generate_series gives one list instead of rows. Write unnest(generate_series(1, 12)) for rows, or range(1, 13) for a list."
   // The parser gives `float` and `real` the same name.
-  if (nodes.some((node) => node["class"] === "TYPE" && folded(node["type_name"]) === "float"))
+  if (nodes.some((node) => node["class"] === "TYPE" && foldCase(node["type_name"]) === "float"))
     return "DuckDB's float keeps only about 7 digits, as real does. Write ::double precision."
   return undefined
 }

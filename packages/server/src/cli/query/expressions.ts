@@ -15,7 +15,7 @@ import {
   rounded,
   sum
 } from "./Accuracy.ts"
-import { isAskedFor, isExact, isRounding, scaleOf, typeOf } from "./rounding.ts"
+import { isExplicitCast, isExact, isRounding, scaleOf, typeOf } from "./rounding.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
 /** The context of an expression in its plan: the query's syntax nodes, and the accuracy of each input column. */
@@ -28,17 +28,17 @@ export interface Scope {
 }
 
 /** Functions that return their first argument or a part of it, unchanged except perhaps for the sign. */
-const takesFirst =
+const returnsFirstArgument =
   /^(abs|@|min|max|first|last|(any|first|last|nth)_value|mode|quantile_disc|list|array_agg|flatten|(min|max)_by)$|^arg_?(min|max)|_(extract(_at|_value)?|element|slice|sort|reverse|filter|distinct)$/
 
 /** Expressions that return any of their arguments, or all of them in a list or a struct. */
-const takesAny = /^(OPERATOR_(COALESCE|TRY)|greatest|least|row|struct_pack|(list|array)_(value|concat))$/
+const returnsAnyArgument = /^(OPERATOR_(COALESCE|TRY)|greatest|least|row|struct_pack|(list|array)_(value|concat))$/
 
 /** Functions that search a list or a map. */
-const searches = /^(&&|@>|<@|contains)$|^(list|array|map)_(contains|has|position|indexof|intersect)/
+const searchFunctions = /^(&&|@>|<@|contains)$|^(list|array|map)_(contains|has|position|indexof|intersect)/
 
 /** Functions that look for equal values within their argument. */
-const findsEqual = /^(mode|entropy|histogram|(list|array)_(distinct|unique))$/
+const groupingFunctions = /^(mode|entropy|histogram|(list|array)_(distinct|unique))$/
 
 /** A list or a struct has one accuracy for all its numbers. */
 const hasDouble = (type: Node): boolean => nodesOf(type).some(({ id }) => id === "DOUBLE")
@@ -47,7 +47,7 @@ export const ofType = (type: Node): Accuracy =>
   hasDouble(type) ? { ...exact, kind: "double" } : { ...exact, isWhole: scaleOf(type) === 0 && isExact(type) }
 
 /** A literal is exact in PostgreSQL, also as `1e2` or in quotes. */
-const ofLiteral = ({ is_null: isNull, type, value }: Node): Accuracy => {
+const literalAccuracy = ({ is_null: isNull, type, value }: Node): Accuracy => {
   const isDecimal = type.id === "DECIMAL"
   const literal = isNull ? null : Number(value) / 10 ** (isDecimal ? scaleOf(type) : 0)
   const isNearest = !isExact(type) || isNull || Math.abs(value) < 10 ** doubleDigits
@@ -56,10 +56,10 @@ const ofLiteral = ({ is_null: isNull, type, value }: Node): Accuracy => {
 }
 
 /** DuckDB computes a constant operand while it plans, so only the syntax tells where such a double comes from. */
-const ofConstant = (constant: Node, { syntax }: Scope): Accuracy => {
-  const [type, literal] = [typeOf(constant), ofLiteral(constant["value"])]
+const constantAccuracy = (constant: Node, { syntax }: Scope): Accuracy => {
+  const [type, literal] = [typeOf(constant), literalAccuracy(constant["value"])]
   if (type["id"] !== "DOUBLE") return literal
-  if (isAskedFor(constant, type, syntax)) return { ...literal, kind: "double" }
+  if (isExplicitCast(constant, type, syntax)) return { ...literal, kind: "double" }
   const written = syntax.filter((node) => node["query_location"] === constant["query_location"]).flatMap(nodesOf)
   if (!written.some((node) => /^\/\/?$/.test(node["function_name"] ?? ""))) return literal
   const value = literal.literal ?? 0
@@ -78,9 +78,9 @@ export const groupBy = (keys: ReadonlyArray<Accuracy>, scope: Scope): void => {
  * Checks the keys of a sort. Rows that tie in the last key may come in any order. So that key may be inexact and break
  * ties, unless ties affect the result (`tiesMatter`), as for `rank`.
  */
-export const sortBy = (orders: ReadonlyArray<Node> | undefined, scope: Scope, countsTies = false): void => {
+export const sortBy = (orders: ReadonlyArray<Node> | undefined, scope: Scope, tiesMatter = false): void => {
   const keys = (orders ?? []).map(({ expression }) => accuracyOf(expression, scope))
-  if (!(countsTies ? keys : keys.slice(0, -1)).every(({ keepsTies }) => keepsTies)) scope.refuse("sort by")
+  if (!(tiesMatter ? keys : keys.slice(0, -1)).every(({ keepsTies }) => keepsTies)) scope.refuse("sort by")
 }
 
 export const accuraciesOf = (expressions: ReadonlyArray<Node> | undefined, scope: Scope): ReadonlyArray<Accuracy> =>
@@ -101,18 +101,18 @@ const checkClauses = (call: Node, operands: ReadonlyArray<Accuracy>, scope: Scop
     compare(bound, bound, scope)
 }
 
-const ofCase = ({ case_checks: checks, else_expr: otherwise }: Node, scope: Scope): Accuracy => {
+const caseAccuracy = ({ case_checks: checks, else_expr: otherwise }: Node, scope: Scope): Accuracy => {
   // This CASE is a rounding macro of `dialect.ts`. Both branches mean the same, so look only at the ELSE branch.
   if (isRounding(otherwise)) return accuracyOf(otherwise, scope)
   for (const check of checks) accuracyOf(check.when_expr, scope)
   return oneOf(accuraciesOf([...checks.map((check: Node) => check["then_expr"]), otherwise], scope))
 }
 
-const ofCast = (cast: Node, operand: Accuracy, scope: Scope): Accuracy => {
+const castAccuracy = (cast: Node, operand: Accuracy, scope: Scope): Accuracy => {
   const type = typeOf(cast)
   if (type["id"] === "BOOLEAN" && !operand.keepsSign) scope.refuse("compare")
   if (isExact(type)) return { ...operand, kind: "exact" }
-  const isAsked = type["id"] === "DOUBLE" && !isQuotient(operand) && isAskedFor(cast, type, scope.syntax)
+  const isAsked = type["id"] === "DOUBLE" && !isQuotient(operand) && isExplicitCast(cast, type, scope.syntax)
   return isAsked ? { ...operand, kind: "double", isNearest: true } : operand
 }
 
@@ -124,10 +124,10 @@ const isFractionOfHour = (expression: Node, scope: Scope): boolean => {
   return /^\+,(date_part|minute)$/.test(calls.map(calledBy).join()) && /"minute"/i.test(JSON.stringify(calls[1]))
 }
 
-const ofCall = (call: Node, name: string, operands: ReadonlyArray<Accuracy>, scope: Scope): Accuracy => {
+const callAccuracy = (call: Node, name: string, operands: ReadonlyArray<Accuracy>, scope: Scope): Accuracy => {
   const [a = exact, b] = operands
   const isDouble = typeOf(call)["id"] === "DOUBLE"
-  if (name === "__cast") return ofCast(call, a, scope)
+  if (name === "__cast") return castAccuracy(call, a, scope)
   if (isRounding(call)) return rounded(a, b === undefined ? 0 : (b.literal ?? undefined))
   if (/^(\/\/?|divide)$/.test(name) && isDouble) return arithmetic("/", a, b!)
   if (name === "+" && a.isWhole && b && isFractionOfHour(call["children"][1], scope))
@@ -138,8 +138,8 @@ const ofCall = (call: Node, name: string, operands: ReadonlyArray<Accuracy>, sco
   if (/^(list|array)_aggr/.test(name) && isDouble) return resultOf([a], { kind: "quotient" })
   if (name === "sum") return sum(a)
   if (/^WINDOW_(LAG|LEAD)$/.test(name)) return oneOf([a, ...operands.slice(2)])
-  if (takesAny.test(name)) return oneOf(operands)
-  if (takesFirst.test(name.replace("WINDOW_", "").toLowerCase())) {
+  if (returnsAnyArgument.test(name)) return oneOf(operands)
+  if (returnsFirstArgument.test(name.replace("WINDOW_", "").toLowerCase())) {
     const isOtherField = hasDouble(typeOf(call["children"][0])) && !hasDouble(typeOf(call))
     return isOtherField ? ofType(typeOf(call)) : a
   }
@@ -171,18 +171,18 @@ const operandsOf = ({ children = [] }: Node, scope: Scope): ReadonlyArray<Accura
 export const accuracyOf = (expression: Node, scope: Scope): Accuracy => {
   const kind: string = expression["type"]
   if (kind === "BOUND_REF" || kind === "BOUND_COLUMN_REF") return scope.column(expression)
-  if (kind === "VALUE_CONSTANT") return ofConstant(expression, scope)
-  if (kind === "CASE_EXPR") return ofCase(expression, scope)
+  if (kind === "VALUE_CONSTANT") return constantAccuracy(expression, scope)
+  if (kind === "CASE_EXPR") return caseAccuracy(expression, scope)
   if (kind === "BOUND_UNNEST") return { ...accuracyOf(expression["child"], scope), isConstant: false }
   const name = calledBy(expression) || kind
   const operands = operandsOf(expression, scope)
   // AND and OR have no type in the plan.
   if (kind.startsWith("CONJUNCTION_")) return exact
   const [first = exact, ...others] = operands
-  if (kind.startsWith("COMPARE_") || searches.test(name)) for (const other of others) compare(first, other, scope)
+  if (kind.startsWith("COMPARE_") || searchFunctions.test(name)) for (const other of others) compare(first, other, scope)
   if (name === "sign" && !first.keepsSign) scope.refuse("compare")
-  if (findsEqual.test(name)) groupBy([first], scope)
+  if (groupingFunctions.test(name)) groupBy([first], scope)
   if (/AGGREGATE|WINDOW/.test(kind)) checkClauses(expression, operands, scope)
-  const result = ofCall(expression, name, operands, scope)
+  const result = callAccuracy(expression, name, operands, scope)
   return ofType(typeOf(expression)).isWhole ? { ...result, isWhole: true } : result
 }

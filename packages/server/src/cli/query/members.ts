@@ -42,17 +42,17 @@ export interface Member extends Context {
   readonly shape: Shape
 }
 
-type Look = Pick<Member, "type" | "form">
+type TypeAndForm = Pick<Member, "type" | "form">
 
-const text: Look = { type: "text", form: "string" }
-const date: Look = { type: "date", form: "string" }
-const nothing: Look = { type: "null", form: "null" }
+const text: TypeAndForm = { type: "text", form: "string" }
+const date: TypeAndForm = { type: "date", form: "string" }
+const nothing: TypeAndForm = { type: "null", form: "null" }
 
 /**
  * The type and the JSON form of simple shapes. The key is the kind of a primitive, or the name of one of Effect's
  * types. `JsonCodec` uses the same names for its type tags.
  */
-const typesByName: ReadonlyMap<string, Look> = new Map<string, Look>([
+const typesByName: ReadonlyMap<string, TypeAndForm> = new Map<string, TypeAndForm>([
   ["String", text],
   ["Symbol", text],
   ["Boolean", { type: "boolean", form: "boolean" }],
@@ -73,7 +73,7 @@ const typesByName: ReadonlyMap<string, Look> = new Map<string, Look>([
 export const typeOfTag = (name: string): Member["type"] | undefined =>
   name === "bigint" ? "bigint" : name === "number" ? "real" : typesByName.get(name)?.type
 
-const typeAndFormOf = (shape: Shape): Look => {
+const typeAndFormOf = (shape: Shape): TypeAndForm => {
   if (shape.t === "struct") return { type: "nested", form: "object" }
   if (shape.t === "array") return { type: "nested", form: "array" }
   const name = shape.t === "declared" ? shape.id.replace("effect/schema/", "") : kindOf(shape)
@@ -89,7 +89,7 @@ const typeAndFormOf = (shape: Shape): Look => {
 const typeAndFormOfCoded = (
   layouts: Layouts,
   { encoded, storedAs, type: decoded }: ShapeOf<"coded">
-): Look | undefined => {
+): TypeAndForm | undefined => {
   const [stored, ...others] = layouts.stored(encoded)
   if (stored === undefined || others.length > 0 || ![undefined, "HTTP date"].includes(storedAs)) return undefined
   const [{ type }, { form, type: storedType }] = [typeAndFormOf(layouts.resolve(decoded)), typeAndFormOf(stored)]
@@ -141,12 +141,12 @@ export const membersOf = (context: Context, given: Shape): ReadonlyArray<Member>
     const isSecret = context.isSecret || (!context.reveal && isAllSecret(shape))
     const coded = shape.t === "coded" ? typeAndFormOfCoded(context.layouts, shape) : undefined
     const encoded = coded === undefined ? encodedOf(shape) : undefined
-    const look = coded ?? typeAndFormOf(shape)
+    const typeAndForm = coded ?? typeAndFormOf(shape)
     // Such a value, as a `Map` or a `Duration`, is decoded to an object that does not look like its JSON.
     const isOpaque =
-      shape.t === "declared" ? encoded !== undefined || look.type === "duration" : kindOf(shape) === "Symbol"
+      shape.t === "declared" ? encoded !== undefined || typeAndForm.type === "duration" : kindOf(shape) === "Symbol"
     const inner = { ...context, isSecret, isDirect: context.isDirect && !isOpaque }
-    return encoded === undefined ? [{ ...inner, ...look, shape }] : membersOf(inner, encoded)
+    return encoded === undefined ? [{ ...inner, ...typeAndForm, shape }] : membersOf(inner, encoded)
   })
 
 /** Returns the members of the value in an `Option`. */

@@ -6,11 +6,11 @@ export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"
 export const written = (name: string): string => (/^[a-z_]\w*$/i.test(name) ? name : quoted(name))
 
 /** DuckDB ignores the case of ASCII letters in names, also within quotes. */
-export const folded = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+export const foldCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
 /** Prefixes `name` with `_` until it differs from all of `taken`. */
 export const freeName = (name: string, taken: ReadonlyArray<string>): string =>
-  taken.some((other) => folded(other) === folded(name)) ? freeName(`_${name}`, taken) : name
+  taken.some((other) => foldCase(other) === foldCase(name)) ? freeName(`_${name}`, taken) : name
 
 /**
  * Returns a name for each of the given ones, in their order. Names that differ only in case all get a number: `Id_1`, `id_2`.
@@ -18,7 +18,7 @@ export const freeName = (name: string, taken: ReadonlyArray<string>): string =>
  */
 export const distinctNames = (given: ReadonlyArray<string>): ReadonlyArray<string> => {
   const names = given.map((name) => name.toWellFormed().replaceAll("\0", "_") || "_")
-  const twins = Map.groupBy(names.keys(), (i) => folded(names[i]!))
+  const twins = Map.groupBy(names.keys(), (i) => foldCase(names[i]!))
   for (const indexes of twins.values()) {
     if (indexes.length > 1) indexes.forEach((i, n) => (names[i] = freeName(`${names[i]}_${n + 1}`, names)))
   }

@@ -6,7 +6,7 @@ import * as Predicate from "effect/Predicate"
 import type { Catalog } from "./catalog.ts"
 import { jsonAsTextIn, otherMeaningIn } from "./dialect.ts"
 import { type Database, messageOf, seal } from "./duckdb.ts"
-import { folded, written } from "./names.ts"
+import { foldCase, written } from "./names.ts"
 import { describeType, isShown } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 import { TableCopy } from "./TableCopy.ts"
@@ -19,20 +19,20 @@ export interface Use {
   readonly needed: ReadonlyArray<Column>
 }
 
-const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? folded(name) : []))
+const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? foldCase(name) : []))
 
 /**
  * Whether the query may use columns that it does not name, as in `*`, `#1`, `t(a, b)`, `to_json(t)` or `t.to_json()`. A
  * table function such as `query`, and a table of another schema such as `information_schema`, may see them, too.
  */
-const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
-  const rows = nodes.flatMap((node) => (node["table_name"] ? [node["table_name"], node["alias"]].map(folded) : []))
-  const isRow = (name: string | undefined) => name !== undefined && rows.includes(folded(name))
+const mayUseAllColumns = (nodes: ReadonlyArray<Node>): boolean => {
+  const rows = nodes.flatMap((node) => (node["table_name"] ? [node["table_name"], node["alias"]].map(foldCase) : []))
+  const isRow = (name: string | undefined) => name !== undefined && rows.includes(foldCase(name))
   return nodes.some(
     (node) =>
       ["STAR", "POSITIONAL_REFERENCE", "PIVOT", "SHOW_REF"].includes(node["type"]) ||
       node["ref_type"] === "NATURAL" ||
-      (node["type"] === "TABLE_FUNCTION" && folded(node["function"]?.function_name ?? "") !== "unnest") ||
+      (node["type"] === "TABLE_FUNCTION" && foldCase(node["function"]?.function_name ?? "") !== "unnest") ||
       (node["table_name"] && (node["column_name_alias"]?.length > 0 || node["qualified_name"].path.length > 1)) ||
       isRow(node["column_names"]?.at(-1) ?? node["qualified_name"]?.path.at(-2))
   )
@@ -46,14 +46,14 @@ const seesAll = (nodes: ReadonlyArray<Node>): boolean => {
 const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): string | undefined => {
   for (const select of nodes.filter((node) => node["type"] === "SELECT_NODE")) {
     const [from, inner] = [tableNamesIn(select["from_table"]), nodesOf({ ...select, cte_map: null })]
-    const isOpen = from.some((name) => !tables.some((table) => folded(table.name) === name))
-    for (const { columns, name: table } of tables.filter(({ name }) => isOpen || from.includes(folded(name)))) {
+    const hasUnknownSource = from.some((name) => !tables.some((table) => foldCase(table.name) === name))
+    for (const { columns, name: table } of tables.filter(({ name }) => hasUnknownSource || from.includes(foldCase(name)))) {
       const isUsed =
         ({ name }: Column) =>
         (node: Node) =>
           node["ref_type"] === "NATURAL" ||
           (node["type"] === "STAR" && !columns.some(isShown)) ||
-          (node["column_names"]?.length === 1 && folded(node["column_names"][0]) === folded(name))
+          (node["column_names"]?.length === 1 && foldCase(node["column_names"][0]) === foldCase(name))
       const used = columns.find((column) => !isShown(column) && inner.some(isUsed(column)))
       if (used !== undefined)
         return `${table}.${used.name} is Redacted, so the copy would lack it. To use it, add --reveal. If you mean other columns, name each with its table.`
@@ -76,30 +76,30 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   if (tree["error"] || tree["statements"].length !== 1)
     return `\`weft query\` runs only one SELECT, as in "SELECT * FROM users". It works on a copy, so it can't change the store.`
   const [nodes, tableNames] = [nodesOf(tree), tableNamesIn(tree)]
-  const words = new Set(subtreesOf(tree).filter(Predicate.isString).map(folded))
-  const tables = catalog.tables.filter(({ name }) => tableNames.includes(folded(name)))
+  const words = new Set(subtreesOf(tree).filter(Predicate.isString).map(foldCase))
+  const tables = catalog.tables.filter(({ name }) => tableNames.includes(foldCase(name)))
   const refusal = hiddenUseIn(nodes, tables) ?? otherMeaningIn(sql, tree)
   if (refusal !== undefined) return refusal
   for (const empty of tables.map((table) => new TableCopy(database, table, table.columns)))
     await empty.begin().then(() => empty.finish())
   const parameters = await connection.prepare(sql).then(({ parameterCount }) => parameterCount, messageOf)
-  if (typeof parameters === "string") return explain(catalog, tables, parameters)
+  if (typeof parameters === "string") return explainError(catalog, tables, parameters)
   if (parameters > 0) return "The query has a parameter, such as ? or $name. Write its value into the query."
   const asText = jsonAsTextIn(await planOf(connection, sql))
   if (asText !== undefined) return asText
   await connection.run("ROLLBACK")
-  const isNamed = ({ name }: Column) => words.has(folded(name))
-  return tables.map((table) => ({ table, needed: seesAll(nodes) ? table.columns : table.columns.filter(isNamed) }))
+  const isNamed = ({ name }: Column) => words.has(foldCase(name))
+  return tables.map((table) => ({ table, needed: mayUseAllColumns(nodes) ? table.columns : table.columns.filter(isNamed) }))
 }
 
 /** The maximum number of tables that an error names. */
 const maxNamed = 30
 
 /** Adds the right names and types to an error of DuckDB. */
-const explain = ({ others, tables }: Catalog, used: ReadonlyArray<Table>, error: string): string => {
+const explainError = ({ others, tables }: Catalog, used: ReadonlyArray<Table>, error: string): string => {
   const missing = /^Catalog Error: Table with name "?(.*?)"? does not exist/.exec(error)?.[1]
   if (missing !== undefined) {
-    const other = [...others].find(([name]) => folded(name) === folded(missing))
+    const other = [...others].find(([name]) => foldCase(name) === foldCase(missing))
     const what = other === undefined ? `There is no table ${missing}.` : `${other[0]} ${other[1]}.`
     if (tables.length === 0) return `${what} The store has no map or set that you can read.`
     const names = tables.slice(0, maxNamed).map(({ name }) => written(name))

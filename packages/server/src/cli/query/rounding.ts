@@ -7,7 +7,7 @@
  * to the type of the other operand or of the first rows. Each of these is a cast in the plan. The digits of a column
  * are known only after the copy.
  */
-import { folded } from "./names.ts"
+import { foldCase } from "./names.ts"
 import { maxDigits } from "./SqlType.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
@@ -42,7 +42,7 @@ const pairsOf = (from: Node, to: Node): ReadonlyArray<readonly [Node, Node]> => 
   if (!target?.child_types) return [[from, to]]
   return target.child_types.flatMap(({ first: name, second: type }: Node, i: number) => {
     const fields: ReadonlyArray<Node> = source?.child_types ?? []
-    const field = fields.find(({ first }) => name && folded(first) === folded(name)) ?? fields[i]
+    const field = fields.find(({ first }) => name && foldCase(first) === foldCase(name)) ?? fields[i]
     return pairsOf(field?.["second"] ?? from, type)
   })
 }
@@ -67,11 +67,11 @@ const namesType = (written: Node, type: Node): boolean => {
 const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> => {
   const here = syntax.filter((node) => node["query_location"] === cast["query_location"])
   const aliases = here
-    .flatMap(({ column_names: parts }) => (parts?.length === 1 ? [folded(parts[0])] : []))
-    .filter((name) => name !== folded(cast["children"]?.[0].alias ?? ""))
+    .flatMap(({ column_names: parts }) => (parts?.length === 1 ? [foldCase(parts[0])] : []))
+    .filter((name) => name !== foldCase(cast["children"]?.[0].alias ?? ""))
   const select = syntax.findLast((node) => node["select_list"] && nodesOf(node).includes(here[0]!))
   const listed: ReadonlyArray<Node> = select?.["select_list"] ?? []
-  const named = listed.filter(({ alias }) => aliases.includes(folded(alias)))
+  const named = listed.filter(({ alias }) => aliases.includes(foldCase(alias)))
   return [...here, ...named].filter((node) => node["class"] === "CAST")
 }
 
@@ -79,7 +79,7 @@ const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> =
  * Whether a cast is explicit in the query. A cast that DuckDB adds has the location of its operand, so the type must
  * match, too.
  */
-export const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
+export const isExplicitCast = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
   // SUMMARIZE rounds its own figures, with casts that have no location.
   if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")
   const types = castsAt(cast, syntax).flatMap((written) => nodesOf(written["type_expr"]))
@@ -101,7 +101,7 @@ const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefin
     // A cast uses all bits of a double, so it would round 19.99 / 2 to 9.99. SUMMARIZE's casts have no location.
     if (from["id"] === "DOUBLE" && rounding === undefined && Number.isSafeInteger(cast["query_location"]))
       return "DuckDB would cast a double, such as the result of / or avg, to a decimal or an integer, and may round it the wrong way. Use round instead of the cast, as in round(avg(x), 2), or before it, as in round(x / 2)::int. If the query has no such cast, cast all numbers involved to ::double precision."
-    if (isAskedFor(cast, to, syntax)) continue
+    if (isExplicitCast(cast, to, syntax)) continue
     const what = `DuckDB would round a number to ${scaleOf(to)} digits after the point`
     return needed === Infinity
       ? `${what}, where a double, a string or JSON becomes a decimal or an integer. Name the type that you want, as in ::double precision or ::numeric(${maxDigits}, 9), for all numbers involved.`
@@ -111,18 +111,18 @@ const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefin
 }
 
 /** Whether this is an implicit cast of an exact number to a double. */
-const isMadeDouble = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
+const isImplicitDouble = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
   calledBy(expression) === "__cast" &&
   isExact(typeOf(expression["children"][0])) &&
   expression["return_type"].id === "DOUBLE" &&
-  !isAskedFor(expression, expression["return_type"], syntax)
+  !isExplicitCast(expression, expression["return_type"], syntax)
 
 /** Whether an expression subtracts with a quotient of exact numbers. The leading digits may cancel, and leave noise. */
 const isDifferenceOfQuotient = (expression: Node, syntax: ReadonlyArray<Node>): boolean =>
   calledBy(expression) === "-" &&
   expression["children"].length === 2 &&
   nodesOf(expression).some(
-    (node) => calledBy(node) === "//" && node["children"].every((operand: Node) => isMadeDouble(operand, syntax))
+    (node) => calledBy(node) === "//" && node["children"].every((operand: Node) => isImplicitDouble(operand, syntax))
   )
 
 const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined => {
@@ -132,7 +132,7 @@ const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined
     return "DuckDB would subtract with a quotient of decimals as a double, and may round the result the wrong way. Divide last: write round((a - b) / b, 2) for round(a / b - 1, 2). If the last digit does not matter, write a::double precision / b."
   if (/^(median|quantile_cont|mad)$/.test(name) && nodesOf(node["return_type"]).some(({ id }) => id === "DECIMAL"))
     return "DuckDB would truncate a median or a percentile of decimals to the digits of its column. Cast the column, as in price::double precision."
-  if (/^(%|mod)$/.test(name) && node["children"].every((operand: Node) => isMadeDouble(operand, syntax)))
+  if (/^(%|mod)$/.test(name) && node["children"].every((operand: Node) => isImplicitDouble(operand, syntax)))
     return `DuckDB would compute % with doubles, because the two decimals have no common type. Cast both to one type, such as ::numeric(${maxDigits}, 9).`
   return undefined
 }
@@ -143,9 +143,9 @@ export const isView = (node: Node): boolean => node["children"]?.[0]?.function_d
 /** Returns a refusal if the plan of a query rounds a number implicitly. */
 export const unaskedRoundingIn = (syntax: Node, plan: Node): string | undefined => {
   const [written, planned] = [nodesOf(syntax), nodesOf(plan)]
-  const ofViews = new Set(planned.filter(isView).flatMap(nodesOf))
+  const viewNodes = new Set(planned.filter(isView).flatMap(nodesOf))
   return planned
-    .filter((node) => !ofViews.has(node))
+    .filter((node) => !viewNodes.has(node))
     .map((node) => roundingIn(node, written))
     .find((refusal) => refusal !== undefined)
 }

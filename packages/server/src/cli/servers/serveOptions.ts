@@ -24,7 +24,7 @@ const setting = (name: string, description: string) =>
 const time = (name: string, description: string) => Flag.map(duration(name, description), Option.getOrUndefined)
 
 /** The path of a file that the server reads again when it changes. */
-const followed = (name: string, description: string) =>
+const watchedFile = (name: string, description: string) =>
   Flag.map(optional(Flag.withMetavar(Flag.String(name), "file"), description), Option.getOrUndefined)
 
 export const options = {
@@ -57,11 +57,11 @@ export const options = {
     Flag.map((origins) => (origins.length === 0 ? undefined : origins))
   ),
   token,
-  adminTokens: followed("admin-tokens", "Additional administrator tokens, as `weft token create --file` writes them"),
-  users: followed("users", "User tokens, in the same format. Users have the permissions that an administrator grants"),
-  cert: followed("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
-  key: followed("tls-key", "The certificate's private key, as PEM"),
-  ca: followed("tls-ca", "The CAs that sign client certificates, as PEM. Others are refused"),
+  adminTokens: watchedFile("admin-tokens", "Additional administrator tokens, as `weft token create --file` writes them"),
+  users: watchedFile("users", "User tokens, in the same format. Users have the permissions that an administrator grants"),
+  cert: watchedFile("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
+  key: watchedFile("tls-key", "The certificate's private key, as PEM"),
+  ca: watchedFile("tls-ca", "The CAs that sign client certificates, as PEM. Others are refused"),
   admin: optional(Flag.String("admin"), "Common name in the administrator's certificate. All others are users"),
   audit: toggle("audit", "Keeps an audit log in the collection weft.audit"),
   allowAnyone: toggle("allow-anyone", "Accepts remote connections without tokens or client certificates"),

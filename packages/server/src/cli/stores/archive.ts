@@ -153,15 +153,15 @@ export const exported = Command.make(
   Effect.fnUntraced(function* ({ names, output, ...options }) {
     if (Option.isSome(output)) yield* checkReplaceable(output.value)
     const count = yield* progress("lines")
-    const left = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
-    const isShown = Option.isNone(output) && (yield* (yield* Stdio.Stdio).stdoutIsTerminal)
+    const stateAdvice = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
+    const isToTerminal = Option.isNone(output) && (yield* (yield* Stdio.Stdio).stdoutIsTerminal)
     const bytes = linesOf(names).pipe(
       Stream.chunks,
       Stream.tap((lines) => count(lines.length)),
-      Stream.map((lines) => (isShown ? escaped(lines.join("")) : lines.join(""))),
+      Stream.map((lines) => (isToTerminal ? escaped(lines.join("")) : lines.join(""))),
       Stream.encodeText
     )
-    const incomplete = (why: string) => `The export is not complete${why}. ${left}.`
+    const incomplete = (why: string) => `The export is not complete${why}. ${stateAdvice}.`
     const written: Effect.Effect<void, Error, Store | Scope | FileSystem.FileSystem | Stdio.Stdio> = Option.match(
       output,
       { onNone: () => writeStdout(bytes), onSome: (path) => writeFile(path, bytes) }

@@ -61,10 +61,10 @@ export class HeldWrites {
     pipeline: string,
     tag: string,
     write: Write,
-    asked: Effect.Effect<A, StoreError>
+    callEffect: Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
-    if (write.steps === undefined && !this.queues.has(pipeline)) return asked
-    return Effect.andThen(this.untilFirst(pipeline, tag, write), asked)
+    if (write.steps === undefined && !this.queues.has(pipeline)) return callEffect
+    return Effect.andThen(this.untilFirst(pipeline, tag, write), callEffect)
   }
 
   private untilFirst(pipeline: string, tag: string, { cutOff, isMutation, steps }: Write) {

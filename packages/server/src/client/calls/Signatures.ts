@@ -32,19 +32,19 @@ export class Signatures {
   isOutdated = false
   onChange = (): void => {}
   /** The client's signatures, by the tag of their member. */
-  private readonly own = new Map<string, Signature>()
+  private readonly ownSignatures = new Map<string, Signature>()
   /** The members whose signature the present server need not see again. */
   private readonly accepted = new Set<string>()
   /** Whether a signature or a call has turned out to be incompatible with the server of the present connection. */
   private hasMismatch = false
 
   constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {
-    for (const { signature, tag } of members) if (signature !== undefined) this.own.set(tag, signature())
+    for (const { signature, tag } of members) if (signature !== undefined) this.ownSignatures.set(tag, signature())
   }
 
   /** Returns the signature that a call of a member must carry now. */
   textFor(tag: string): string | undefined {
-    return this.accepted.has(tag) ? undefined : this.own.get(tag)?.text
+    return this.accepted.has(tag) ? undefined : this.ownSignatures.get(tag)?.text
   }
 
   noteMismatch(): void {
@@ -78,15 +78,15 @@ export class Signatures {
    * ignored: a member that is not accepted keeps sending its signature with each call.
    */
   private compareAll({ ask }: Client): Effect.Effect<void> {
-    if (this.own.size === 0) return Effect.void
-    const digests = Array.from(this.own, ([tag, { digest }]) => [tag, digest])
+    if (this.ownSignatures.size === 0) return Effect.void
+    const digests = Array.from(this.ownSignatures, ([tag, { digest }]) => [tag, digest])
     const compare = (tag: string) =>
       Effect.map(ask(`${tag}.compare`, { text: this.textFor(tag) }), (compatibility) => {
         if (compatibility !== "none") this.accepted.add(tag)
         if (compatibility !== "all") this.noteMismatch()
       })
     return Effect.flatMap(ask(`${signaturesTag}.differing`, { digests }), (differing: ReadonlyArray<string>) => {
-      for (const tag of this.own.keys()) if (!differing.includes(tag)) this.accepted.add(tag)
+      for (const tag of this.ownSignatures.keys()) if (!differing.includes(tag)) this.accepted.add(tag)
       return Effect.forEach(differing, (tag) => Effect.ignore(compare(tag)), { concurrency })
     }).pipe(Effect.ignore)
   }

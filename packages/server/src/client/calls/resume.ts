@@ -46,13 +46,13 @@ export const resuming = <P, A, E>(
      * When the current outage began. The time limit applies to one outage. The stream may have been open for hours
      * before it.
      */
-    let outageMillis: number | undefined
+    let outageStartMillis: number | undefined
     const copy = Stream.mapArray(
       Stream.suspend(() => open(next)),
       (elements) => {
         next = resume(payload, elements.at(-1)!)
         hasBegun = true
-        outageMillis = undefined
+        outageStartMillis = undefined
         return elements
       }
     )
@@ -60,8 +60,8 @@ export const resuming = <P, A, E>(
       const now = steadyMillis(clock)
       // Usually an element ends an outage. But a stream without `keepsTrying` may have no element for hours. So for
       // such a stream, each broken connection begins a new outage.
-      if (outageMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageMillis = now
-      if (!(keepsTrying && hasBegun) && now - outageMillis > timeoutMillis()) return false
+      if (outageStartMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageStartMillis = now
+      if (!(keepsTrying && hasBegun) && now - outageStartMillis > timeoutMillis()) return false
       if (!isResponse(cause)) return denialOf(cause) === undefined
       const refusal = transientRefusal(cause)
       const isTransient = refusal !== undefined && !hasCode(refusal, "ServerFault")

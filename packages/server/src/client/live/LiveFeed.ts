@@ -80,7 +80,7 @@ export interface Entry {
  * current, the client keeps the earlier result (`before`). The UI still shows the optimistic updates of these mutations
  * on top of that earlier result.
  */
-const withoutHeld = ({ heldExit, shown }: Entry, before: QueryResult | undefined): QueryResult | undefined =>
+const resultAfterHold = ({ heldExit, shown }: Entry, before: QueryResult | undefined): QueryResult | undefined =>
   shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
     ? { ...shown, exit: before.exit }
     : shown
@@ -174,7 +174,7 @@ export class LiveFeed {
     for (const [key, entry] of this.entries) {
       const isHeld = entry.isSilent === true ? isKnown === "soon" : this.holdsBack
       if (isHeld) entry.heldExit = entry.shown?.exit
-      const shown = isHeld ? earlier.get(key) : withoutHeld(entry, earlier.get(key))
+      const shown = isHeld ? earlier.get(key) : resultAfterHold(entry, earlier.get(key))
       const isInDoubt = isKnown === "no" || entry.isSilent === true
       if (shown !== undefined) results.set(key, isInDoubt ? { ...shown, isCurrent: false } : shown)
     }
@@ -324,11 +324,11 @@ export class LiveFeed {
     )
     for (const entry of entries) entry.isRegistered = true
     for (const call of calls) call.registeredOn = name
-    const signed = new Set<string>()
+    const tagsWithSignature = new Set<string>()
     const added = entries.map(({ id, query, text }) => {
       const { payload, tag } = query["~request"]
-      const signature = signed.has(tag) ? undefined : this.owner.signatures.textFor(tag)
-      signed.add(tag)
+      const signature = tagsWithSignature.has(tag) ? undefined : this.owner.signatures.textFor(tag)
+      tagsWithSignature.add(tag)
       return {
         id,
         tag,

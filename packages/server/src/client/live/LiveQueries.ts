@@ -182,11 +182,11 @@ export class LiveQueries implements LiveClient {
     )
     // If the query had a subscriber before, the snapshot has a result already, which may be old. The first element must
     // include all commits from before the stream began. So wait for the next frame, as a write does.
-    const caughtUp = Effect.suspend(() => {
+    const awaitNextFrame = Effect.suspend(() => {
       const feed = this.feedOf(store)
       return this.untilArrived(feed, feed.begin())
     })
-    const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
+    const pull = Effect.flatMap(Effect.andThen(subscribed, awaitNextFrame), (isInTime) =>
       isInTime ? Effect.succeed(next) : Effect.fail(noResponse(`${tag}.live`, "it timed out"))
     )
     return Stream.scoped(Stream.fromPull(pull))

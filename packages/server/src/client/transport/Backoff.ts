@@ -38,7 +38,7 @@ export class Backoff {
   /** The attempts since the last stable connection, and the total time waited between them. */
   private attempts = 0
   private waitedMillis = 0
-  private readonly isWanted = Latch.makeUnsafe()
+  private readonly hurried = Latch.makeUnsafe()
 
   constructor(browser: Partial<EventTarget> | undefined) {
     this.browser = browser
@@ -47,11 +47,11 @@ export class Backoff {
   /** Called when a connection has proved stable. Returns whether `hurry` was called since the last time. */
   reset(): boolean {
     this.attempts = this.waitedMillis = 0
-    return this.isWanted.closeUnsafe()
+    return this.hurried.closeUnsafe()
   }
 
   /** Cuts the present or the next wait down to the usual backoff. */
-  readonly hurry = (): void => void this.isWanted.openUnsafe()
+  readonly hurry = (): void => void this.hurried.openUnsafe()
 
   /** Calls `hurry` on each of `browserEvents`, until the scope ends. */
   get listen(): Effect.Effect<void, never, Scope.Scope> {
@@ -65,15 +65,15 @@ export class Backoff {
   wait(usualMillis: number, needsLogin: boolean): Effect.Effect<void> {
     const doubled = firstMillis * 2 ** this.attempts
     if (this.attempts++ === 0) return Effect.void
-    const ofBrowser = this.browser === undefined ? 0 : Math.min(maxBrowserMillis, this.waitedMillis * shareOfOutage)
+    const browserMillis = this.browser === undefined ? 0 : Math.min(maxBrowserMillis, this.waitedMillis * shareOfOutage)
     const short = Math.min(usualMillis, doubled)
-    const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : ofBrowser)
+    const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : browserMillis)
     return Effect.gen({ self: this }, function* () {
       const jitter = 0.5 + (yield* Random.next) / 2
       yield* Effect.sleep(short * jitter)
       const isHurried =
-        long > short && (yield* Effect.timeoutOption(this.isWanted.await, (long - short) * jitter))._tag === "Some"
-      this.isWanted.closeUnsafe()
+        long > short && (yield* Effect.timeoutOption(this.hurried.await, (long - short) * jitter))._tag === "Some"
+      this.hurried.closeUnsafe()
       this.waitedMillis += (isHurried ? short : long) * jitter
     })
   }

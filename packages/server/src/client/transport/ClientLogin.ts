@@ -72,13 +72,13 @@ export class ClientLogin {
       ...serialization,
       makeUnsafe: (options) => {
         const { decode, encode } = serialization.makeUnsafe(options)
-        return { decode, encode: (message) => within(this.#maxRequestBytes, encode(message)) }
+        return { decode, encode: (message) => checkRequestSize(this.#maxRequestBytes, encode(message)) }
       }
     }))
   )
 }
 
-const within = <A>(max: number, line: A): A => {
+const checkRequestSize = <A>(max: number, line: A): A => {
   // A character takes at most three bytes.
   const actual = typeof line === "string" && line.length * 3 > max ? new TextEncoder().encode(line).length : 0
   if (actual <= max) return line

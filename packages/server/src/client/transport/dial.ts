@@ -87,13 +87,13 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
 ) {
   const clock = yield* Clock.Clock
   /** The start, and each time at which the server has responded. */
-  const times = [steadyMillis(clock)]
-  const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
+  const responseTimes = [steadyMillis(clock)]
+  const connected = connect(Effect.sync(() => void responseTimes.push(steadyMillis(clock))))
   // Ends once the server has been silent for `millis`.
   const silence = Effect.fnUntraced(function* (millis: number) {
-    for (let seen = 0; seen < times.length;) {
-      seen = times.length
-      yield* Effect.sleep(times.at(-1)! + millis - steadyMillis(clock))
+    for (let seen = 0; seen < responseTimes.length;) {
+      seen = responseTimes.length
+      yield* Effect.sleep(responseTimes.at(-1)! + millis - steadyMillis(clock))
     }
   })
   const second = Effect.matchEffect(Effect.andThen(silence(failoverMillis), connected), {
@@ -104,7 +104,7 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
     Effect.fail(new Cause.TimeoutError(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
   )
   const connection = yield* Effect.raceFirst(triesTwice ? Effect.raceFirst(connected, second) : connected, timedOut)
-  const [, opened = 0, greeted = opened] = times
+  const [, opened = 0, greeted = opened] = responseTimes
   return { ...connection, roundTripMillis: greeted - opened }
 })
 
@@ -127,13 +127,13 @@ export const dial = <L extends Link>(
     const sockets = new Set<L>()
     const outcomes = new Map<Server, Connection<L> | Error>()
     const result = Deferred.makeUnsafe<Connection<L>, Error>()
-    let isSettling = false
+    let acceptsLate = false
     const decide = (): void => {
       const all = servers.flatMap((server) => outcomes.get(server) ?? [])
       const open = all.filter((outcome): outcome is Connection<L> => !(outcome instanceof Error))
       const errors = all.filter((outcome) => outcome instanceof Error)
       const isComplete = all.length === servers.length
-      const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || isSettling ? open[0] : undefined)
+      const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || acceptsLate ? open[0] : undefined)
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
       else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
@@ -163,7 +163,7 @@ export const dial = <L extends Link>(
         yield* Effect.timeoutOption(hasResponded.await, checkMillis)
       }
       yield* Effect.sleep(settleMillis)
-      isSettling = true
+      acceptsLate = true
       decide()
       return yield* Effect.never
     })

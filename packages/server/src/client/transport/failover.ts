@@ -116,8 +116,8 @@ class Failover<L extends Link> {
   get #timeouts(): Timeouts {
     const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
     // After timeouts, only every second attempt gets more time. The short ones notice sooner that an outage has ended.
-    const guessed = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? factorAfterTimeout : 1)
-    return { ...timeouts, connectMillis: Math.max(guessed, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
+    const scaledConnectMillis = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? factorAfterTimeout : 1)
+    return { ...timeouts, connectMillis: Math.max(scaledConnectMillis, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
   }
 
   /**
@@ -190,27 +190,27 @@ class Failover<L extends Link> {
     const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
-    let heardChecks = 0
+    let healthyChecks = 0
     let [received, sent] = [socket.bytesRead, socket.bytesWritten]
     const maxIdleChecks = this.#transport.browser !== undefined && this.#servers.length === 1 ? idleChecksInBrowser : 0
     // How many more checks an idle browser client skips before it pings.
     let idleChecks = maxIdleChecks
     // Progress is measured in bytes, not messages, because a long message may take minutes. Bytes that have arrived but
     // are not read yet count too: that delay is the client's, not the server's.
-    const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
-    const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
+    const hasReceived = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
+    const isSilent = () => silentChecks >= maxSilentChecks() && !hasReceived()
     const check = Effect.sync(() => {
-      const isWanted = this.backoff.reset() || socket.bytesWritten > sent
-      idleChecks = isWanted ? 0 : hasHeard() ? maxIdleChecks : Math.max(0, idleChecks - 1)
-      silentChecks = hasHeard() || idleChecks > 0 ? 0 : silentChecks + 1
+      const isActive = this.backoff.reset() || socket.bytesWritten > sent
+      idleChecks = isActive ? 0 : hasReceived() ? maxIdleChecks : Math.max(0, idleChecks - 1)
+      silentChecks = hasReceived() || idleChecks > 0 ? 0 : silentChecks + 1
       received = socket.bytesRead
-      if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
+      if (silentChecks === 0 && ++healthyChecks >= checksPerSilence) this.#departures = 0
       if (silentChecks > 0 && socket.writable && socket.writableLength === 0) socket.write(ping)
       sent = socket.bytesWritten
       this.#lateChecks = Math.max(0, this.#lateChecks - 1)
       if (silentChecks >= maxSilentChecks()) this.#shouldLeave.openUnsafe()
     })
-    const search = Effect.gen({ self: this }, function* () {
+    const findBetterConnection = Effect.gen({ self: this }, function* () {
       yield* this.#shouldLeave.await
       const wasSilent = silentChecks >= maxSilentChecks()
       const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
@@ -228,7 +228,7 @@ class Failover<L extends Link> {
       // `#departures` is meant to count servers that may be blocked. If the old connection had worked, and the same
       // address responds on a new one, only the connection was lost. That must not raise the failure-detection timeout,
       // because a slow failover could make the client lose its locks.
-      const mayBeBlocked = found.value.server !== server || heardChecks === 0
+      const mayBeBlocked = found.value.server !== server || healthyChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.
       const log = wasSilent ? logSilence(server, silentChecks * checkMillis) : Effect.void
@@ -239,7 +239,7 @@ class Failover<L extends Link> {
       )
       return yield* Effect.never
     })
-    return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(search))
+    return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(findBetterConnection))
   }
 
   /** See `Servers`. */

@@ -47,7 +47,7 @@ interface Credentials {
 }
 
 export const tcpTransport = (credentials: Credentials): Transport<net.Socket> => ({
-  connect: (server, opened, heard) => connect(server, credentials, opened, heard),
+  connect: (server, openSockets, onProgress) => connect(server, credentials, openSockets, onProgress),
   socketOf: (open, current) => Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(socket, current)),
   serialization: layerSerialization
 })
@@ -65,7 +65,7 @@ const connect = (
   server: Server,
   { certificates, token }: Credentials,
   sockets: Set<net.Socket>,
-  heard: Effect.Effect<void>
+  onProgress: Effect.Effect<void>
 ): Effect.Effect<Connection<net.Socket>, Error> =>
   Effect.callback<net.Socket, Error>((resume) => {
     const { host, port } = server
@@ -77,15 +77,15 @@ const connect = (
     sockets.add(socket.setMaxListeners(0))
     // This listener is never removed. An error can still come after the client has left the connection, and Node ends
     // the process if nobody listens to it.
-    socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
+    socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? withTlsHint(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
   }).pipe(
-    Effect.tap(heard),
-    Effect.flatMap((socket) => Effect.map(introduce(socket, token, heard), (state) => ({ ...state, server, socket })))
+    Effect.tap(onProgress),
+    Effect.flatMap((socket) => Effect.map(introduce(socket, token, onProgress), (state) => ({ ...state, server, socket })))
   )
 
 /** OpenSSL reports a server without TLS as one with a wrong version number. */
-const explained = (error: NodeJS.ErrnoException): Error =>
+const withTlsHint = (error: NodeJS.ErrnoException): Error =>
   error.code === "ERR_SSL_WRONG_VERSION_NUMBER"
     ? new Error("the server does not use TLS. Start it with --tls-cert and --tls-key, or use weft://", { cause: error })
     : error

@@ -168,7 +168,7 @@ const connector = (
   { isSecure, open: given, token }: Options,
   login: ClientLogin
 ): Transport<WebSocketLink>["connect"] =>
-  Effect.fnUntraced(function* (server, opened, heard) {
+  Effect.fnUntraced(function* (server, opened, onProgress) {
     const { host, path = "/", port } = server
     const url = `${isSecure ? "wss" : "ws"}://${host.includes(":") ? `[${host}]` : host}:${port}${path}`
     const open = given ?? (yield* OpenWebSocket)
@@ -178,9 +178,9 @@ const connector = (
       return link
     })
     yield* socket.opened
-    yield* heard
+    yield* onProgress
     // A server sends each line of the handshake as one message.
-    const read = Effect.mapBoth(Effect.tap(socket.next, heard), {
+    const read = Effect.mapBoth(Effect.tap(socket.next, onProgress), {
       onFailure: ({ message }) => endedEarly(message),
       onSuccess: (line) => new TextDecoder().decode(line)
     })

@@ -19,7 +19,7 @@ import { type Stub, rpc, type ServerCall } from "../Kind.ts"
  * A job's parent or children may be in other queues, so the caller needs the permission to write those, too. The error
  * names no queue, because the caller may have no permission to know of it.
  */
-const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
+const requireFlowQueues = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
   Effect.flatMap(server.offersQueue, (offers) =>
     queues.every(offers)
       ? server.requireWrite(queues)
@@ -35,7 +35,7 @@ export const bulkTable = (h: { readonly forClients: Pick<JobsForClients<unknown,
     "write",
     { action: BulkAction, criteria: Criteria, cursor: Schema.optional(Schema.String) },
     BulkStep,
-    (p, server) => h.forClients.bulkStep(p.action, p.criteria, p.cursor, requireFlow(server)),
+    (p, server) => h.forClients.bulkStep(p.action, p.criteria, p.cursor, requireFlowQueues(server)),
     { runs: "standalone" }
   )
 })

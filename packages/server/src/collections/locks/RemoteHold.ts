@@ -33,7 +33,7 @@ import { typeId } from "@weft/domain/core/typeId"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { ClientSession } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
-import { over, type OwnConnection } from "../../client/ownConnection.ts"
+import { pinnedTo, type OwnConnection } from "../../client/ownConnection.ts"
 import { beginWait } from "../../client/retryingInOutages.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
@@ -70,7 +70,7 @@ export interface Requester {
 }
 
 /** Sends a request. `None`: the lock is not free. */
-export type Ask<A> = (request: LockRequest) => Effect.Effect<Option.Option<A>, Failure, Remote>
+export type SendRequest<A> = (request: LockRequest) => Effect.Effect<Option.Option<A>, Failure, Remote>
 
 export interface Options extends Lock.RequestOptions {
   readonly ifFree: boolean
@@ -88,18 +88,18 @@ const retriesInOutages = ({ ifFree, timeout }: Options): boolean => !ifFree && t
 const maxSessions = 3
 
 /** Ends a request in the background. */
-const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fiber.Fiber<unknown, unknown> =>
-  session.settle(Effect.map(over(remote, release({ kind, id })), () => session.requests.release(id)))
+const endRequest = ({ kind, release }: Queue, { id, remote, session }: Requester): Fiber.Fiber<unknown, unknown> =>
+  session.settle(Effect.map(pinnedTo(remote, release({ kind, id })), () => session.requests.release(id)))
 
 /** The releases of each connection that have no response yet. */
-const releasing = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
+const pendingReleases = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
 
 /** Sends the release of the lock that a request has acquired. */
 export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
   Effect.sync(() => {
-    const pending = releasing.get(requester.remote) ?? new Set()
-    const fiber = end(queue, requester)
-    releasing.set(requester.remote, pending.add(fiber))
+    const pending = pendingReleases.get(requester.remote) ?? new Set()
+    const fiber = endRequest(queue, requester)
+    pendingReleases.set(requester.remote, pending.add(fiber))
     fiber.addObserver(() => pending.delete(fiber))
   })
 
@@ -112,12 +112,12 @@ export const afterReleases = <A, E>(
   call: Effect.Effect<A, E, Remote>
 ): Effect.Effect<A, E | StoreError, Remote> =>
   Effect.flatMap(connection, (remote) => {
-    const pending = releasing.get(remote)
+    const pending = pendingReleases.get(remote)
     return outsideRemoteLocks(pending?.size ? Effect.andThen(Fiber.awaitAll([...pending]), call) : call)
   })
 
 /** Returns the stamps of the caller's locks in a queue. */
-export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
+export const heldStampsOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
   heldLocksOf(fiber).flatMap((held) =>
     RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld() ? [held.name.stamp] : []
   )
@@ -131,7 +131,7 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
  * retry. When the time is over, the client asks once more whether the lock is free. Otherwise a request with a limit
  * shorter than a round trip could never get even a free lock.
  */
-const askInTime = <A>(connection: OwnConnection, ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
+const askWithDeadline = <A>(connection: OwnConnection, ask: SendRequest<A>, request: LockRequest, deadline: RequestDeadline) =>
   Effect.timeoutOrElse(beginWait(connection, ask(request)), {
     duration: deadline.leftMillis,
     orElse: () =>
@@ -150,7 +150,7 @@ const askInTime = <A>(connection: OwnConnection, ask: Ask<A>, request: LockReque
  */
 export const request = <A>(
   queue: Queue,
-  ask: Ask<A>,
+  ask: SendRequest<A>,
   options: Options,
   sessions = 1
 ): Effect.Effect<Option.Option<readonly [A, Requester]>, Failure, Remote> =>
@@ -163,7 +163,7 @@ export const request = <A>(
     const fields: LockRequest = yield* Effect.withFiber((fiber) =>
       Effect.succeed({
         id: requester.id,
-        holding: holdingOf(fiber, session, queue),
+        holding: heldStampsOf(fiber, session, queue),
         owner: options.owner ?? ownerOf(session, fiber),
         ifFree
       })
@@ -172,16 +172,16 @@ export const request = <A>(
       ? afterReleases(connection, ask(fields))
       : deadline === undefined
         ? beginWait(connection, ask(fields))
-        : askInTime(connection, ask, fields, deadline)
+        : askWithDeadline(connection, ask, fields, deadline)
     const calls = session.run(outsideRemoteLocks(asked))
     const attempt = Effect.onError(restore(deadline?.limitCalls(calls, session.connection.grace) ?? calls), () =>
-      session.withinGrace(end(queue, requester))
+      session.withinGrace(endRequest(queue, requester))
     )
     return yield* Effect.matchEffect(attempt, {
       onSuccess: (found) => {
         // End the request even though it got nothing. A late copy of it may still be on its way, and could take the
         // lock.
-        if (Option.isNone(found)) end(queue, requester)
+        if (Option.isNone(found)) endRequest(queue, requester)
         return Effect.succeed(Option.map(found, (value) => [value, requester] as const))
       },
       onFailure: (error): ReturnType<typeof request<A>> => {
@@ -231,7 +231,7 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
   }
 }
 
-const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
+const take = <G extends Grant>(queue: Queue, ask: SendRequest<G>, options: Options) =>
   Effect.map(
     Effect.andThen(
       onlyInStep(queue.label),
@@ -241,14 +241,14 @@ const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
   )
 
 /** Waits for a lock. Call this in an uninterruptible region. */
-export const acquire = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Lock.RequestOptions, restore: Restore) =>
+export const acquire = <G extends Grant>(queue: Queue, ask: SendRequest<G>, options: Lock.RequestOptions, restore: Restore) =>
   // `getOrThrow` is safe, because only a request with `ifFree` can end without a lock.
   Effect.map(take(queue, ask, { ...options, ifFree: false, restore }), Option.getOrThrow)
 
 /** Makes a lock. `toHold` converts the held lock to the result of `scoped`. */
 export const lockOf = <H extends Lock.Hold<Remote>>(
   queue: Queue,
-  ask: Ask<Grant>,
+  ask: SendRequest<Grant>,
   options: Lock.RequestOptions = {},
   toHold: (held: RemoteHold) => H
 ) =>
@@ -273,7 +273,7 @@ export const lockOf = <H extends Lock.Hold<Remote>>(
   }) satisfies Lock.AnyLock<Remote>
 
 /** Makes a lock that has no upgrade and no downgrade. */
-export const anyLock = (queue: Queue, ask: Ask<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> => {
+export const anyLock = (queue: Queue, ask: SendRequest<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> => {
   checkDeclaration("A lock", options, requestOptionNames)
   return lockOf(queue, ask, options, (held) => ({ token: held.grant.token, guard: (self) => held.guard(self) }))
 }

@@ -29,7 +29,7 @@ import { type Stub, kind, type KindTypes, type Member, type Types } from "../Kin
 import { type CoordinationTable, coordinationTable } from "./coordinationTable.ts"
 import type { Grant } from "./fields.ts"
 import { type Answer, answer } from "./modeAnswers.ts"
-import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
+import { acquire, afterReleases, anyLock, type SendRequest, type Queue, release, request } from "./RemoteHold.ts"
 import { beginWait, stepsOfStream } from "../../client/retryingInOutages.ts"
 
 /** How the tools of one member call the server. `queue` describes a tool to `RemoteHold.ts`. */
@@ -48,15 +48,15 @@ const modeLock = <M extends string>(
   functions: { readonly [K in M]: C.Compatible<M> }
 ): C.ModeLock<M, Remote> => {
   const modes = Object.keys(functions)
-  const own = queue("modes", `lock with modes "${name}"`)
+  const lockQueue = queue("modes", `lock with modes "${name}"`)
   return {
     name,
     lock: (mode, options = {}) => {
       const { weight = 1, ...asked } = options
-      const refused = invalidModeRequest(own.label, functions, mode, weight)
+      const refused = invalidModeRequest(lockQueue.label, functions, mode, weight)
       if (refused !== undefined) return alwaysFailing(refused)
       const askWith =
-        (answers: ReadonlyArray<Answer>): Ask<Grant> =>
+        (answers: ReadonlyArray<Answer>): SendRequest<Grant> =>
         (fields) =>
           Effect.flatMap(
             send("lockMode", { name, modes, mode, weight, answers, ...fields }),
@@ -68,8 +68,8 @@ const modeLock = <M extends string>(
       // The first request already has the answer for a lock that nobody holds. The request waits for this client's
       // pending releases. A mode may be compatible only while some other mode is held, and a holder that has already
       // released its lock must not count for that.
-      const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
-      return anyLock(own, (fields) => afterReleases(connection, askWith([answer(functions, free)])(fields)), asked)
+      const questionIfFree = { mode, weight, held: modes.map(() => [0, 0] as const) }
+      return anyLock(lockQueue, (fields) => afterReleases(connection, askWith([answer(functions, questionIfFree)])(fields)), asked)
     },
     // The cast from strings to `M` is safe, because the server refuses a lock that is in use with other modes.
     status: afterReleases(connection, send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
@@ -77,15 +77,15 @@ const modeLock = <M extends string>(
 }
 
 const barrier = ({ queue, send }: Calls, name: string, parties: number): C.Barrier<Remote> => {
-  const own = queue("barrier", `position at the barrier "${name}"`)
-  const arrive: Ask<C.Passage> = ({ id }) => Effect.asSome(send("arrive", { name, parties, id }))
+  const lockQueue = queue("barrier", `position at the barrier "${name}"`)
+  const arrive: SendRequest<C.Passage> = ({ id }) => Effect.asSome(send("arrive", { name, parties, id }))
   return {
     name,
     parties: countOption("parties", name, parties),
     await: Effect.uninterruptibleMask((restore) =>
-      Effect.flatMap(request(own, arrive, { ifFree: false, restore }), (passed) => {
+      Effect.flatMap(request(lockQueue, arrive, { ifFree: false, restore }), (passed) => {
         const [passage, requester] = Option.getOrThrow(passed)
-        return Effect.as(release(own, requester), passage)
+        return Effect.as(release(lockQueue, requester), passage)
       })
     ),
     waiting: send("waiting", { name, parties })
@@ -183,28 +183,28 @@ const toolOf = (all: C.Coordination<Remote>, tool: Tool): unknown => {
   }
 }
 
-type Of<Handle, R> = [R] extends [never] ? never : Types<CoordinationTable, Handle, R>
+type TypesIfStored<Handle, R> = [R] extends [never] ? never : Types<CoordinationTable, Handle, R>
 
 export interface CoordinationKind extends KindTypes {
   readonly types: this["handle"] extends C.Coordination<infer R>
-    ? Of<C.Coordination<Remote>, R>
+    ? TypesIfStored<C.Coordination<Remote>, R>
     : this["handle"] extends C.ReadWriteLock<infer R>
-      ? Of<C.ReadWriteLock<Remote>, R>
+      ? TypesIfStored<C.ReadWriteLock<Remote>, R>
       : this["handle"] extends C.Semaphore<infer R>
-        ? Of<C.Semaphore<Remote>, R>
+        ? TypesIfStored<C.Semaphore<Remote>, R>
         : this["handle"] extends C.ModeLock<infer M, infer R>
-          ? Of<C.ModeLock<M, Remote>, R>
+          ? TypesIfStored<C.ModeLock<M, Remote>, R>
           : this["handle"] extends C.Latch<infer R>
-            ? Of<C.Latch<Remote>, R>
+            ? TypesIfStored<C.Latch<Remote>, R>
             : this["handle"] extends C.Barrier<infer R>
-              ? Of<C.Barrier<Remote>, R>
+              ? TypesIfStored<C.Barrier<Remote>, R>
               : this["handle"] extends C.Election<infer R>
-                ? Of<C.Election<Remote>, R>
+                ? TypesIfStored<C.Election<Remote>, R>
                 : // A lock on paths can't be a member of an API. Only its tree can.
                   this["handle"] extends Lock.Lock<never, any>
                   ? never
                   : this["handle"] extends Lock.AnyLock<infer R>
-                    ? Of<Lock.AnyLock<Remote>, R>
+                    ? TypesIfStored<Lock.AnyLock<Remote>, R>
                     : never
 }
 

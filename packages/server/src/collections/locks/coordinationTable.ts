@@ -30,18 +30,18 @@ const ModeStatus = Schema.Struct({
   stamp: Schema.Int
 })
 
-const Granted = Schema.Option(Grant)
-const Elected = Schema.Option(Schema.Struct({ ...Grant.fields, term: Term }))
+const OptionalGrant = Schema.Option(Grant)
+const OptionalElected = Schema.Option(Schema.Struct({ ...Grant.fields, term: Term }))
 const Passage = Schema.Struct({ generation: Schema.Int, index: Schema.Int })
 const modeRequest = { mode: Schema.String, weight: Schema.Number, answers: Schema.Array(Answer), ...requestFields }
 
 export const coordinationTable = (d: CoordinationDescription) => {
   const by = handlersIn((locks) => locks.tools(d))
   return {
-    lock: rpc("wait", { name, isShared: Schema.Boolean, ...requestFields }, Granted, by("lock"), requesting),
-    take: rpc("wait", { ...semaphore, weight: Schema.Number, ...requestFields }, Granted, by("take"), requesting),
+    lock: rpc("wait", { name, isShared: Schema.Boolean, ...requestFields }, OptionalGrant, by("lock"), requesting),
+    take: rpc("wait", { ...semaphore, weight: Schema.Number, ...requestFields }, OptionalGrant, by("take"), requesting),
     available: rpc("read", semaphore, Schema.Int, by("available"), withOwnPermissions),
-    lockMode: rpc("wait", { ...modes, ...modeRequest }, Schema.Result(Granted, Question), by("lockMode"), requesting),
+    lockMode: rpc("wait", { ...modes, ...modeRequest }, Schema.Result(OptionalGrant, Question), by("lockMode"), requesting),
     modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnPermissions),
     release: releaseCall(),
     countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { permission: "own" }),
@@ -50,7 +50,7 @@ export const coordinationTable = (d: CoordinationDescription) => {
     awaitLatch: rpc("wait", latch, Schema.Void, by("awaitLatch"), withOwnPermissions),
     arrive: rpc("wait", { ...barrier, id: requestFields.id }, Passage, by("arrive"), requesting),
     waiting: rpc("read", barrier, Schema.Int, by("waiting"), withOwnPermissions),
-    lead: rpc("wait", { name, ...requestFields }, Elected, by("lead"), requesting),
+    lead: rpc("wait", { name, ...requestFields }, OptionalElected, by("lead"), requesting),
     leader: rpc("read", { name }, Schema.Option(Term), by("leader"), withOwnPermissions),
     /** Waits until the term differs from `last`: a term's number, 0 for no leader, or -1 to get the current term. */
     nextTerm: rpc("wait", { name, last: Schema.Int }, Schema.Option(Term), by("nextTerm"), withOwnPermissions)

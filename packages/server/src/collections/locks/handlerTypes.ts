@@ -17,26 +17,26 @@ import type { Identified } from "../../protocol/store/storeIdentity.ts"
 import type { Grant, LockRequest } from "./fields.ts"
 import type { Answer, Question } from "./modeAnswers.ts"
 
-type Handled<A> = Effect.Effect<A, StoreError, any>
+type HandlerEffect<A> = Effect.Effect<A, StoreError, any>
 
 /** The effect of a handler that requests a lock, and so may also fail with `LockError`. */
-export type Served<A> = Effect.Effect<A, LockError | StoreError, any>
+export type RequestEffect<A> = Effect.Effect<A, LockError | StoreError, any>
 
 export interface Claims<P> {
   readonly read: ReadonlyArray<P>
   readonly write: ReadonlyArray<P>
 }
 
-interface Change extends Claims<Key> {
+interface LockChange extends Claims<Key> {
   readonly stamp: Key
   readonly id: CallId
 }
 
 export interface TreeHandlers {
-  readonly acquire: (request: Claims<Key> & LockRequest) => Served<Option<Grant>>
-  readonly upgrade: (change: Change & Pick<LockRequest, "holding">) => Served<number>
-  readonly downgrade: (change: Change & { readonly abandoned?: CallId | undefined }) => Served<void>
-  readonly status: Handled<ReadonlyArray<Omit<LockStatus, "path"> & { readonly path: Key }>>
+  readonly acquire: (request: Claims<Key> & LockRequest) => RequestEffect<Option<Grant>>
+  readonly upgrade: (change: LockChange & Pick<LockRequest, "holding">) => RequestEffect<number>
+  readonly downgrade: (change: LockChange & { readonly abandoned?: CallId | undefined }) => RequestEffect<void>
+  readonly status: HandlerEffect<ReadonlyArray<Omit<LockStatus, "path"> & { readonly path: Key }>>
 }
 
 export interface Named {
@@ -49,42 +49,42 @@ type Barrier = Named & { readonly parties: number }
 
 /** For mutexes, read-write locks, semaphores and locks with modes. */
 export interface LockHandlers {
-  readonly lock: (p: Named & LockRequest & { readonly isShared: boolean }) => Served<Option<Grant>>
-  readonly take: (p: Semaphore & LockRequest & { readonly weight: number }) => Served<Option<Grant>>
-  readonly available: (p: Semaphore) => Handled<number>
+  readonly lock: (p: Named & LockRequest & { readonly isShared: boolean }) => RequestEffect<Option<Grant>>
+  readonly take: (p: Semaphore & LockRequest & { readonly weight: number }) => RequestEffect<Option<Grant>>
+  readonly available: (p: Semaphore) => HandlerEffect<number>
   readonly lockMode: (
     p: Modes & LockRequest & { readonly mode: string; readonly weight: number; readonly answers: ReadonlyArray<Answer> }
-  ) => Served<Result<Option<Grant>, Question>>
-  readonly modeStatus: (p: Modes) => Handled<ReadonlyArray<ModeStatus>>
+  ) => RequestEffect<Result<Option<Grant>, Question>>
+  readonly modeStatus: (p: Modes) => HandlerEffect<ReadonlyArray<ModeStatus>>
 }
 
 /** For latches, barriers and elections. */
 export interface SynchronizerHandlers {
-  readonly countDown: (p: Latch & { readonly by: number }) => Handled<void>
-  readonly resetLatch: (p: Latch) => Handled<void>
-  readonly count: (p: Latch) => Handled<number>
-  readonly awaitLatch: (p: Latch) => Handled<void>
-  readonly arrive: (p: Barrier & { readonly id: CallId }) => Served<Passage>
-  readonly waiting: (p: Barrier) => Handled<number>
-  readonly lead: (p: Named & LockRequest) => Served<Option<Grant & { readonly term: Term }>>
-  readonly leader: (p: Named) => Handled<Option<Term>>
-  readonly nextTerm: (p: Named & { readonly last: number }) => Handled<Option<Term>>
+  readonly countDown: (p: Latch & { readonly by: number }) => HandlerEffect<void>
+  readonly resetLatch: (p: Latch) => HandlerEffect<void>
+  readonly count: (p: Latch) => HandlerEffect<number>
+  readonly awaitLatch: (p: Latch) => HandlerEffect<void>
+  readonly arrive: (p: Barrier & { readonly id: CallId }) => RequestEffect<Passage>
+  readonly waiting: (p: Barrier) => HandlerEffect<number>
+  readonly lead: (p: Named & LockRequest) => RequestEffect<Option<Grant & { readonly term: Term }>>
+  readonly leader: (p: Named) => HandlerEffect<Option<Term>>
+  readonly nextTerm: (p: Named & { readonly last: number }) => HandlerEffect<Option<Term>>
 }
 
 export interface Locks {
   readonly tree: (description: TreeDescription) => TreeHandlers
   /** The handlers of the coordination primitives. */
   readonly tools: (description: CoordinationDescription) => LockHandlers & SynchronizerHandlers
-  readonly release: (kind: ClientLocks.RequestKind, id: CallId) => Handled<void>
+  readonly release: (kind: ClientLocks.RequestKind, id: CallId) => HandlerEffect<void>
 }
 
 export interface Sessions {
-  readonly identity: Handled<Identified>
+  readonly identity: HandlerEffect<Identified>
   readonly open: (
     name: string,
     leaseMillis: number | undefined,
     owner: string | undefined
-  ) => Handled<ClientSessions.Opened>
-  readonly renew: (name: string, version: number) => Handled<ClientSessions.State>
-  readonly close: (name: string, isStopped: boolean | undefined) => Handled<void>
+  ) => HandlerEffect<ClientSessions.Opened>
+  readonly renew: (name: string, version: number) => HandlerEffect<ClientSessions.State>
+  readonly close: (name: string, isStopped: boolean | undefined) => HandlerEffect<void>
 }

@@ -27,7 +27,7 @@ import {
 import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import { outsideRemoteLocks } from "../../client/fences.ts"
-import { over } from "../../client/ownConnection.ts"
+import { pinnedTo } from "../../client/ownConnection.ts"
 import { beginWait } from "../../client/retryingInOutages.ts"
 import type { Remote } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
@@ -39,7 +39,7 @@ import {
   afterReleases,
   asLockLost,
   type Failure,
-  holdingOf,
+  heldStampsOf,
   lockOf,
   type Queue,
   type RemoteHold
@@ -82,7 +82,7 @@ const isRefusal = (error: unknown): boolean =>
 /**
  * Upgrades and downgrades a held lock. Each change begins only when all earlier ones have taken effect in the store.
  */
-class Changes {
+class LockChanges {
   token: number
   private readonly held: RemoteHold
   private readonly send: Stub<TreeTable>["send"]
@@ -90,7 +90,7 @@ class Changes {
   /** The paths that the lock covers, as far as its holder knows. A failed upgrade reduces the lock to these again. */
   private claims: WirePaths
   /** The last downgrade. It continues if its caller is interrupted. */
-  private last: Effect.Effect<unknown> = Effect.void
+  private lastDowngrade: Effect.Effect<unknown> = Effect.void
 
   constructor(held: RemoteHold, claims: WirePaths, send: Stub<TreeTable>["send"]) {
     this.token = held.grant.token
@@ -105,11 +105,11 @@ class Changes {
       const id = session.requests.next()
       const sent = beginWait(
         queue.connection,
-        this.send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
+        this.send("upgrade", { ...more, stamp: name.stamp, id, holding: heldStampsOf(fiber, session, queue) })
       )
-      const asked = session.run(outsideRemoteLocks(over(requester.remote, sent)))
+      const asked = session.run(outsideRemoteLocks(pinnedTo(requester.remote, sent)))
       return Effect.map(
-        Effect.onError(restore(asked), () => session.withinGrace(this.reduce(this.claims, id))),
+        Effect.onError(restore(asked), () => session.withinGrace(this.downgradeTo(this.claims, id))),
         (token) => {
           session.requests.release(id)
           this.token = token
@@ -120,7 +120,7 @@ class Changes {
   }
 
   downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {
-    return this.exclusively((_, restore) => restore(Fiber.join(this.reduce(less))))
+    return this.exclusively((_, restore) => restore(Fiber.join(this.downgradeTo(less))))
   }
 
   private exclusively(
@@ -130,7 +130,7 @@ class Changes {
     const run = Effect.uninterruptibleMask((restore) =>
       Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : held.failAsLost()))
     )
-    const afterLast = Effect.suspend(() => Effect.andThen(this.last, run))
+    const afterLast = Effect.suspend(() => Effect.andThen(this.lastDowngrade, run))
     return asLockLost(held.queue, this.mutex.withPermit(afterLast))
   }
 
@@ -138,11 +138,11 @@ class Changes {
    * Downgrades the lock to `claims`, in the background. `abandoned` is the id of an upgrade that has failed or was
    * interrupted. The same commit cancels it.
    */
-  private reduce(claims: WirePaths, abandoned?: CallId) {
+  private downgradeTo(claims: WirePaths, abandoned?: CallId) {
     const { name, requester, session } = this.held
     const id = session.requests.next()
     const sent = this.send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })
-    const reduced = Effect.map(over(requester.remote, sent), () => {
+    const reduced = Effect.map(pinnedTo(requester.remote, sent), () => {
       this.claims = claims
       session.requests.release(id)
       if (abandoned !== undefined) session.requests.release(abandoned)
@@ -151,7 +151,7 @@ class Changes {
     // that can't be cancelled goes away only with its lock or its session, so in that case only a `LockError` is
     // harmless.
     const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
-    this.last = Fiber.await(fiber)
+    this.lastDowngrade = Fiber.await(fiber)
     return fiber
   }
 }
@@ -182,7 +182,7 @@ const treeHandle = <P>(
       (fields) => send("acquire", { ...keys, ...fields }),
       options,
       (held): Lock.Held<P, Remote> => {
-        const changes = new Changes(held, keys, send)
+        const changes = new LockChanges(held, keys, send)
         const change = (how: "upgrade" | "downgrade") => (next: Lock.Claims<P>) => {
           const nextKeys = keysOf(next)
           return StoreError.is(nextKeys) ? Effect.fail(nextKeys) : changes[how](nextKeys)

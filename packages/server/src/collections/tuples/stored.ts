@@ -24,7 +24,7 @@ import { beginWait, retryingInOutages } from "../../client/retryingInOutages.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
-import { afterStart, Position, positionField } from "../changes.ts"
+import { withStartPosition, Position, positionField } from "../changes.ts"
 import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../deadLetters.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import {
@@ -62,7 +62,7 @@ type RemoteSpace = TupleSpace<any, any, Remote, WithLease>
 const Interest = Schema.Struct({ takes: Schema.Boolean, template: Schema.Array(Schema.Json), stamp: Schema.Number })
 
 /** Converts a template to JSON for display. Bigints and `undefined` become strings, because JSON lacks them. */
-const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
+const templateToJson = (template: Tuple): ReadonlyArray<Schema.Json> =>
   JSON.parse(
     JSON.stringify(template, (_, field) => (typeof field === "bigint" || field === undefined ? String(field) : field))
   )
@@ -72,7 +72,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
   const which = Schema.Literals(["oldest", "first", "all"])
   const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int, label: Schema.String }))
   const holder = Schema.Literals(["handler", "waiter"])
-  const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
+  const withUndoData = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => {
       server.noteTaken(undo)
       return tuples
@@ -84,7 +84,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
      */
     take: readFirst(
       templates.rpc("take", { which, max: omittable(Schema.Int) }, Schema.Array(tuple), (template, p, server) =>
-        undoable(server, h.take(template, p.which, p.max))
+        withUndoData(server, h.take(template, p.which, p.max))
       ),
       upTo
     ),
@@ -97,7 +97,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
     ),
     /** Removes the leased tuple of a plain `take` that had to wait. `requeue` can undo that. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
-      Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
+      Effect.map(withUndoData(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
     end: endCall((...args) => h.leases.end(...args), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.leases.acknowledge(id, given), wire<unknown>(Dropped)),
@@ -113,7 +113,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   const payload = { ...templateField, ...positionField }
   const resume = <P>(p: P, { position }: { readonly position: typeof Position.Type }) => ({ ...p, from: position })
   const at = (position: typeof Position.Type) => ({ position })
-  const following = <A>(
+  const resumableStream = <A>(
     p: WithTemplate & { readonly from?: typeof Position.Type | undefined },
     server: ServerCall,
     rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>,
@@ -121,7 +121,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   ) =>
     Stream.unwrap(
       Effect.map(templates.decode(p, server), (fields) =>
-        afterStart(p.from, server, at, (from) => rest(fields, from), hasPositions)
+        withStartPosition(p.from, server, at, (from) => rest(fields, from), hasPositions)
       )
     )
   /**
@@ -137,7 +137,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
       payload,
       Schema.Struct({ position: Position, tuple: Schema.optionalKey(tuple) }),
       (p, server) =>
-        following(
+        resumableStream(
           p,
           server,
           (fields, position) => {
@@ -155,7 +155,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
       payload,
       Schema.Struct({ position: Position, notice: Schema.optionalKey(noticeOf(tuple)) }),
       (p, server) =>
-        following(p, server, (fields, from) =>
+        resumableStream(p, server, (fields, from) =>
           Stream.map(h.notices(fields, from), ({ notice, position }) => ({ notice, position }))
         ),
       { resume }
@@ -164,7 +164,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
 }
 
 /** Checks the permission to write the space that `collect` or `copyCollect` fills, and returns that space. */
-const target = (name: string, { store }: SpaceForClients<any>, server: ServerCall) =>
+const requireTargetSpace = (name: string, { store }: SpaceForClients<any>, server: ServerCall) =>
   Effect.flatMap(server.requireWrite([name]), () => {
     const found = server
       .named(name)
@@ -181,9 +181,9 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
   const tuples = Schema.Array(tuple)
   const letters = wire<ReadonlyArray<DeadLetter<T>>>(Schema.Array(Schema.Struct(deadLetterFields(tuple))))
   const into = { into: Schema.String }
-  const moving =
+  const collectHandler =
     (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
-      Effect.flatMap(target(p.into, h, server), (other) => h.space[how](template, other))
+      Effect.flatMap(requireTargetSpace(p.into, h, server), (other) => h.space[how](template, other))
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p)), batched),
     ...takeTable(h, tuple, templates),
@@ -191,10 +191,10 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template): Read => h.space.readIfPresent(template)),
     readAll: templates.rpc("read", {}, tuples, (template): Read => h.space.readAll(template)),
     count: templates.rpc("read", {}, Schema.Int, (template) => h.space.count(template)),
-    collect: templates.rpc("write", into, Schema.Int, moving("collect")),
-    copyCollect: templates.rpc("write", into, Schema.Int, moving("copyCollect"), { permission: "read" }),
+    collect: templates.rpc("write", into, Schema.Int, collectHandler("collect")),
+    copyCollect: templates.rpc("write", into, Schema.Int, collectHandler("copyCollect"), { permission: "read" }),
     interests: rpc("read", {}, Schema.Array(Interest), () =>
-      Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
+      Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: templateToJson(each.template) })))
     ),
     ...deadLetterTable(() => h.space, letters)
   }
@@ -270,7 +270,7 @@ const stubs = /* @__PURE__ */ sharedByCopies("remoteSpaces", () => new WeakMap<o
  * Sends `collect` or `copyCollect`. The call has only the name of `into`. So `into` must be a remote handle of the same
  * client and store, or the server could use a different space with that name.
  */
-const move = (
+const sendCollect = (
   { connection, name, send, store }: Stub<StoredTuplesTable<any>>,
   how: "collect" | "copyCollect",
   p: WithTemplate,
@@ -311,8 +311,8 @@ const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templ
     count: method((p) => send("count", p)),
     process,
     takeLeased,
-    collect: (template, into) => method((p) => move(stub, "collect", p, into))(template),
-    copyCollect: (template, into) => method((p) => move(stub, "copyCollect", p, into))(template),
+    collect: (template, into) => method((p) => sendCollect(stub, "collect", p, into))(template),
+    copyCollect: (template, into) => method((p) => sendCollect(stub, "copyCollect", p, into))(template),
     notify: (template) => Stream.unwrap(method((p) => Effect.succeed(Stream.flattenIterable(notices(p))))(template)),
     interests: send("interests", {}),
     ...deadLetterMethods<DeadLetter<any>>(send)

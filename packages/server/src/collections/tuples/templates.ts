@@ -12,7 +12,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
 import { wire, type Wire } from "../../protocol/Wire.ts"
 import type { Call, ServerCall } from "../Kind.ts"
-import { decodeNoticing, wouldDrop } from "../sentFields.ts"
+import { decodeReportingDropped, wouldDrop } from "../sentFields.ts"
 import type { ClockSkew } from "../../protocol/protocolError.ts"
 
 export const templateField = { template: Schema.String }
@@ -79,7 +79,7 @@ export const templatesOf = (
    * would then match another tuple.
    */
   const decodeValue = (json: unknown, i: number) =>
-    Effect.flatMap(decodeNoticing(codecAt(i), json), ({ dropped, value }) =>
+    Effect.flatMap(decodeReportingDropped(codecAt(i), json), ({ dropped, value }) =>
       dropped === undefined ? Effect.succeed(value) : Effect.fail(wouldDrop(name, `.${i}${dropped}`))
     )
   const fieldFromData = (field: any, i: number) =>

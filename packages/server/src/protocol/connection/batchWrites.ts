@@ -18,7 +18,7 @@ export const batchWrites = (socket: Socket.Socket, stream: () => Connection | un
    * Counts a message, and returns whether the two sides seem to exchange single messages. That is so if this message is
    * the first since bytes have arrived, and only one was sent between the two arrivals before.
    */
-  const isAlone = ({ bytesRead }: Connection): boolean => {
+  const isPingPong = ({ bytesRead }: Connection): boolean => {
     const sentBefore = sentSinceRead
     sentSinceRead = bytesRead === lastBytesRead ? sentBefore + 1 : 1
     lastBytesRead = bytesRead
@@ -26,7 +26,7 @@ export const batchWrites = (socket: Socket.Socket, stream: () => Connection | un
   }
   const cork = (): void => {
     const current = stream()
-    if (current === undefined || isAlone(current) || current === corked) return
+    if (current === undefined || isPingPong(current) || current === corked) return
     corked = current
     current.cork()
     process.nextTick(() => {

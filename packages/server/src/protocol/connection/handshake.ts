@@ -28,7 +28,7 @@ import {
   type ServerState
 } from "./introduction.ts"
 import { agree } from "./protocols.ts"
-import { proven, type TokenCheck } from "./tokenProof.ts"
+import { checkOfProof, type TokenCheck } from "./tokenProof.ts"
 
 export type { ServerState } from "./introduction.ts"
 
@@ -56,7 +56,7 @@ export const greet = <A>(
     const challenge = randomBytes(32).toString("hex")
     send(linesOf(socket), FromServer, { protocol, challenge })
     const { proof, ...claims } = yield* receive(linesOf(socket), Proof)
-    const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge), claims)
+    const client = yield* identify(proof === undefined ? undefined : checkOfProof(proof, challenge), claims)
     send(linesOf(socket), FromServer, state(client))
     return client
   })
@@ -64,8 +64,8 @@ export const greet = <A>(
 /** Tells a client again and again to wait for its login. Fails when the client has left. */
 export const keepWaiting = (socket: Duplex, intervalMillis: number): Effect.Effect<never, StoreError.Reason> => {
   const tell = Effect.sync(() => send(linesOf(socket), FromServer, { isWaiting: true }))
-  const left = Effect.andThen(readLine(socket), () => Effect.fail(notWeftError("it did not wait for the response")))
-  return Effect.raceFirst(left, Effect.forever(Effect.delay(tell, intervalMillis)))
+  const disconnected = Effect.andThen(readLine(socket), () => Effect.fail(notWeftError("it did not wait for the response")))
+  return Effect.raceFirst(disconnected, Effect.forever(Effect.delay(tell, intervalMillis)))
 }
 
 /** Tells a client why it can't connect, and closes the connection. */

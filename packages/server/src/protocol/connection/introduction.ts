@@ -88,7 +88,7 @@ export const introduceOver = (
 ): Effect.Effect<ServerState, StoreError.Reason> =>
   Effect.gen(function* () {
     send(lines, Hello, { weft: protocols.newest, oldest: protocols.oldest })
-    const read = Effect.filterOrFail(lines.read, (text) => !text.includes('"_tag":"Defect"'), plainRpc)
+    const read = Effect.filterOrFail(lines.read, (text) => !text.includes('"_tag":"Defect"'), plainRpcError)
     const { challenge, refused } = yield* receive({ ...lines, read }, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)
     if (challenge === undefined) return yield* Effect.fail(notWeftError("no challenge"))
@@ -103,7 +103,7 @@ export const introduceOver = (
  * The error for a plain server of `effect/rpc`, which takes the first line for an unknown call and responds with a
  * defect. No retry would change that, so this is a final refusal.
  */
-const plainRpc = (): StoreError.Reason =>
+const plainRpcError = (): StoreError.Reason =>
   new StoreError.Denied({
     message:
       "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the API with StoreServer.layerRoute or layerMount, or connect with Collections.layerRemote"

@@ -43,23 +43,23 @@ type Protocol = RpcClient.Protocol["Service"]
 /** Gives each push to the client as an ordinary chunk, and drops its acknowledgement. */
 export const receivingPushes = (protocol: Protocol): Protocol => {
   // For each stream, how many acknowledgements the client is about to send for pushes. These are dropped.
-  const unwanted = new Map<RequestId, number>()
+  const acksToDrop = new Map<RequestId, number>()
   return {
     ...protocol,
     send: (clientId, request, transferables) => {
       if (request._tag === "Ack" || request._tag === "Interrupt") {
-        const count = unwanted.get(request.requestId) ?? 0
-        if (count > 1 && request._tag === "Ack") unwanted.set(request.requestId, count - 1)
-        else unwanted.delete(request.requestId)
+        const count = acksToDrop.get(request.requestId) ?? 0
+        if (count > 1 && request._tag === "Ack") acksToDrop.set(request.requestId, count - 1)
+        else acksToDrop.delete(request.requestId)
         if (count > 0 && request._tag === "Ack") return Effect.void
       }
       return protocol.send(clientId, request, transferables)
     },
     run: (clientId, receive) =>
       protocol.run(clientId, (message: FromServerEncoded | (Omit<ResponseChunkEncoded, "_tag"> & { _tag: "Push" })) => {
-        if (message._tag === "ClientProtocolError" && message.requestIds === undefined) unwanted.clear()
+        if (message._tag === "ClientProtocolError" && message.requestIds === undefined) acksToDrop.clear()
         if (message._tag !== "Push") return receive(message)
-        unwanted.set(message.requestId, (unwanted.get(message.requestId) ?? 0) + 1)
+        acksToDrop.set(message.requestId, (acksToDrop.get(message.requestId) ?? 0) + 1)
         return receive({ ...message, _tag: "Chunk" })
       })
   }

@@ -20,13 +20,13 @@ const keyOf = (token: Redacted.Redacted): Buffer => hmac(Redacted.value(token), 
 export const hashOf = (token: Redacted.Redacted): Buffer => sha256(keyOf(token))
 
 /** Checks a response to a challenge. */
-export const proven = (proof: string, challenge: string): TokenCheck => {
+export const checkOfProof = (proof: string, challenge: string): TokenCheck => {
   const masked = Buffer.from(proof, "hex")
   return (hash) => masked.length === hash.length && timingSafeEqual(sha256(xor(masked, hmac(hash, challenge))), hash)
 }
 
 /** Checks a token that a client has sent as it is, as browsers do. */
-export const presented = (token: Redacted.Redacted): TokenCheck => {
+export const checkOfPlainToken = (token: Redacted.Redacted): TokenCheck => {
   const given = hashOf(token)
   return (hash) => timingSafeEqual(given, hash)
 }

@@ -31,11 +31,11 @@ export const withVersionNotices = (
   version: () => Version,
   nowMillis: () => number
 ): RpcServer.Protocol["Service"] => {
-  const told = new Map<number, Version>()
+  const lastSentVersions = new Map<number, Version>()
   const add = (clientId: number) =>
     Effect.map(protocol.clientIds, (open) => {
-      if (told.size > 2 * open.size) for (const id of told.keys()) if (!open.has(id)) told.delete(id)
-      told.set(clientId, 0)
+      if (lastSentVersions.size > 2 * open.size) for (const id of lastSentVersions.keys()) if (!open.has(id)) lastSentVersions.delete(id)
+      lastSentVersions.set(clientId, 0)
     })
   return {
     ...protocol,
@@ -46,10 +46,10 @@ export const withVersionNotices = (
           : receive(clientId, message)
       ),
     send: (clientId, message, transferables) => {
-      const last = message._tag === "Exit" || message._tag === "Chunk" ? told.get(clientId) : undefined
+      const last = message._tag === "Exit" || message._tag === "Chunk" ? lastSentVersions.get(clientId) : undefined
       const now = last === undefined ? 0 : version()
       if (now <= (last ?? 0)) return protocol.send(clientId, message, transferables)
-      told.set(clientId, now)
+      lastSentVersions.set(clientId, now)
       const seen: Notice = [now, Math.ceil(nowMillis())]
       const result: unknown = "exit" in message ? message.exit : "values" in message && message.values
       if (!(result instanceof Uint8Array)) return protocol.send(clientId, Object.assign(message, { seen }))

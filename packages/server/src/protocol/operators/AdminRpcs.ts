@@ -79,13 +79,13 @@ export const Overview = Schema.Struct({
 })
 export type Overview = typeof Overview.Type
 
-const call = <const Tag extends string, Payload extends Schema.Struct.Fields, Success extends Schema.Top>(
+const rpcWithPayload = <const Tag extends string, Payload extends Schema.Struct.Fields, Success extends Schema.Top>(
   tag: Tag,
   payload: Payload,
   success: Success
 ) => Rpc.make(tag, { payload: Schema.Struct(payload), success, error: StoreError })
 
-const ask = <const Tag extends string, Success extends Schema.Top>(tag: Tag, success: Success) =>
+const rpcWithoutPayload = <const Tag extends string, Success extends Schema.Top>(tag: Tag, success: Success) =>
   Rpc.make(tag, { success, error: StoreError })
 
 const collection = Schema.String
@@ -95,14 +95,14 @@ const id = Schema.String
 const cursor = Schema.optional(Schema.String)
 /** Unless this is `true`, each `Redacted` part of a value is `{ "$weft": "redacted" }`, and no search looks into it. */
 const reveal = Schema.optional(Schema.Boolean)
-const someJobs = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
+const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
-  ask("Admin.status", Responses.Status),
+  rpcWithoutPayload("Admin.status", Responses.Status),
 
   /** What all processes have reported, of one `name` or of all. A user gets only the queues that it may read. */
-  call(
+  rpcWithPayload(
     "Admin.stats",
     {
       span: Reports.Span,
@@ -113,27 +113,27 @@ export class AdminRpcs extends RpcGroup.make(
     Reports.Stats
   ),
   /** For administrators: the keys on which most attempts of all processes have conflicted. */
-  call("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
+  rpcWithPayload("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
 
-  call("Admin.jobs", { queue, ...someJobs, cursor }, Responses.Jobs),
+  rpcWithPayload("Admin.jobs", { queue, ...jobSelection, cursor }, Responses.Jobs),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
-  call("Admin.changeJobs", { queue, ...someJobs, action: Responses.JobAction }, Schema.Number),
-  call("Admin.job", { queue, id, reveal }, Schema.NullOr(Responses.JobDetail)),
-  call("Admin.schedules", { queue, cursor, reveal }, Responses.Schedules),
+  rpcWithPayload("Admin.changeJobs", { queue, ...jobSelection, action: Responses.JobAction }, Schema.Number),
+  rpcWithPayload("Admin.job", { queue, id, reveal }, Schema.NullOr(Responses.JobDetail)),
+  rpcWithPayload("Admin.schedules", { queue, cursor, reveal }, Responses.Schedules),
   /** Returns whether there was such a job. */
-  call("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
-  call("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
+  rpcWithPayload("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
+  rpcWithPayload("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
 
   /** `queue` is the job queue of a workflow. */
-  call("Admin.executions", { queue, state: Responses.ExecutionState, cursor, reveal }, Responses.Executions),
+  rpcWithPayload("Admin.executions", { queue, state: Responses.ExecutionState, cursor, reveal }, Responses.Executions),
   /** `id` may also be the idempotency key. */
-  call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Responses.ExecutionDetail)),
+  rpcWithPayload("Admin.execution", { queue, id, reveal }, Schema.NullOr(Responses.ExecutionDetail)),
   /**
    * Returns whether there was such an execution to change. `steps` lists the steps that a resume repeats. `failureId`
    * comes from the `ExecutionDetail` that the caller has seen, so that the resume does not apply to a later failure.
    * `keepPayload` is as in `WeftWorkflow.resume`.
    */
-  call(
+  rpcWithPayload(
     "Admin.changeExecution",
     {
       queue,
@@ -146,20 +146,20 @@ export class AdminRpcs extends RpcGroup.make(
     Schema.Boolean
   ),
   /** Returns the number of executions that were resumed. Skips those that need the name of a step. */
-  call("Admin.resumeFailed", { queue }, Schema.Number),
+  rpcWithPayload("Admin.resumeFailed", { queue }, Schema.Number),
 
   /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */
-  call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Responses.Collection)),
+  rpcWithPayload("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Responses.Collection)),
   /**
    * One step of a search in the keys, indexes and values of a map. A step reads at most about 1,000 entries, so a caller
    * stops a search by asking for no further step.
    */
-  call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Responses.SearchStep),
+  rpcWithPayload("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Responses.SearchStep),
   /**
    * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
    * or by their keys. `search` is a prefix of the key or index key.
    */
-  call(
+  rpcWithPayload(
     "Admin.rows",
     {
       collection,
@@ -173,26 +173,26 @@ export class AdminRpcs extends RpcGroup.make(
     Responses.Rows
   ),
   /** Returns whether there was such a row. */
-  call("Admin.change", { collection, section: Schema.String, id, action: Responses.RowAction }, Schema.Boolean),
-  call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
+  rpcWithPayload("Admin.change", { collection, section: Schema.String, id, action: Responses.RowAction }, Schema.Boolean),
+  rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
    * redaction marker in place of a secret, or if `version` is outdated.
    */
-  call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
-  call("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
+  rpcWithPayload("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
+  rpcWithPayload("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
 
-  ask("Admin.locks", Responses.Locks),
-  ask("Admin.clients", Responses.Clients),
+  rpcWithoutPayload("Admin.locks", Responses.Locks),
+  rpcWithoutPayload("Admin.clients", Responses.Clients),
   /**
    * For administrators: ends a session, and releases all that it holds. With `stamp`, only if it still holds the lock of
    * that request. Returns whether it has ended the session.
    */
-  call("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
-  ask("Admin.spaces", Schema.Array(Responses.Space)),
+  rpcWithPayload("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
+  rpcWithoutPayload("Admin.spaces", Schema.Array(Responses.Space)),
 
   /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */
-  call("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),
+  rpcWithPayload("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),
   /** For administrators: the states of the last `past` seconds, as far as the server has them, then one each second. */
   Rpc.make("Admin.overview", {
     payload: { past: Schema.Number },

@@ -30,12 +30,12 @@ const noMember = (id: string, members: Cluster["members"]): string =>
 export const checkMember = (
   list: Effect.Effect<Cluster, StoreError.StoreError>,
   id: string,
-  mustRun = false
+  mustBeConnected = false
 ): Effect.Effect<void, StoreError.StoreError> =>
   Effect.flatMap(list, ({ members }) => {
     const member = members.find((each) => each.id === id)
     if (member === undefined) return refuse(new StoreError.InvalidInput({ message: noMember(id, members) }))
-    if (member.isConnected || !mustRun) return Effect.void
+    if (member.isConnected || !mustBeConnected) return Effect.void
     const message = `This server can't reach ${JSON.stringify(id)}, so that member can't lead. Nothing was changed`
     return refuse(new StoreError.InvalidInput({ message }))
   })

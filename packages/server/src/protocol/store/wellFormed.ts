@@ -21,7 +21,7 @@ const isBytes = (text: string): boolean => {
 }
 
 /** Whether a number can be a version. */
-const isWhole = (number: number): boolean => Number.isSafeInteger(number) && number >= 0
+const isNaturalNumber = (number: number): boolean => Number.isSafeInteger(number) && number >= 0
 
 const isRange = ({ end, start }: { readonly start: string; readonly end: string }): boolean =>
   isBytes(start) && isBytes(end)
@@ -47,7 +47,7 @@ const isWrite = (write: Write): boolean => {
   }
 }
 
-const isTurnNumber = (turnNumber = 0): boolean => isWhole(turnNumber) && turnNumber >= 0 && turnNumber < maxClientTurns
+const isTurnNumber = (turnNumber = 0): boolean => isNaturalNumber(turnNumber) && turnNumber >= 0 && turnNumber < maxClientTurns
 
 const isTurn = ({ client, keys, turnNumber }: TurnRequest): boolean =>
   isTurnNumber(turnNumber) &&
@@ -57,15 +57,15 @@ const isTurn = ({ client, keys, turnNumber }: TurnRequest): boolean =>
   keys.every(isBytes)
 
 export const isValidRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
-  isWhole(at) &&
+  isNaturalNumber(at) &&
   keys.every(isBytes) &&
   ranges.every((range) => isRange(range) && isLimit(range.limit)) &&
   (turn === undefined || isTurn(turn))
 
 export const isValidChanges = ({ from, ranges = [] }: ChangesRequest): boolean =>
-  isWhole(from) && ranges.every((range) => isRange(range) && isBytes(range.suffix ?? ""))
+  isNaturalNumber(from) && ranges.every((range) => isRange(range) && isBytes(range.suffix ?? ""))
 
-export const isVersion = (version: number): boolean => isWhole(version) && version >= 0
+export const isVersion = (version: number): boolean => isNaturalNumber(version) && version >= 0
 
 export const isId = ({ client }: CommitId): boolean => isBytes(client)
 
@@ -82,11 +82,11 @@ export const isValidCommit = ({
   (id === undefined || isId(id)) &&
   Number.isFinite(atMillis) &&
   isTurnNumber(turnNumber) &&
-  isWhole(base) &&
-  isWhole(resolvedBelow) &&
-  reads.every(({ key, version }) => isBytes(key) && isWhole(version)) &&
-  ranges.every((range) => isRange(range) && isWhole(range.version) && (range.entries ?? []).every(isEntry)) &&
+  isNaturalNumber(base) &&
+  isNaturalNumber(resolvedBelow) &&
+  reads.every(({ key, version }) => isBytes(key) && isNaturalNumber(version)) &&
+  ranges.every((range) => isRange(range) && isNaturalNumber(range.version) && (range.entries ?? []).every(isEntry)) &&
   writes.every(isWrite)
 
 const isEntry = ({ key, version }: { readonly key: string; readonly version: number }): boolean =>
-  isBytes(key) && isWhole(version)
+  isBytes(key) && isNaturalNumber(version)

@@ -51,13 +51,13 @@ export class Mutation {
    * must wrap their work in `inOrder`.
    */
   run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
-    const beginWait = () => {
+    const recordWaitAndRetry = () => {
       const marked = Effect.flatMap(this.entry, (entry) =>
         this.refusal(entry) === undefined ? this.write(entry, true) : Effect.void
       )
       return Effect.andThen(Tx.transactWith(marked, { store: this.store }), tried)
     }
-    const tried: AnyEffect<A> = Effect.catchIf(transactions, (error) => error === wouldWait, beginWait)
+    const tried: AnyEffect<A> = Effect.catchIf(transactions, (error) => error === wouldWait, recordWaitAndRetry)
     return this.call.afterEarlierWrite(tried, isTooEarly)
   }
 
@@ -71,7 +71,7 @@ export class Mutation {
       if (refusal !== undefined) return Effect.fail(refusal)
       if (isDenied && entry.last === 0) return step
       const insteadOfWait = () =>
-        Effect.fail(this.others(entry).length < maxWaitingMutations ? wouldWait : tooManyWait())
+        Effect.fail(this.otherWaiters(entry).length < maxWaitingMutations ? wouldWait : tooManyWaitingError())
       const isFirstTry = this.call.order.number > entry.last
       return Effect.tap(this.mayWait && isFirstTry ? Tx.orElse(step, insteadOfWait) : step, this.write(entry, false))
     })
@@ -92,7 +92,7 @@ export class Mutation {
    * Returns the numbers of the other mutations that wait. If this mutation has no `previous`, the client has given up
    * all earlier mutations, so they are left out.
    */
-  private others({ waiting }: Progress): ReadonlyArray<number> {
+  private otherWaiters({ waiting }: Progress): ReadonlyArray<number> {
     const { number, previous } = this.call.order
     return waiting.filter((other) => (previous === 0 ? other > number : other !== number))
   }
@@ -100,14 +100,14 @@ export class Mutation {
   private write(entry: PipelineEntry, waits: boolean): AnyEffect {
     return Effect.withFiber((fiber) => {
       const { number } = this.call.order
-      const waiting = waits ? [...this.others(entry), number] : this.others(entry)
+      const waiting = waits ? [...this.otherWaiters(entry), number] : this.otherWaiters(entry)
       this.call.noteWrite(fiber)
       return writeEntry(this.store, { ...entry, last: Math.max(entry.last, number), waiting }, keepMutationMillis)
     })
   }
 }
 
-const tooManyWait = () =>
+const tooManyWaitingError = () =>
   limitExceeded(
     `The mutation would wait for data, and ${maxWaitingMutations} others from this client are already waiting (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
     { limit: "maxWaitingMutations", max: maxWaitingMutations, actual: maxWaitingMutations + 1 }

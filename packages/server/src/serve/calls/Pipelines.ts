@@ -77,11 +77,11 @@ export class Pipelines {
       return Effect.onExitPrimitive(run(call), (exit) => {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
-        const setback = call.earlierFailure ?? retryReasonOf(exit)
+        const retryReason = call.earlierFailure ?? retryReasonOf(exit)
         // Failed mutations need not be remembered here: the pipeline's entry in the store tells which one is next.
-        if (setback !== undefined && order.isMutation !== true) {
-          pipeline.owed.set(order.number, setback)
-          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(setback)
+        if (retryReason !== undefined && order.isMutation !== true) {
+          pipeline.owed.set(order.number, retryReason)
+          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(retryReason)
           if (++connection.failures % maxFailedCalls === 0) limitFailedCalls(connection)
         }
         if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)

@@ -78,14 +78,14 @@ const laneOf = (target: Target | undefined): LaneName => {
 /**
  * Whether this is a user's call that only reads. It then runs with `IsYielding`, so that it never makes writers wait.
  */
-const isOfReader = (caller: Caller, target: Target | undefined): boolean =>
+const isReadByUser = (caller: Caller, target: Target | undefined): boolean =>
   caller._tag !== "Administrator" && target?.isReading === true
 
 /**
  * Returns `withPermit`, which makes a run of a live query wait in the user's lane of reads. The runs are counted apart
  * from the connection's calls, because their subscription counts towards `maxCalls` already.
  */
-const permitsIn = (workload: Workload) => {
+const liveQueryLimiter = (workload: Workload) => {
   const connections = new WeakMap<object, InFlight>()
   return (name: string, client: object, user: string | undefined, store: string): WithPermit => {
     const connection = connections.get(client) ?? new InFlight()
@@ -131,7 +131,7 @@ const streamPermitOf =
  * Admits a call under the limits of its store. Finding the partition runs code of the application, so that step is
  * limited too, under the placeholder store `unknown`.
  */
-const inStoreOf = <A>(
+const admit = <A>(
   workload: Workload,
   work: Work,
   findWatch: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
@@ -148,7 +148,7 @@ const inStoreOf = <A>(
 }
 
 /** Returns the function that describes a call to the limits. A call that names no store counts as one for `Store`. */
-const workIn = (workload: Workload) => {
+const workDescriber = (workload: Workload) => {
   const connections = new WeakMap<ServerClient, InFlight>()
   return (name: string, lane: LaneName, store: Work["store"], { user }: Caller, payload: unknown, call: Call): Work => {
     let connection = connections.get(call.client)
@@ -171,9 +171,9 @@ export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
   const pipelines = new Pipelines()
   const reportError = reportDenial(refusals())
-  const workOf = workIn(workload)
+  const workOf = workDescriber(workload)
   return {
-    withPermit: permitsIn(workload),
+    withPermit: liveQueryLimiter(workload),
     call: (name, target, handler) => {
       const lane = laneOf(target)
       const isRead = target?.isRepeatable === true
@@ -183,18 +183,18 @@ export const guards = (limits: WorkLimits): Guards => {
           const one = workOf(name, lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
           const work = calls === 1 ? one : { ...one, weight: calls, calls }
-          const called = inStoreOf(workload, work, target?.watchOf?.(payload), isRead, (own, permit) => {
+          const called = admit(workload, work, target?.watchOf?.(payload), isRead, (callLane, permit) => {
             const begun = handler(payload, call, permitOf(caller, target))
-            const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
+            const handled = isReadByUser(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             if (target?.kind !== "function") return handled
             if (call.pipelined !== undefined) {
-              call.pipelined.whileHeldUp = (wait) => own.whileHeldUp(permit, fiber, wait)
-              call.pipelined.onEarly = () => own.restartTime(permit)
+              call.pipelined.whileHeldUp = (wait) => callLane.whileHeldUp(permit, fiber, wait)
+              call.pipelined.onEarly = () => callLane.restartTime(permit)
             }
             // The server can't know beforehand whether a function waits for data. If it does, it frees its slot in the
             // lane and in its pipeline, because a call behind it may bring that data.
             return Effect.provideService(handled, OnWait, () => {
-              own.leave(permit, fiber)
+              callLane.leave(permit, fiber)
               call.pipelined?.noteWait(fiber)
             })
           })
@@ -223,7 +223,7 @@ export const guards = (limits: WorkLimits): Guards => {
           workOf(name, "wait", target?.storeKey, caller, payload, call),
           caller._tag === "Administrator" ? elements : Stream.tapError(elements, reportError)
         )
-        return isOfReader(caller, target) ? Stream.provideService(work, IsYielding, true) : work
+        return isReadByUser(caller, target) ? Stream.provideService(work, IsYielding, true) : work
       })
       return streamWithoutDefects(name, chunksWhenRead(Stream.unwrap(opened)))
     }

@@ -35,7 +35,7 @@ import { wire } from "../../protocol/Wire.ts"
 import { finalErrorOf } from "./outcomes.ts"
 import { type AnyEffect, outOfOrder, type PipelinedCall } from "./PipelinedCall.ts"
 
-type Single = Call<any, any, any>
+type SingleCall = Call<any, any, any>
 
 const refuse = Effect.fail(batchRefused)
 
@@ -49,7 +49,7 @@ const isCancellation = ({ calls }: Partial<BatchPayload>): boolean => calls?.len
 const isContended = (error: unknown): boolean => hasCode(error, "Contended")
 
 /** Whether one call may have caused a failure. Otherwise the attempt has ended, or the store has failed. */
-const isOfCall = (cause: Cause.Cause<unknown>): boolean => {
+const isCausedByCall = (cause: Cause.Cause<unknown>): boolean => {
   const error = Cause.squash(cause)
   const isOfStore = StoreError.is(error) && (error.reason._tag === "Unavailable" || error.reason._tag === "Closed")
   return !isOfStore && !isBailout(cause) && !Cause.hasInterrupts(cause)
@@ -101,7 +101,7 @@ const asBatch =
   }
 
 /** Converts the payloads and results of one operation. Each conversion fails or dies where that of a single call would. */
-const codecsOf = ({ payload, success }: Single) => {
+const codecsOf = ({ payload, success }: SingleCall) => {
   const fastPayload = FastParser.decodeOption(JsonCodec.of(structOf(payload)), { onExcessProperty: "error" })
   const slowPayload = Schema.decodeUnknownEffect(checkedPayload(payload, false))
   const result = JsonCodec.of(wire(success))
@@ -122,18 +122,18 @@ const codecsOf = ({ payload, success }: Single) => {
 }
 
 /** A read that fails, or whose result makes the response too long, gets no result. Its client then sends it alone. */
-const readsOf = (store: StoreKey<any>, single: Single) => {
+const readBatchRunner = (store: StoreKey<any>, single: SingleCall) => {
   const { decode, encode } = codecsOf(single)
   return ({ calls }: BatchPayload, server: ServerCall): AnyEffect => {
     const all = Effect.flatMap(store, ({ capabilities }) => {
       let length = 0
-      const ifRoom = (text: string) => ((length += text.length) > maxBatchLength ? absent : text)
+      const dropIfTooLong = (text: string) => ((length += text.length) > maxBatchLength ? absent : text)
       const read = (text: string) =>
         Effect.suspend(() => {
           if (text === absent || length > maxBatchLength) return Effect.succeed(absent)
           const result = Effect.flatMapEager(decode(text), (payload) => single.run(payload, server))
-          return Effect.flatMap(result, (value) => Effect.mapEager(encode(value), ifRoom))
-        }).pipe(Effect.catchCauseIf(isOfCall, () => Effect.succeed(absent)))
+          return Effect.flatMap(result, (value) => Effect.mapEager(encode(value), dropIfTooLong))
+        }).pipe(Effect.catchCauseIf(isCausedByCall, () => Effect.succeed(absent)))
       // Concurrent reads share a round trip.
       return Effect.forEach(calls, read, { concurrency: capabilities.reach === "network" ? "unbounded" : 1 })
     })
@@ -164,7 +164,7 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
  */
 const afterDryRun: typeof inBranches = (store, writes) => {
   const dryRun = (write: AnyEffect) =>
-    Effect.catchCauseIf(Tx.transactWith(Effect.andThen(write, refuse), { store }), isOfCall, () => Effect.void)
+    Effect.catchCauseIf(Tx.transactWith(Effect.andThen(write, refuse), { store }), isCausedByCall, () => Effect.void)
   return Effect.andThen(Effect.forEach(writes, dryRun, { concurrency: "unbounded" }), Effect.all(writes))
 }
 
@@ -200,7 +200,7 @@ const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) =
  * Returns a function that refuses two writes of one key, because streams would show them as one change. The client
  * never batches keys with equal JSON, but only the server knows the stored form of a key.
  */
-const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: Single, schema: Schema.Constraint | undefined) => {
+const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: SingleCall, schema: Schema.Constraint | undefined) => {
   if (typeof batchBy !== "string" || schema === undefined) return () => Effect.void
   const keys = new KeyOf(schema, "a batch")
   return (payloads: ReadonlyArray<any>): AnyEffect => {
@@ -212,7 +212,7 @@ const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: Single, schema
   }
 }
 
-const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
+const writeBatchRunner = (store: StoreKey<any>, single: SingleCall, handle: unknown) => {
   const { decode, encode } = codecsOf(single)
   const description = Description.of(handle)
   const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
@@ -231,11 +231,11 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
     return calls.map((text) => (text === absent ? absent : texts[next++]!))
   })
   return (payload: BatchPayload, server: ServerCall): AnyEffect =>
-    Effect.catchCauseIf(write(payload, server), isOfCall, () => refuse)
+    Effect.catchCauseIf(write(payload, server), isCausedByCall, () => refuse)
 }
 
 /** Returns the operation that runs the batches of `single`, which is an operation of `handle`. */
-export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: unknown): Single & Batching => ({
+export const batchOperationOf = (store: StoreKey<any>, single: SingleCall, handle: unknown): SingleCall & Batching => ({
   mode: single.mode,
   isOrderedByTime: single.isOrderedByTime,
   payload: batchFields,
@@ -243,5 +243,5 @@ export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: u
   error: BatchRefused,
   sizeOf,
   asBatch: asBatch(single.mode !== "read"),
-  run: single.mode === "read" ? readsOf(store, single) : writesOf(store, single, handle)
+  run: single.mode === "read" ? readBatchRunner(store, single) : writeBatchRunner(store, single, handle)
 })

@@ -83,7 +83,7 @@ export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): s
  * It is then split into chunks, and each chunk but the last ends with this suffix. A whole text never ends with it,
  * because neither JSON nor base64url does.
  */
-const more = "+"
+const continuationSuffix = "+"
 
 /**
  * The key of one chunk of an entry. It can't be the key of another entry, because the digests in such keys have no dot.
@@ -97,7 +97,7 @@ const split = (text: string, length: number): ReadonlyArray<string> => {
   while (text.length - start > length) {
     const last = start + length - 1
     const end = text.codePointAt(last)! > 0xffff ? last : last + 1
-    chunks.push(text.slice(start, end) + more)
+    chunks.push(text.slice(start, end) + continuationSuffix)
     start = end
   }
   return [...chunks, text.slice(start)]
@@ -108,27 +108,27 @@ const split = (text: string, length: number): ReadonlyArray<string> => {
  * `keepMillis`.
  */
 export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMillis) => {
-  const usualLife = { timeToLive: keepMillis + deduplicationMillis }
+  const defaultExpiry = { timeToLive: keepMillis + deduplicationMillis }
   const calls = lastCallsOf(store)
 
   /** Returns an empty text if there is no entry. */
   const read = (entry: string, chunk = 0): Effect.Effect<string, StoreError, any> =>
     Effect.flatMap(calls.get(keyOf(entry, chunk)), (found) => {
       const text = Option.getOrElse(found, () => "")
-      return text.endsWith(more)
-        ? Effect.map(read(entry, chunk + 1), (rest) => text.slice(0, -more.length) + rest)
+      return text.endsWith(continuationSuffix)
+        ? Effect.map(read(entry, chunk + 1), (rest) => text.slice(0, -continuationSuffix.length) + rest)
         : Effect.succeed(text)
     })
 
   /** Writes an entry. If `life` is "keep", its expiry time stays as it is. */
-  const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = usualLife) =>
+  const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = defaultExpiry) =>
     Effect.flatMap(store, ({ capabilities }): Effect.Effect<unknown, StoreError, any> => {
       // A character has at most 3 bytes, so a part of a quarter of `valueBytes` characters fits into one value.
       const [first, ...rest] = split(text, Math.ceil(capabilities.limits.valueBytes / 4) + 1)
       const written = life === "keep" ? calls.modify(entry, () => first!) : calls.set(entry, first!, life)
       if (rest.length === 0) return written
       const chunks = rest.map((chunk, i) => [keyOf(entry, i + 1), chunk] as const)
-      return Effect.andThen(written, calls.setMany(chunks, life === "keep" ? usualLife : life))
+      return Effect.andThen(written, calls.setMany(chunks, life === "keep" ? defaultExpiry : life))
     })
 
   return {

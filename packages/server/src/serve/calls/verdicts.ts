@@ -21,7 +21,7 @@ type Verdict =
   | { readonly compatibility: Exclude<Compatibility, "none"> }
   | { readonly compatibility: "none"; readonly why: string }
 
-const ofPart = (path: string, written: Shape, read: Shape, mayRefuseValues: boolean): Verdict => {
+const compareShape = (path: string, written: Shape, read: Shape, mayRefuseValues: boolean): Verdict => {
   const [why] = jsonDifferences(written, read, path)
   if (why === undefined) return { compatibility: "all" }
   return mayRefuseValues && jsonDifferences(read, written, path).length === 0
@@ -29,12 +29,12 @@ const ofPart = (path: string, written: Shape, read: Shape, mayRefuseValues: bool
     : { compatibility: "none", why }
 }
 
-const ofShapes = (client: Shapes, server: Shapes): Verdict => {
+const compareSignatures = (client: Shapes, server: Shapes): Verdict => {
   if (client.kind !== server.kind) return { compatibility: "none", why: `it is a ${server.kind} on the server` }
   const parts = [
-    ofPart("payload", client.payload, server.payload, true),
-    ofPart("success", server.success, client.success, server.kind === "query"),
-    ofPart("error", server.error, client.error, true)
+    compareShape("payload", client.payload, server.payload, true),
+    compareShape("success", server.success, client.success, server.kind === "query"),
+    compareShape("error", server.error, client.error, true)
   ]
   return (
     parts.find(({ compatibility }) => compatibility === "none") ??
@@ -52,7 +52,7 @@ const verdictsOn = memoize((_: Signature) => new Map<string, Verdict>())
 
 const compare = (text: string, own: string): Verdict => {
   try {
-    return ofShapes(JSON.parse(text), JSON.parse(own))
+    return compareSignatures(JSON.parse(text), JSON.parse(own))
   } catch {
     return { compatibility: "none", why: "the server can't read the client's description of it" }
   }

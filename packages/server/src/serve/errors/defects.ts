@@ -23,7 +23,7 @@ const reasonOf = (what: string, commit: CommitId | undefined) =>
 /**
  * What users see in place of a defect. A function runs with the server's permissions, so its defect may quote anything.
  */
-const hidden = "it has a defect, which only administrators see"
+const hiddenDefectText = "it has a defect, which only administrators see"
 
 /** `weft serve` can't see which services the code of a module needs, so a missing one shows only in a call. */
 const adviceFor = (defect: unknown): string =>
@@ -36,19 +36,19 @@ const adviceFor = (defect: unknown): string =>
 const report = Effect.fnUntraced(function* (name: string, died: Cause.Die) {
   const cause = Cause.fromReasons([died])
   yield* Effect.logError(`${name} has a defect${adviceFor(died.defect)}`, cause)
-  const sees = yield* seesDefects
-  const shown = sees ? died.defect : hidden
+  const maySeeDefects = yield* seesDefects
+  const shown = maySeeDefects ? died.defect : hiddenDefectText
   return {
     what: `The server failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`,
-    frames: sees ? formatFrames(cause) : ""
+    frames: maySeeDefects ? formatFrames(cause) : ""
   }
 })
 
 /** `commit`: the call may have made this commit before the defect. */
-const failed = (name: string, died: Cause.Die, commit?: CommitId): Effect.Effect<never, StoreError> =>
+const failAsStoreError = (name: string, died: Cause.Die, commit?: CommitId): Effect.Effect<never, StoreError> =>
   Effect.flatMap(report(name, died), ({ what }) => Effect.fail(storeError(reasonOf(what, commit))))
 
-const failedAsDefect = (name: string, died: Cause.Die): Effect.Effect<never, ServerDefect> =>
+const failAsServerDefect = (name: string, died: Cause.Die): Effect.Effect<never, ServerDefect> =>
   Effect.flatMap(
     report(name, died),
     ({ frames, what }) => new ServerDefect({ message: `${what}. Nothing was changed. See the server log${frames}` })
@@ -69,14 +69,14 @@ export const withoutDefects = <A, R>(
 ): Effect.Effect<A, StoreError, R> =>
   Effect.catchCause(call, (cause) => {
     const died = defectOf(cause)
-    return died === undefined ? Effect.failCause(Cause.map(cause, closedAsUnavailable)) : failed(name, died, commit)
+    return died === undefined ? Effect.failCause(Cause.map(cause, closedAsUnavailable)) : failAsStoreError(name, died, commit)
   })
 
 /** Turns a defect into `ServerDefect`. For the calls of an application, which should see a bug as a bug. */
 export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
   Effect.catchCause(call, (cause): Effect.Effect<never, E | ServerDefect> => {
     const died = defectOf(cause)
-    return died === undefined ? Effect.failCause(cause) : failedAsDefect(name, died)
+    return died === undefined ? Effect.failCause(cause) : failAsServerDefect(name, died)
   })
 
 /**
@@ -96,6 +96,6 @@ const catchingDefects =
         : Stream.fromEffect(fail(name, died))
     })
 
-export const streamWithoutDefects = catchingDefects(failed)
+export const streamWithoutDefects = catchingDefects(failAsStoreError)
 
-export const streamReportingDefects = catchingDefects(failedAsDefect)
+export const streamReportingDefects = catchingDefects(failAsServerDefect)

@@ -30,7 +30,7 @@ const codeOf = <Code>({ code }: { readonly code?: Code }) => (code === undefined
  * Returns the same kind of error without its details. Returns `undefined` if the error is only about the caller, who
  * may then see all of it.
  */
-const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
+const withoutDetails = (label: string, { reason }: StoreError): StoreError | undefined => {
   const outcome = reason.mayHaveTakenEffect ? "It took effect once or not at all" : "Nothing was changed"
   const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""
   const message = `${label} failed${limit}. ${outcome}. The details may be about the store or other users, so they are only in the server log`
@@ -91,15 +91,15 @@ type RedactErrors = <E>(error: E, cause?: Cause.Cause<unknown>) => Effect.Effect
  */
 export const redactErrors = (label: string): RedactErrors => {
   // Only the log has these details, so one failure must not hide the next.
-  const refused = refusals({ maxCharacters: 2_000, maxMessages: 10 })
+  const logRefusal = refusals({ maxCharacters: 2_000, maxMessages: 10 })
   return (error, cause = Cause.empty) => {
     // The cast is right, because the class stays the same.
     if (isRetriesExhausted(error)) return Effect.succeed(withoutKeys(error) as typeof error)
     if (!StoreError.is(error)) return Effect.succeed(error)
-    const shown = hidden(label, error)
+    const shown = withoutDetails(label, error)
     if (shown === undefined) return Effect.succeed(error)
     const { _tag, message } = error.reason
-    return Effect.as(refused({ what: "call", reason: _tag, who: label, message: message + formatFrames(cause) }), shown)
+    return Effect.as(logRefusal({ what: "call", reason: _tag, who: label, message: message + formatFrames(cause) }), shown)
   }
 }
 
@@ -117,6 +117,6 @@ export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => 
         Effect.logDebug(`${label} failed`, cause ?? error),
         Effect.orElseSucceed(maySee(error), () => false)
       ),
-      (sees) => (sees ? Effect.andThen(logIfBug(error, cause), Effect.fail(error)) : Effect.flip(redact(error, cause)))
+      (maySeeDetails) => (maySeeDetails ? Effect.andThen(logIfBug(error, cause), Effect.fail(error)) : Effect.flip(redact(error, cause)))
     )
 }

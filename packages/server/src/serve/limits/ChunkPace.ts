@@ -23,7 +23,7 @@ const minBytes = 64 * 1024
 const targetMillis = 1000
 
 /** How long a measurement counts, in milliseconds. The link may change. */
-const knownMillis = 10_000
+const measurementTtlMillis = 10_000
 
 interface ChunkPace {
   /** Returns the size of the next chunk, in bytes. */
@@ -42,7 +42,7 @@ export const ChunkPace = Context.Reference<ChunkPace>("@weft/server/ChunkPace", 
 
 export const measuredPace = (clock: Clock.Clock): ChunkPace => {
   let [measuredBytes, measuredMillis] = [minBytes, 0]
-  const bytes = () => (monotonicMillis(clock) - measuredMillis > knownMillis ? minBytes : measuredBytes)
+  const bytes = () => (monotonicMillis(clock) - measuredMillis > measurementTtlMillis ? minBytes : measuredBytes)
   return {
     bytes,
     *chunksOf(response) {

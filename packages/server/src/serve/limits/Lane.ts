@@ -89,7 +89,7 @@ export class Lane {
   /** How long calls have blocked the event loop since the lane's last pause. */
   private busyMillis = 0
   private isDrainScheduled = false
-  private isWatched = false
+  private isTimerRunning = false
 
   constructor(policy: Policy, maxQueueMillis: number, clock: Clock.Clock) {
     this.backlog = new Backlog(maxQueueMillis)
@@ -120,7 +120,7 @@ export class Lane {
       if (permit.isQuiet) this.queuedQuiet++
       this.oldestSince ??= permit.sinceMillis
       this.drainSoon(fiber)
-      this.watch(fiber)
+      this.startTimer(fiber)
     })
   }
 
@@ -152,7 +152,7 @@ export class Lane {
 
   private addHeldUp(permit: Permit, sign: 1 | -1, fiber: AnyFiber): void {
     const { connection, pipeline = connection, weight } = permit
-    if (this.ownerOf(permit) !== pipeline) this.separate(connection, pipeline)
+    if (this.ownerOf(permit) !== pipeline) this.splitOffPipeline(connection, pipeline)
     const heldUp = (this.heldUp.get(pipeline) ?? 0) + sign * weight
     this.running -= sign * weight
     permit.sinceMillis = this.now()
@@ -175,7 +175,7 @@ export class Lane {
   }
 
   /** Moves the calls of a pipeline from the queue of their connection to one of their own. */
-  private separate(connection: object, pipeline: object): void {
+  private splitOffPipeline(connection: object, pipeline: object): void {
     for (const permit of this.queues.get(connection) ?? []) {
       if (permit.pipeline !== pipeline) continue
       this.removeFrom(connection, permit)
@@ -231,12 +231,12 @@ export class Lane {
     fiber.currentDispatcher.scheduleTask(() => {
       this.isDrainScheduled = false
       this.busyMillis = 0
-      this.refuseLate()
+      this.shedOverdue()
       this.startNext(fiber)
     }, 0)
   }
 
-  private refuseLate(): void {
+  private shedOverdue(): void {
     const { maxQueueMillis, maxWaitMillis } = this.backlog
     const latest = this.now() - (this.policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
     this.oldestSince = undefined
@@ -273,15 +273,15 @@ export class Lane {
    * Starts a timer that runs until the queue is empty. It refuses calls that have waited too long even if no running
    * call ends, and reports the length of the queue as a metric.
    */
-  private watch({ context }: AnyFiber): void {
-    if (this.isWatched) return
-    this.isWatched = true
+  private startTimer({ context }: AnyFiber): void {
+    if (this.isTimerRunning) return
+    this.isTimerRunning = true
     let reported = 0
     const check = Effect.sync(() => {
-      this.refuseLate()
+      this.shedOverdue()
       queuedCalls.modifyUnsafe(this.queued - reported, context)
       reported = this.queued
-      return (this.isWatched = this.queued > 0)
+      return (this.isTimerRunning = this.queued > 0)
     })
     const checks = Effect.repeat(Effect.delay(check, this.backlog.maxQueueMillis / 2), {
       while: (isQueued) => isQueued

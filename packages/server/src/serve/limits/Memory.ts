@@ -36,24 +36,24 @@ export interface Shared {
  * A node in the tree of memory use: the server, below it the users, below each user its addresses, and below these the
  * connections. `bytes` is the sum of a node's `children`, in which each `Shared` thing counts only once.
  */
-class Share {
+class UsageNode {
   bytes = 0
-  readonly children = new Map<string | Account, Share>()
+  readonly children = new Map<string | Account, UsageNode>()
   /**
    * For a connection, how many times it holds each shared thing. For other nodes, how many of their children hold it.
    */
   private readonly held = new Map<Shared, number>()
-  readonly parent: Share | undefined
+  readonly parent: UsageNode | undefined
   private readonly key: string | Account
 
-  constructor(parent?: Share, key: string | Account = "") {
+  constructor(parent?: UsageNode, key: string | Account = "") {
     this.parent = parent
     this.key = key
     parent?.children.set(key, this)
   }
 
-  child(key: string | Account): Share {
-    return this.children.get(key) ?? new Share(this, key)
+  child(key: string | Account): UsageNode {
+    return this.children.get(key) ?? new UsageNode(this, key)
   }
 
   add(bytes: number): void {
@@ -96,7 +96,7 @@ const heapBytes = (): number => process.getBuiltinModule("node:v8").getHeapStati
 
 export class Memory {
   readonly limits: { readonly [Name in keyof MemoryLimits]-?: number }
-  readonly total = new Share()
+  readonly total = new UsageNode()
 
   /** Throws `RangeError` if a limit is no whole number. */
   constructor({ maxClientBytes = Math.ceil(heapBytes() / 4), maxLiveBytes }: MemoryLimits) {
@@ -117,7 +117,7 @@ export class Account {
   readonly memory: Memory
   private readonly onEviction: (why: string) => void
   private readonly calls = new Set<{ interruptUnsafe(): void }>()
-  private share: Share | undefined
+  private share: UsageNode | undefined
 
   /**
    * `onEviction` must end the connection. It may be called at any time, even while another connection is being served.

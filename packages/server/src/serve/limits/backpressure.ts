@@ -30,9 +30,9 @@ export const UntilRead = Context.Reference<UntilRead>("@weft/server/UntilRead", 
 export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
   const hasRoom = () => socket.writableLength <= maxUnreadBytes || socket.destroyed
   const changed = Latch.makeUnsafe()
-  const report = () => void changed.openUnsafe()
+  const signalChange = () => void changed.openUnsafe()
   // Each waiting response adds its own listeners to the socket, so turn off Node's warning about too many.
-  socket.setMaxListeners(0).on("drain", report).on("close", report)
+  socket.setMaxListeners(0).on("drain", signalChange).on("close", signalChange)
   const wait: Effect.Effect<void> = Effect.suspend(() => {
     if (hasRoom()) return Effect.void
     changed.closeUnsafe()
@@ -43,7 +43,7 @@ export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
     keptBytes += bytes
     account?.add(2 * bytes)
   }
-  const keep = (result: unknown) =>
+  const holdResult = (result: unknown) =>
     Effect.acquireUseRelease(
       Effect.suspend(() => {
         if (keptBytes > maxUnreadBytes) return Effect.interrupt
@@ -54,7 +54,7 @@ export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
       () => wait,
       (bytes) => Effect.sync(() => count(-bytes))
     )
-  return (kept) => (hasRoom() ? undefined : kept === undefined ? wait : keep(kept))
+  return (kept) => (hasRoom() ? undefined : kept === undefined ? wait : holdResult(kept))
 }
 
 /** Wraps a connection so that the server reads no further calls from it while there is no room for their responses. */

@@ -38,7 +38,7 @@ import type { PartitionWatch, PartitionWatches } from "../outages/PartitionWatch
 import { presentOf } from "../outages/presentOf.ts"
 import { LostStore, requireKnownPermissions } from "../outages/knownPermissions.ts"
 import { JointRuns } from "./agreement.ts"
-import { Subscriber, type Surroundings } from "./Subscriber.ts"
+import { Subscriber, type SubscriberEnv } from "./Subscriber.ts"
 import { type OpenPartition, ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 import type { Admission } from "./Subscription.ts"
@@ -47,7 +47,7 @@ import type { Admission } from "./Subscription.ts"
  * Returns the name of a pseudo-user for one query. Runs that serve several users wait in the lane of this pseudo-user.
  * Each query has its own lane, because with one lane for all, 16 slow runs would stop all other queries.
  */
-const severalUsersOf = (label: string): string => `\0several users of ${label}`
+const pseudoUserOf = (label: string): string => `\0several users of ${label}`
 
 /** The keys of Weft's and of Effect's own services. */
 const isKnownKey = (key: string): boolean => /^(@weft|[@~]?effect)\//.test(key)
@@ -116,7 +116,7 @@ export class LiveQueries {
    * stream's own error does not see it.
    */
   private readonly failForCaller = failForCaller("live queries")
-  private opened = 0
+  private subscriberCounter = 0
 
   constructor(
     members: Plan["members"],
@@ -151,7 +151,7 @@ export class LiveQueries {
   open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
     const start = Effect.contextWith((context: Context.Context<never>) =>
       Effect.sync(() => {
-        const subscriber = new Subscriber(withSignatures(opening), this.surroundingsOf(store, call, context))
+        const subscriber = new Subscriber(withSignatures(opening), this.subscriberEnvOf(store, call, context))
         this.subscribers.set(opening.name, subscriber)
         return subscriber
       })
@@ -200,16 +200,16 @@ export class LiveQueries {
   }
 
   private readonly withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
-    this.guard.withPermit(label, query, severalUsersOf(label), storeKeyOf(query.setting))
+    this.guard.withPermit(label, query, pseudoUserOf(label), storeKeyOf(query.setting))
 
   /** Gives a new subscriber what it needs of the server. `own` is the context of the subscriber's connection. */
-  private surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
+  private subscriberEnvOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): SubscriberEnv {
     const caller = callerOf({ context: own })
     const { user } = caller
     const shares = mayShare(own, this.context, store)
     const context = shares ? this.context : own
     const common = { store, withCommonPermit: this.withCommonPermit }
-    const number = this.opened++
+    const number = this.subscriberCounter++
     const ownStore = Context.getUnsafe(own, store)
     const watch = store.key === Store.key ? this.watches?.of(undefined, ownStore) : undefined
     const withPermit = (label: string, setting: Setting) =>
@@ -243,17 +243,17 @@ export class LiveQueries {
         return Effect.runForkWith(own as Context.Context<any>)(watch ? retryAdmission(admitted, admission) : admitted)
       },
       join: (follower, name, served, { partition: given, run }, isPersonal) => {
-        const isAlone = isPersonal || !shares
+        const isUnshared = isPersonal || !shares
         const partition = given === ownStore ? undefined : given
-        const placed = partition === undefined ? name : `${partition.engine.clientId} ${name}`
-        const key = isAlone ? `${number} ${placed}` : placed
+        const keyInPartition = partition === undefined ? name : `${partition.engine.clientId} ${name}`
+        const key = isUnshared ? `${number} ${keyInPartition}` : keyInPartition
         const query =
           this.queries.get(key) ??
           new SharedQuery(key, served, run, {
             ...common,
             watch: follower.watch,
             context: partition === undefined ? context : Context.add(context, store, partition),
-            personal: isAlone ? own : undefined
+            personal: isUnshared ? own : undefined
           })
         if (!this.queries.has(key)) query.setting.watch?.countQuery(1)
         this.queries.set(key, query)

@@ -72,12 +72,12 @@ export interface Items {
 }
 
 /** A counter that gives each `ResultText` a unique number. */
-let made = 0
+let nextNumber = 0
 
 export class ResultText {
   /** Set if this is a redacted error: the original, and its text for the subscribers who may see it. */
   details: { readonly error: unknown; readonly text: ResultText } | undefined = undefined
-  private readonly number = made++
+  private readonly number = nextNumber++
   /** Texts share the pieces of unchanged items. So a new text needs little memory, and is compared quickly. */
   private readonly pieces: Array<string>
   /** Where each piece begins, and then the length of the text. */

@@ -130,7 +130,7 @@ export class ServedQuery {
         Effect.suspend(() => this.query.locatePartition?.(input) ?? Effect.undefined),
         open
       )
-      return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.noPartition), (found) => ({
+      return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.failOnPartitionDefect), (found) => ({
         run: found === undefined ? ended : Effect.provideContext(ended, found),
         partition: found && Context.get(found, Store)
       }))
@@ -141,7 +141,7 @@ export class ServedQuery {
    * Turns a defect in the option `partition` into an error. The defect would end all queries of the client, again and
    * again.
    */
-  private readonly noPartition = (defect: unknown): Effect.Effect<never, StoreError> => {
+  private readonly failOnPartitionDefect = (defect: unknown): Effect.Effect<never, StoreError> => {
     const message = `${this.label} can't find its partition because of a defect. No result was returned. See the server log`
     return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))
   }

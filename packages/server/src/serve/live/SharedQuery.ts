@@ -135,7 +135,7 @@ export class SharedQuery {
   /** Runs the query, and then waits until its result is outdated. */
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** The latch that subscribers wait on. It exists only during a run, and opens at its end or after `maxHoldMillis`. */
-  private inTime: Latch.Latch | undefined
+  private runLatch: Latch.Latch | undefined
   /**
    * Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends immediately needs no
    * timer.
@@ -162,7 +162,7 @@ export class SharedQuery {
 
   /** Whether a run has taken too long. Subscribers continue without it, and are woken when it ends. */
   get isLate(): boolean {
-    return this.inTime?.isOpen() === true
+    return this.runLatch?.isOpen() === true
   }
 
   /** Whether the last run would have been late even without a wait for a permit. */
@@ -175,9 +175,9 @@ export class SharedQuery {
     if (this.followers.size === 0) return undefined
     // An entry that the run has read may have expired, such as a membership that `authorize` checks. A commit may ask
     // for the result before the timer of that expiry has fired, so check here, too.
-    if (this.result?.hasExpired() === true) this.outdate(this.result)
-    if (this.inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.start()
-    return this.isLate ? undefined : this.inTime?.await
+    if (this.result?.hasExpired() === true) this.invalidate(this.result)
+    if (this.runLatch === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.start()
+    return this.isLate ? undefined : this.runLatch?.await
   }
 
   /**
@@ -190,7 +190,7 @@ export class SharedQuery {
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
     const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewSubscriberMillis : defaultLifetimeMillis)
-    if (result.text?.statusPrefix === errorPrefix || this.nowMillis() - this.endedMillis > maxAge) this.outdate(result)
+    if (result.text?.statusPrefix === errorPrefix || this.nowMillis() - this.endedMillis > maxAge) this.invalidate(result)
   }
 
   /**
@@ -200,29 +200,29 @@ export class SharedQuery {
    * `version`.
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
-    if (result.hasExpired(millis)) return void this.outdate(result)
+    if (result.hasExpired(millis)) return void this.invalidate(result)
     if (result.until >= version) return undefined
     const { run } = result
     if (run === undefined || result.asked !== undefined) return result.asked?.await
     const hasChanged = () => {
       result.run = undefined
-      this.outdate(result)
+      this.invalidate(result)
     }
     const holds = isUntouched(run, result.until, version)
     if (holds !== undefined) return void (holds ? (result.until = version) : hasChanged())
-    const learn = (exit: Exit.Exit<number | undefined, StoreError>) => {
+    const applyValidation = (exit: Exit.Exit<number | undefined, StoreError>) => {
       if (Exit.isFailure(exit) || exit.value === undefined) hasChanged()
       else if (exit.value > result.until) result.from = result.until = exit.value
     }
     const response = holdsAt(run)
     if (Exit.isExit(response)) {
-      learn(response as Exit.Exit<number | undefined>) // it can't have failed
+      applyValidation(response as Exit.Exit<number | undefined>) // it can't have failed
       return undefined
     }
     const asked = (result.asked = Latch.makeUnsafe())
     this.fork(response).addObserver((exit) => {
       result.asked = undefined
-      learn(exit)
+      applyValidation(exit)
       asked.openUnsafe()
     })
     return asked.await
@@ -240,7 +240,7 @@ export class SharedQuery {
     this.result = undefined
     this.fiber?.interruptUnsafe()
     this.timer?.interruptUnsafe()
-    this.inTime?.openUnsafe()
+    this.runLatch?.openUnsafe()
   }
 
   private fork<A, E>(effect: Effect.Effect<A, E, any>): Fiber.Fiber<A, E> {
@@ -251,7 +251,7 @@ export class SharedQuery {
     return monotonicMillis(Context.get(this.setting.context, Clock.Clock))
   }
 
-  private outdate(result: Result): void {
+  private invalidate(result: Result): void {
     if (result.isOutdated) return
     result.isOutdated = true
     if (result === this.result) this.wakeAll()
@@ -276,7 +276,7 @@ export class SharedQuery {
   /** Starts a run, keeps its result, and waits until that is outdated. If the run hangs, a timer starts it again. */
   private start(restartMillis = Math.max(firstRestartMillis, 2 * this.tookMillis)): void {
     this.fiber?.interruptUnsafe()
-    const inTime = (this.inTime ??= Latch.makeUnsafe())
+    const runLatch = (this.runLatch ??= Latch.makeUnsafe())
     let beganMillis = this.nowMillis()
     const timed = Effect.suspend(() => {
       beganMillis = this.nowMillis()
@@ -301,14 +301,14 @@ export class SharedQuery {
         this.result = this.readsIdentity ? undefined : result
         this.endedMillis = this.nowMillis()
         this.tookMillis = this.endedMillis - beganMillis
-        this.inTime = undefined
+        this.runLatch = undefined
         for (const follower of this.followers) follower.keep(this)
         // If the latch was open already, the run was late, and the subscribers have stopped waiting for it.
-        if (!inTime.openUnsafe()) this.wakeAll()
+        if (!runLatch.openUnsafe()) this.wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
         // If waiting for a change fails, run the query again after a pause. That run shows whether the failure lasts.
         const changed = Effect.catch(untilOutdated(run), () => Effect.sleep(maxHoldMillis))
-        return Effect.map(changed, () => this.outdate(result))
+        return Effect.map(changed, () => this.invalidate(result))
       })
     })
     // The fiber stores itself in `this.fiber`. On a store in memory, the run can end before `fork` returns, and a
@@ -320,12 +320,12 @@ export class SharedQuery {
         return ended
       })
     )
-    if (this.inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
+    if (this.runLatch !== runLatch || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
     // A run may hang, for example in a request to another service. Neither a commit nor a new subscriber would end it,
     // so a timer restarts it.
     const warn = Effect.suspend(() => this.warnOfRestart(restartMillis))
     const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.start(2 * restartMillis))
-    this.timer = this.fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
+    this.timer = this.fork(Effect.andThen(Effect.delay(runLatch.open, maxHoldMillis), restart))
   }
 
   private warnOfRestart(lateMillis: number): Effect.Effect<void> {

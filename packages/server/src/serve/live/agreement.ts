@@ -94,8 +94,8 @@ export function* agree(
   const results = new Map<SharedQuery, Result>()
   const all = [...queries]
   const late: Array<SharedQuery> = []
-  let busy: Array<SharedQuery> = []
-  let missing: Iterable<SharedQuery> = queries
+  let contended: Array<SharedQuery> = []
+  let needsRun: Iterable<SharedQuery> = queries
   let version = minVersion
   let millis = -1
   let hasFailed = false
@@ -112,17 +112,17 @@ export function* agree(
   }
   for (let pass = 0; pass < queries.size + sparePasses; pass++) {
     if (pass < 2) {
-      for (const wait of waitsOf(missing, (query) => query.refresh())) yield* wait
-      for (const query of missing) {
+      for (const wait of waitsOf(needsRun, (query) => query.refresh())) yield* wait
+      for (const query of needsRun) {
         if (query.result !== undefined) results.set(query, query.result)
         if (query.isLate) late.push(query)
       }
     } else {
-      busy = [...new Set([...busy, ...missing])].toSorted(byKey)
-      const joint = yield* runJointly([...busy])
+      contended = [...new Set([...contended, ...needsRun])].toSorted(byKey)
+      const joint = yield* runJointly([...contended])
       hasFailed ||= joint === undefined
-      if (joint === undefined) late.push(...busy.splice(0))
-      else for (const [i, query] of busy.entries()) results.set(query, joint[i]!)
+      if (joint === undefined) late.push(...contended.splice(0))
+      else for (const [i, query] of contended.entries()) results.set(query, joint[i]!)
     }
     moveToNewest()
     const wanted = version
@@ -136,13 +136,13 @@ export function* agree(
     }
     const behind = all.filter(isBehind)
     if (behind.every((query) => late.includes(query))) {
-      const isOutdated = hasFailed || busy.some(({ result }) => result?.isOutdated !== false)
+      const isOutdated = hasFailed || contended.some(({ result }) => result?.isOutdated !== false)
       return { version, results, behind, isOutdated }
     }
     // The store confirms a result only for its present version, which may be beyond `wanted`. Such a result raises
     // `version`, and would do so again in the next pass, leaving the others behind each time. So its query also counts
     // as missing, and runs again with them.
-    missing = all.filter(
+    needsRun = all.filter(
       (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)
     )
   }

@@ -16,7 +16,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import { requirePermissions, whileAllowed } from "../../auth/permitted.ts"
-import type { Latch, LockHandlers, Named, Served, SynchronizerHandlers } from "../../collections/locks/handlerTypes.ts"
+import type { Latch, LockHandlers, Named, RequestEffect, SynchronizerHandlers } from "../../collections/locks/handlerTypes.ts"
 import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
 import { grantOf } from "./requestHandlers.ts"
 
@@ -24,7 +24,7 @@ import { grantOf } from "./requestHandlers.ts"
  * One coordination member of the server's API. `tool` is set if the member is a single tool, and otherwise it offers
  * tools of any name. `defined` are all single tools that the API has in the same store.
  */
-interface Described extends CoordinationDescription {
+interface CoordinationMember extends CoordinationDescription {
   readonly defined: ReadonlyArray<Tool>
 }
 
@@ -32,25 +32,25 @@ interface Described extends CoordinationDescription {
  * Runs a call of a tool, if the user has the permission. `use` gets the server's definition of the tool, if it has one.
  * A call that `waits` ends when the user loses the permission.
  */
-const callsOf =
-  ({ defined, tool }: Described) =>
+const guardedCallOf =
+  ({ defined, tool }: CoordinationMember) =>
   <K extends Tool["kind"], A, E>(
     kinds: ReadonlyArray<K>,
     { name }: Named,
     waits: boolean,
-    use: (own: (Tool & { readonly kind: K }) | undefined) => Effect.Effect<A, E, any>
+    use: (serverTool: (Tool & { readonly kind: K }) | undefined) => Effect.Effect<A, E, any>
   ): Effect.Effect<A, E | StoreError, any> => {
-    const isOwn = (given: Tool): given is Tool & { readonly kind: K } =>
+    const isRequestedTool = (given: Tool): given is Tool & { readonly kind: K } =>
       given.name === name && kinds.some((kind) => kind === given.kind)
     const call = Effect.suspend((): Effect.Effect<A, E | StoreError, any> => {
-      if (tool !== undefined && !isOwn(tool)) {
+      if (tool !== undefined && !isRequestedTool(tool)) {
         const message = `On the server, this member is a different primitive from the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same API on both sides`
         return Effect.fail(invalidInput(message))
       }
       try {
         // If the server defines a tool with this name, its definition counts, also when the call comes through a member
         // that offers all tools. A client must not be able to redefine it, for example with more permits.
-        return use(tool ?? defined.find(isOwn))
+        return use(tool ?? defined.find(isRequestedTool))
       } catch (cause) {
         // A client checks the numbers of its tools itself, but a server can't rely on that.
         if (cause instanceof RangeError) return Effect.fail(invalidInput(`${cause.message}. Nothing was done`))
@@ -62,9 +62,9 @@ const callsOf =
     return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requirePermissions(needs)), call)
   }
 
-const lockHandlers = (description: Described, all: Coordination.Coordination<any>): LockHandlers => {
+const lockHandlers = (description: CoordinationMember, all: Coordination.Coordination<any>): LockHandlers => {
   const { store } = description
-  const call = callsOf(description)
+  const call = guardedCallOf(description)
   return {
     lock: (p) =>
       call(["mutex", "readWriteLock"], p, true, () => {
@@ -72,25 +72,25 @@ const lockHandlers = (description: Described, all: Coordination.Coordination<any
         return grantOf(store, mutexTree, p, p.isShared ? read : write)
       }),
     take: (p) =>
-      call(["semaphore"], p, true, (own) =>
+      call(["semaphore"], p, true, (serverTool) =>
         grantOf(
           store,
           undefined,
           p,
-          all.semaphore(p.name, { permits: (own ?? p).permits }).take(p.weight, { owner: p.owner })
+          all.semaphore(p.name, { permits: (serverTool ?? p).permits }).take(p.weight, { owner: p.owner })
         )
       ),
     available: (p) =>
-      call(["semaphore"], p, false, (own) => all.semaphore(p.name, { permits: (own ?? p).permits }).available),
+      call(["semaphore"], p, false, (serverTool) => all.semaphore(p.name, { permits: (serverTool ?? p).permits }).available),
     lockMode: (p) =>
-      call(["modes"], p, true, (own) =>
+      call(["modes"], p, true, (serverTool) =>
         untilQuestion((ask) => {
-          const lock = all.modes(p.name, own?.modes ?? modesFrom(p.modes, p.answers, ask))
+          const lock = all.modes(p.name, serverTool?.modes ?? modesFrom(p.modes, p.answers, ask))
           return grantOf(store, undefined, p, lock.lock(p.mode, { owner: p.owner, weight: p.weight }))
         })
       ),
     modeStatus: (p) =>
-      call(["modes"], p, false, (own) => all.modes(p.name, own?.modes ?? modesFrom(p.modes, [], () => {})).status)
+      call(["modes"], p, false, (serverTool) => all.modes(p.name, serverTool?.modes ?? modesFrom(p.modes, [], () => {})).status)
   }
 }
 
@@ -100,8 +100,8 @@ const lockHandlers = (description: Described, all: Coordination.Coordination<any
  * the client, and drops whatever the request has decided without it.
  */
 const untilQuestion = <A>(
-  request: (ask: (question: Question) => void) => Served<A>
-): Served<Result.Result<A, Question>> => {
+  request: (ask: (question: Question) => void) => RequestEffect<A>
+): RequestEffect<Result.Result<A, Question>> => {
   const asked = Deferred.makeUnsafe<void>()
   let first: Question | undefined
   const decided = request((question) => {
@@ -110,35 +110,35 @@ const untilQuestion = <A>(
   })
   // `ask` is called in the middle of a synchronous operation, which must not be interrupted. So yield first.
   const stopped = Effect.andThen(Effect.andThen(Deferred.await(asked), Effect.yieldNow), Effect.interrupt)
-  return Effect.flatMap(Effect.exit(Effect.raceFirst(decided, stopped)), (exit): Served<Result.Result<A, Question>> =>
+  return Effect.flatMap(Effect.exit(Effect.raceFirst(decided, stopped)), (exit): RequestEffect<Result.Result<A, Question>> =>
     first === undefined ? Effect.map(exit, Result.succeed) : Effect.succeed(Result.fail(first))
   )
 }
 
-const synchronizerHandlers = (description: Described, all: Coordination.Coordination<any>): SynchronizerHandlers => {
+const synchronizerHandlers = (description: CoordinationMember, all: Coordination.Coordination<any>): SynchronizerHandlers => {
   const { maxWaiters, store } = description
-  const call = callsOf(description)
+  const call = guardedCallOf(description)
   const elections = Lock.make(electionTree, { store, maxWaiters })
-  const ofLatch = <A>(
+  const withLatch = <A>(
     p: Latch,
     waits: boolean,
     use: (latch: Coordination.Latch<any>) => Effect.Effect<A, StoreError, any>
-  ) => call(["latch"], p, waits, (own) => use(all.latch(p.name, { count: (own ?? p).count })))
+  ) => call(["latch"], p, waits, (serverTool) => use(all.latch(p.name, { count: (serverTool ?? p).count })))
   return {
-    countDown: (p) => ofLatch(p, false, (latch) => latch.countDown(p.by)),
-    resetLatch: (p) => ofLatch(p, false, (latch) => latch.reset),
-    count: (p) => ofLatch(p, false, (latch) => latch.count),
-    awaitLatch: (p) => ofLatch(p, true, (latch) => latch.await),
+    countDown: (p) => withLatch(p, false, (latch) => latch.countDown(p.by)),
+    resetLatch: (p) => withLatch(p, false, (latch) => latch.reset),
+    count: (p) => withLatch(p, false, (latch) => latch.count),
+    awaitLatch: (p) => withLatch(p, true, (latch) => latch.await),
     arrive: (p) =>
-      call(["barrier"], p, true, (own) =>
+      call(["barrier"], p, true, (serverTool) =>
         ClientLocks.request(
           store,
           undefined,
           { id: p.id, holding: [] },
-          all.barrier(p.name, { parties: (own ?? p).parties }).await
+          all.barrier(p.name, { parties: (serverTool ?? p).parties }).await
         )
       ),
-    waiting: (p) => call(["barrier"], p, false, (own) => all.barrier(p.name, { parties: (own ?? p).parties }).waiting),
+    waiting: (p) => call(["barrier"], p, false, (serverTool) => all.barrier(p.name, { parties: (serverTool ?? p).parties }).waiting),
     lead: (p) =>
       call(["election"], p, true, () => {
         const options = { owner: p.owner }
@@ -164,7 +164,7 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
   }
 }
 
-export const coordinationHandlers = (description: Described) => {
+export const coordinationHandlers = (description: CoordinationMember) => {
   const all = Coordination.make({ store: description.store, maxWaiters: description.maxWaiters })
   return { ...lockHandlers(description, all), ...synchronizerHandlers(description, all) }
 }

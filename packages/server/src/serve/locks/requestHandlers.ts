@@ -8,7 +8,7 @@ import type { StoreKey } from "@weft/domain/unstable"
 import { ClientLocks } from "@weft/domain/internal"
 import type * as Lock from "@weft/domain/Lock"
 import type { Grant, LockRequest } from "../../collections/locks/fields.ts"
-import type { Served } from "../../collections/locks/handlerTypes.ts"
+import type { RequestEffect } from "../../collections/locks/handlerTypes.ts"
 
 /** Takes a lock for a client. `tree` is the name of its tree, if it is in one. */
 export const grantOf = (
@@ -16,7 +16,7 @@ export const grantOf = (
   tree: string | undefined,
   request: LockRequest,
   lock: Lock.AnyLock<any>
-): Served<Option.Option<Grant>> =>
+): RequestEffect<Option.Option<Grant>> =>
   ClientLocks.request(
     store,
     tree,

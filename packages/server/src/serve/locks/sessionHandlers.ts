@@ -44,7 +44,7 @@ const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreErro
   Effect.flatMap(currentCaller, ({ user }) => use(sessionId(user, name)))
 
 /** Every process reads all sessions to find the dead ones, so the number of sessions per user is limited. */
-const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
+const requireBelowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
   Effect.flatMap(currentCaller, (caller) => {
     if (caller._tag === "Administrator") return Effect.void
     const { user } = caller
@@ -90,7 +90,7 @@ export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => 
         store,
         id,
         leaseMillis,
-        Effect.andThen(requireAnyPermission, belowMaxSessions(store, id)),
+        Effect.andThen(requireAnyPermission, requireBelowMaxSessions(store, id)),
         owner
       )
     ),

@@ -15,7 +15,7 @@ import * as Lock from "@weft/domain/Lock"
 import { covers, missingPermission, type Need, stepsOf } from "../../auth/needs.ts"
 import { permissionsOf, whileAllowed } from "../../auth/permitted.ts"
 import { currentCaller } from "../../auth/Caller.ts"
-import type { Claims, Served, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
+import type { Claims, RequestEffect, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
 import { grantOf } from "./requestHandlers.ts"
 
 /**
@@ -47,7 +47,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
   const tree = Lock.make(name, { store, maxWaiters })
   const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
 
-  const withPaths = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => Served<A>): Served<A> => {
+  const withPaths = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>): RequestEffect<A> => {
     let bytes = 0
     const claims = mapClaims(name, keys, (key) => {
       const path = bytes > maxTicketBytes || key.length > maxTicketBytes ? [null] : partsOf(key)
@@ -58,7 +58,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
     return bytes > maxTicketBytes ? Effect.fail(tooDeep(bytes)) : use(claims)
   }
 
-  const ifAllowed = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => Served<A>): Served<A> =>
+  const ifAllowed = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>): RequestEffect<A> =>
     withPaths(keys, (claims) =>
       whileAllowed(
         [...claims.read, ...claims.write].map(needOf),

@@ -16,7 +16,7 @@ export class ConnectionPermits<Connection> {
    */
   private readonly byCount = new Map<number, Set<string>>()
   /** The highest key of `byCount`, or 0. */
-  private most = 0
+  private maxCount = 0
   /** A nested instance for the connections of `nobody` (visitors without a login). It treats each address as a user. */
   private visitors: ConnectionPermits<Connection> | undefined
   private readonly addresses = new Map<Connection, string>()
@@ -64,21 +64,21 @@ export class ConnectionPermits<Connection> {
     const left = this.byCount.get(before)
     if (left?.delete(user) === true && left.size === 0) this.byCount.delete(before)
     if (now > 0) this.byCount.set(now, (this.byCount.get(now) ?? new Set<string>()).add(user))
-    if (now > this.most || !this.byCount.has(this.most)) this.most = now
+    if (now > this.maxCount || !this.byCount.has(this.maxCount)) this.maxCount = now
   }
 
   /** On a full server, returns the connection that must make room for a new one of this user, if any. */
   private evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
     // With a difference of one, two users would take the permit from each other forever.
     const min = user === undefined ? 1 : (this.byUser.get(user)?.size ?? 0) + 2
-    if (this.most >= min) return this.newestOfLargest()
+    if (this.maxCount >= min) return this.newestOfLargest()
     const other = user === nobody ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined
     return other && { user: nobody, connection: other.connection }
   }
 
   /** The newest connection of the user with the most connections. The administrator is never chosen. */
   private newestOfLargest(): { user: string; connection: Connection } {
-    const user = this.byCount.get(this.most)!.values().next().value!
+    const user = this.byCount.get(this.maxCount)!.values().next().value!
     if (user === nobody) return { user, connection: this.visitors!.newestOfLargest().connection }
     return { user, connection: [...this.byUser.get(user)!].at(-1)! }
   }

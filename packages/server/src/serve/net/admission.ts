@@ -73,7 +73,7 @@ const permitGranter = ({ maxConnections, refused, unauthenticated, watch }: Opti
     if (socket.destroyed) return Effect.void
     const address = Context.get(context, Upgraded)?.address ?? ""
     const evicted = permits.add(user, socket, address)
-    if (evicted === "full") return Effect.fail(full(maxConnections))
+    if (evicted === "full") return Effect.fail(serverFullError(maxConnections))
     unauthenticated.authenticated(socket)
     Context.get(context, CurrentAccount)?.assignTo(user, address)
     connections.updateUnsafe(permits.size, context)
@@ -114,18 +114,18 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
  * How often the server tells a client that its login is still being checked. After `failoverTimeout` of silence, the
  * client would open a second connection.
  */
-const noticeMillis = 0.75 * timeoutsOf().failoverMillis
+const waitNoticeMillis = 0.75 * timeoutsOf().failoverMillis
 
 /** Returns a function that does the handshake of a connection, and gives it a permit. */
 const admitter = (options: Options) => {
   const { handshakeMillis, identify, maxRequestBytes, state, unauthenticated } = options
-  const enter = permitGranter(options)
+  const grantPermit = permitGranter(options)
   return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) => {
     let isWaiting = false
     const waitFor = (check: Identified) => {
       isWaiting = true
       unauthenticated.waits(socket)
-      return Effect.raceFirst(check, keepWaiting(stream, noticeMillis))
+      return Effect.raceFirst(check, keepWaiting(stream, waitNoticeMillis))
     }
     const timedOut = Effect.suspend(() => (isWaiting ? Effect.never : Effect.fail(handshakeTimedOut(handshakeMillis))))
     return greet(
@@ -133,7 +133,7 @@ const admitter = (options: Options) => {
       (knowsToken, claims) =>
         Effect.tap(identify(socket, knowsToken, claims, waitFor), ({ _tag, user }) => {
           if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
-          return Effect.flatMap(enter(socket, user, context), () => {
+          return Effect.flatMap(grantPermit(socket, user, context), () => {
             // The client has said who it is, so `handshakeTimeout` no longer applies.
             isWaiting = true
             return socket.destroyed ? Effect.void : (options.watch?.untilCurrent ?? Effect.void)
@@ -214,7 +214,7 @@ const labelOf = (reason: StoreError.Reason): string => {
   return "limit" in reason ? reason.limit : reason._tag
 }
 
-const full = (max: number): StoreError.Reason =>
+const serverFullError = (max: number): StoreError.Reason =>
   new StoreError.Overloaded({
     message: `The server has ${max} connections already (maxConnections). Nothing was read or written. Try again later, or raise maxConnections`,
     limit: "maxConnections",

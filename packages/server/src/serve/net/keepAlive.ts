@@ -20,7 +20,7 @@ import { layerSerialization } from "../../protocol/store/StoreRpcs.ts"
 import type { MessageStream } from "./webSockets.ts"
 
 /** A connection, and how many bytes it had read and written at the last periodic check. */
-interface Counted {
+interface TrackedConnection {
   readonly socket: net.Socket
   readonly stream: Duplex
   read: number
@@ -31,18 +31,18 @@ interface Counted {
  * Returns a function that tells each WebSocket when the server has lost its store, and when the store is back.
  * Otherwise an idle browser client would continue showing its results as current.
  */
-const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
+const storeOutageNotifier = Effect.fnUntraced(function* (all: ReadonlySet<TrackedConnection>) {
   const lost = yield* frameOf({ ...constPing, hasLostStore: true }, layerJsonLines)
   const back = yield* frameOf({ ...constPing, hasLostStore: false }, layerJsonLines)
-  const told = new Set<Counted>()
+  const notified = new Set<TrackedConnection>()
   return ({ hasLostStore = false }: ServerState): void => {
-    for (const counted of told) {
+    for (const counted of notified) {
       if (!hasLostStore && counted.stream.writable) counted.stream.write(back)
-      if (!hasLostStore || !all.has(counted)) told.delete(counted)
+      if (!hasLostStore || !all.has(counted)) notified.delete(counted)
     }
     for (const counted of hasLostStore ? all : []) {
-      if (told.has(counted) || counted.stream === counted.socket || !counted.stream.writable) continue
-      told.add(counted)
+      if (notified.has(counted) || counted.stream === counted.socket || !counted.stream.writable) continue
+      notified.add(counted)
       counted.stream.write(lost)
     }
   }
@@ -67,16 +67,16 @@ export const keepAlive = Effect.fnUntraced(function* (
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
   const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
-  const all = new Set<Counted>()
+  const all = new Set<TrackedConnection>()
   /**
    * The connections that the next check looks at: all but the WebSockets on which nothing has arrived. Checking 1,000
    * idle browser clients would take 10 ms of each second.
    */
-  const watched = new Set<Counted>()
+  const watched = new Set<TrackedConnection>()
   const needsCheck = Latch.makeUnsafe()
   onLate?.(() => all.size > 0 && needsCheck.openUnsafe())
-  const notify = yield* notifying(all)
-  const acknowledge = Effect.sync(() => {
+  const notify = yield* storeOutageNotifier(all)
+  const checkConnections = Effect.sync(() => {
     notify(state())
     const isLate = state().isLate === true
     if (isLate) for (const counted of all) watched.add(counted)
@@ -92,7 +92,7 @@ export const keepAlive = Effect.fnUntraced(function* (
     }
     if (watched.size === 0) needsCheck.closeUnsafe()
   })
-  const check = Effect.delay(acknowledge, timeoutsOf(state().failoverMillis).checkMillis)
+  const check = Effect.delay(checkConnections, timeoutsOf(state().failoverMillis).checkMillis)
   yield* Effect.forkScoped(Effect.forever(needsCheck.whenOpen(check)))
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&

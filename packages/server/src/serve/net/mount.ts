@@ -82,7 +82,7 @@ const isUnwanted = (server: HttpServer, request: IncomingMessage): boolean =>
  * curl send such requests to offer HTTP/2. As soon as anything listens for upgrades, Node would stop treating them as
  * ordinary requests.
  */
-const leaveOtherUpgrades = (server: HttpServer) =>
+const passOtherUpgrades = (server: HttpServer) =>
   Effect.suspend(() => {
     const before = server.shouldUpgradeCallback
     if (before === undefined) return Effect.void
@@ -114,7 +114,7 @@ export const onUpgrades = (
       Effect.sync(() => server.on("upgrade", listener)),
       () => Effect.sync(() => server.off("upgrade", listener))
     ),
-    leaveOtherUpgrades(server)
+    passOtherUpgrades(server)
   )
 }
 

@@ -32,7 +32,7 @@ export const tlsOptionsOf = ({ ca, cert, key }: ServerCertificates): tls.TlsOpti
 }
 
 /** Names a connection. A socket and the TLS socket on top of it have the same name. */
-const endsOf = ({ localAddress, remoteAddress, remotePort }: net.Socket) =>
+const connectionKeyOf = ({ localAddress, remoteAddress, remotePort }: net.Socket) =>
   `${localAddress} ${remoteAddress} ${remotePort}`
 
 export class TlsTerminator {
@@ -53,12 +53,12 @@ export class TlsTerminator {
     this.#server.on("secureConnection", (socket) => {
       socket.on("error", () => socket.destroy()).pause()
       if (this.#ca === undefined || socket.authorized) this.#trusted.add(socket)
-      const finish = this.#handshakes.get(endsOf(socket))
+      const finish = this.#handshakes.get(connectionKeyOf(socket))
       if (finish === undefined) socket.destroy()
       else finish(socket)
     })
     this.#server.on("tlsClientError", ({ code }: NodeJS.ErrnoException, socket) => {
-      this.#handshakes.get(endsOf(socket))?.(`the TLS handshake failed (${code})`)
+      this.#handshakes.get(connectionKeyOf(socket))?.(`the TLS handshake failed (${code})`)
       socket.destroy()
     })
   }
@@ -107,7 +107,7 @@ export class TlsTerminator {
   /** Returns the TLS socket, or why there is none. */
   #handshake(plain: net.Socket): Effect.Effect<tls.TLSSocket | string> {
     return Effect.callback((resume) => {
-      const ends = endsOf(plain)
+      const ends = connectionKeyOf(plain)
       const finish = (result: tls.TLSSocket | string): void => {
         if (this.#handshakes.get(ends) === finish) this.#handshakes.delete(ends)
         resume(Effect.succeed(result))

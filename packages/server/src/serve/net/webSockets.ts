@@ -146,8 +146,8 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
 /** Waits for the first byte, and leaves it in the socket. Returns whether it is that of `GET`. */
 const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
   Effect.callback((resume) => {
-    const stop = (): void => void socket.off("readable", look).off("close", look)
-    const look = (): void => {
+    const stop = (): void => void socket.off("readable", peek).off("close", peek)
+    const peek = (): void => {
       const bytes: Buffer | null = socket.read()
       if (bytes === null && !socket.destroyed) return
       stop()
@@ -155,8 +155,8 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
       // Node notices only in the next tick that the `readable` listener is gone. So resume after that.
       process.nextTick(() => resume(Effect.succeed(bytes?.[0] === "G".charCodeAt(0))))
     }
-    socket.on("readable", look).on("close", look)
-    if (socket.destroyed) look()
+    socket.on("readable", peek).on("close", peek)
+    if (socket.destroyed) peek()
     return Effect.sync(stop)
   })
 

@@ -27,7 +27,7 @@ const isSuspect = (error: unknown): error is StoreError =>
   StoreError.is(error) && isStoreFailure(error) && error.reason._tag !== "Overloaded"
 
 /** The caller's permission may not be checked yet, so this names neither the partition nor the cause. */
-const refusal = unavailable(
+const partitionDownError = unavailable(
   "The partition of this call is not responding. Nothing was changed. Try again later, and check that its store is running and reachable from the server",
   { code: "PartitionDown" }
 )
@@ -36,7 +36,7 @@ const refusal = unavailable(
  * How often a partition with live queries is probed, in milliseconds. A stream of changes is silent both when idle and
  * in an outage. So without probes, the queries' results would count as current for as long as nobody calls.
  */
-const followedProbeMillis = 5000
+const liveQueryProbeMillis = 5000
 
 export class PartitionWatch {
   /** Names the store in the limits of the server (`Workload.ts`). */
@@ -47,12 +47,12 @@ export class PartitionWatch {
   private readonly down = Latch.makeUnsafe()
   private readonly up = Latch.makeUnsafe(true)
   /** Closed from the start of probing until the partition is known to be up or down. */
-  private readonly decided = Latch.makeUnsafe(true)
+  private readonly probeSettled = Latch.makeUnsafe(true)
   /** Starts probing if a call is slow. Only one call at a time has a timer. */
-  private timer: Fiber.Fiber<void> | undefined
-  private queries = 0
+  private slowCallTimer: Fiber.Fiber<void> | undefined
+  private liveQueryCount = 0
   /** Probes periodically while the partition has live queries. */
-  private probes: Fiber.Fiber<void> | undefined
+  private periodicProbing: Fiber.Fiber<void> | undefined
 
   constructor(key: string, store: Effect.Effect<StoreShape, StoreError>, owner: PartitionWatches) {
     this.key = key
@@ -70,11 +70,11 @@ export class PartitionWatch {
 
   /** Counts a live query that starts or stops following the partition. */
   countQuery(change: 1 | -1): void {
-    this.queries += change
-    if (this.queries > 0) this.probes ??= this.owner.fork(Effect.forever(Effect.delay(this.check, followedProbeMillis)))
+    this.liveQueryCount += change
+    if (this.liveQueryCount > 0) this.periodicProbing ??= this.owner.fork(Effect.forever(Effect.delay(this.startProbing, liveQueryProbeMillis)))
     else {
-      this.probes?.interruptUnsafe()
-      this.probes = undefined
+      this.periodicProbing?.interruptUnsafe()
+      this.periodicProbing = undefined
     }
   }
 
@@ -83,21 +83,21 @@ export class PartitionWatch {
    * other may commit.
    */
   call<A, E, R>(call: Effect.Effect<A, E, R>, isRead = false): Effect.Effect<A, E | StoreError, R> {
-    const timed = Effect.suspend(() => {
-      if (this.timer !== undefined) return call
-      const timer = (this.timer = this.owner.fork(Effect.delay(this.check, this.owner.timeouts.checkMillis)))
-      timer.addObserver(() => (this.timer = undefined))
-      return Effect.onExitPrimitive(call, () => void timer.interruptUnsafe())
+    const probingIfSlow = Effect.suspend(() => {
+      if (this.slowCallTimer !== undefined) return call
+      const slowCallTimer = (this.slowCallTimer = this.owner.fork(Effect.delay(this.startProbing, this.owner.timeouts.checkMillis)))
+      slowCallTimer.addObserver(() => (this.slowCallTimer = undefined))
+      return Effect.onExitPrimitive(call, () => void slowCallTimer.interruptUnsafe())
     })
-    const explained = Effect.catch(timed, (error) =>
-      Effect.flatMap(isSuspect(error) ? Effect.andThen(this.check, this.decided.await) : Effect.void, () =>
-        Effect.fail(StoreError.is(error) ? this.shownFor(error) : error)
+    const withClientErrors = Effect.catch(probingIfSlow, (error) =>
+      Effect.flatMap(isSuspect(error) ? Effect.andThen(this.startProbing, this.probeSettled.await) : Effect.void, () =>
+        Effect.fail(StoreError.is(error) ? this.toClientError(error) : error)
       )
     )
-    const ended = isRead
-      ? Effect.raceFirst(explained, Effect.andThen(this.down.await, Effect.fail(refusal)))
-      : explained
-    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : ended))
+    const abortable = isRead
+      ? Effect.raceFirst(withClientErrors, Effect.andThen(this.down.await, Effect.fail(partitionDownError)))
+      : withClientErrors
+    return Effect.suspend(() => (this.isDown ? Effect.fail(partitionDownError) : abortable))
   }
 
   /**
@@ -105,9 +105,9 @@ export class PartitionWatch {
    * that is full or flapping still fails calls. After a plain `Unavailable`, a client would fail over, and hold back
    * its later calls of the same server function in all partitions.
    */
-  private shownFor(error: StoreError): StoreError {
+  private toClientError(error: StoreError): StoreError {
     const { reason } = error
-    if (this.isDown) return isRefusal(error) ? refusal : error
+    if (this.isDown) return isOutageWithoutEffect(error) ? partitionDownError : error
     return reason._tag === "Unavailable" && reason.code === undefined
       ? unavailable(reason.message, { code: "PartitionDown" })
       : error
@@ -115,39 +115,39 @@ export class PartitionWatch {
 
   /** Runs short reads, and probes while they are slow. Interrupts them, and fails, if the partition is down. */
   read<A, R>(reads: Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
-    const checked = Effect.tapError(reads, (error) => (isSuspect(error) ? this.check : Effect.void))
-    const checks = Effect.forever(Effect.delay(this.check, this.owner.timeouts.checkMillis))
-    const ended = Effect.andThen(Effect.raceFirst(this.down.await, checks), Effect.fail(refusal))
-    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : Effect.raceFirst(checked, ended)))
+    const probingOnFailure = Effect.tapError(reads, (error) => (isSuspect(error) ? this.startProbing : Effect.void))
+    const probeWhileSlow = Effect.forever(Effect.delay(this.startProbing, this.owner.timeouts.checkMillis))
+    const abortable = Effect.andThen(Effect.raceFirst(this.down.await, probeWhileSlow), Effect.fail(partitionDownError))
+    return Effect.suspend(() => (this.isDown ? Effect.fail(partitionDownError) : Effect.raceFirst(probingOnFailure, abortable)))
   }
 
   /** Begins to probe until the partition responds, unless it is probing already. */
-  private readonly check: Effect.Effect<void> = Effect.sync(() => {
-    if (this.isDown || !this.decided.closeUnsafe()) return
+  private readonly startProbing: Effect.Effect<void> = Effect.sync(() => {
+    if (this.isDown || !this.probeSettled.closeUnsafe()) return
     const { backoffMillis, checkMillis, connectMillis } = this.owner.timeouts
-    const noteDown = Effect.sync(() => this.note(true))
-    const ask: Effect.Effect<void> = Effect.catchCause(
+    const noteDown = Effect.sync(() => this.setDown(true))
+    const probeUntilResponse: Effect.Effect<void> = Effect.catchCause(
       Effect.asVoid(Effect.timeout(this.probe, connectMillis)),
       (cause) =>
         isSuspect(Cause.squash(cause)) || Cause.isTimeoutError(Cause.squash(cause))
-          ? Effect.andThen(noteDown, Effect.delay(ask, backoffMillis))
+          ? Effect.andThen(noteDown, Effect.delay(probeUntilResponse, backoffMillis))
           : Effect.void
     )
-    const silence = Effect.andThen(Effect.replicateEffect(Effect.sleep(checkMillis), checksPerSilence), noteDown)
-    this.owner.fork(Effect.map(Effect.raceFirst(ask, Effect.andThen(silence, Effect.never)), () => this.note(false)))
+    const markDownAfterTimeout = Effect.andThen(Effect.replicateEffect(Effect.sleep(checkMillis), checksPerSilence), noteDown)
+    this.owner.fork(Effect.map(Effect.raceFirst(probeUntilResponse, Effect.andThen(markDownAfterTimeout, Effect.never)), () => this.setDown(false)))
   })
 
-  private note(isDown: boolean): void {
+  private setDown(isDown: boolean): void {
     const [from, to] = isDown ? [this.up, this.down] : [this.down, this.up]
     const hasChanged = from.closeUnsafe()
     to.openUnsafe()
-    this.decided.openUnsafe()
+    this.probeSettled.openUnsafe()
     if (hasChanged) this.owner.onChange()
   }
 }
 
 /** Whether a call has failed without an effect, for a reason that an outage explains. */
-const isRefusal = (error: StoreError): boolean => isStoreFailure(error) && !error.mayHaveTakenEffect
+const isOutageWithoutEffect = (error: StoreError): boolean => isStoreFailure(error) && !error.mayHaveTakenEffect
 
 /** The circuit breakers of one server. */
 export class PartitionWatches {
@@ -155,8 +155,8 @@ export class PartitionWatches {
   /** Called when a partition has gone down or has come back. */
   onChange = (): void => {}
   private readonly context: Context.Context<Scope.Scope>
-  private readonly ofSets = new WeakMap<object, Array<PartitionWatch>>()
-  private readonly ofStores = new WeakMap<StoreShape, PartitionWatch>()
+  private readonly byPartitionSet = new WeakMap<object, Array<PartitionWatch>>()
+  private readonly byStore = new WeakMap<StoreShape, PartitionWatch>()
 
   /** The probes end with the scope of `context`. */
   constructor(context: Context.Context<Scope.Scope>, timeouts: Timeouts) {
@@ -170,12 +170,12 @@ export class PartitionWatches {
    */
   of(partition: PartitionRef | undefined, own: StoreShape): PartitionWatch {
     if (partition === undefined || partition.partitions.stores.indexOf(own) === partition.index) {
-      if (!this.ofStores.has(own)) this.ofStores.set(own, new PartitionWatch(Store.key, Effect.succeed(own), this))
-      return this.ofStores.get(own)!
+      if (!this.byStore.has(own)) this.byStore.set(own, new PartitionWatch(Store.key, Effect.succeed(own), this))
+      return this.byStore.get(own)!
     }
     const { index, name, partitions } = partition
-    if (!this.ofSets.has(partitions)) this.ofSets.set(partitions, [])
-    return (this.ofSets.get(partitions)![index] ??= new PartitionWatch(
+    if (!this.byPartitionSet.has(partitions)) this.byPartitionSet.set(partitions, [])
+    return (this.byPartitionSet.get(partitions)![index] ??= new PartitionWatch(
       `${index} ${name}`,
       Effect.map(servicesOf(partition), Context.get(Store)),
       this

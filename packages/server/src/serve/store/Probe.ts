@@ -93,8 +93,8 @@ export class Probe {
       this.missCheck()
       return rotation !== undefined && this.missedChecks === 1 ? rotation.alarm.release : Effect.void
     })
-    const ask: Effect.Effect<void> = Effect.flatMap(send, (yes) =>
-      yes ? Effect.void : Effect.delay(ask, timeouts.checkMillis)
+    const ask: Effect.Effect<void> = Effect.flatMap(send, (isHealthy) =>
+      isHealthy ? Effect.void : Effect.delay(ask, timeouts.checkMillis)
     )
     const responded = Effect.raceFirst(ask, Effect.forever(Effect.delay(miss, timeouts.checkMillis)))
     return Effect.map(Effect.ignoreCause(responded), () => {

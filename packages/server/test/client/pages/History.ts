@@ -20,7 +20,7 @@ import { Network } from "../simulation/Network.ts"
 import { World } from "../simulation/World.ts"
 import { apply, Conditions, journal, login, servedApis, tasks } from "./board.ts"
 import { check, unsettled } from "./check.ts"
-import { faults, ofServers, type Stage } from "./faults.ts"
+import { faults, ofServers, type FaultContext } from "./faults.ts"
 import { Ledger } from "./Ledger.ts"
 import { type Edit, initialState, type Release, teams } from "./model.ts"
 import { Page } from "./Page.ts"
@@ -29,7 +29,7 @@ import { type Fault, type Plan, serverNames, type Step } from "./plan.ts"
 /** Longest wait for something that must happen after all faults have healed, in milliseconds. */
 const timeoutMillis = 120_000
 
-class History implements Stage {
+class History implements FaultContext {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster

@@ -14,7 +14,7 @@ import { apis, type Conditions, login } from "./board.ts"
 import { type Edit, type Release, users } from "./model.ts"
 import { openWebSocket, type Page, type Surroundings } from "./Page.ts"
 
-export interface Stage extends Surroundings {
+export interface FaultContext extends Surroundings {
   readonly cluster: Cluster
   readonly conditions: Conditions
   /** Starts a server. Default: with the release that it had. */
@@ -33,7 +33,7 @@ interface Target {
   readonly choose: <A>(items: ReadonlyArray<A>) => A
 }
 
-type Fault = (stage: Stage, target: Target) => Effect.Effect<unknown, unknown, Store>
+type Fault = (stage: FaultContext, target: Target) => Effect.Effect<unknown, unknown, Store>
 
 /** Gives a key of a map another value for a time. */
 const replace = (map: Map<string, number>, key: string, value: number) => () => {
@@ -42,7 +42,7 @@ const replace = (map: Map<string, number>, key: string, value: number) => () => 
   return () => void (before === undefined ? map.delete(key) : map.set(key, before))
 }
 
-const deafen = (network: Stage["network"], host: Page["host"]) => () => {
+const deafen = (network: FaultContext["network"], host: Page["host"]) => () => {
   const heal = network.partition((_, to) => to === host.name)
   return () => {
     network.cut(host)

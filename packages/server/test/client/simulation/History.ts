@@ -26,7 +26,7 @@ import { account, allPermissions, bank, type Entry } from "./bank.ts"
 import { checkCalls, checkStreams } from "./check.ts"
 import { Cluster, serverNames } from "./Cluster.ts"
 import { layerConnection, sendAgain } from "./connection.ts"
-import { type Stage, strike } from "./faults.ts"
+import { type FaultContext, injectFault } from "./faults.ts"
 import type { Host } from "./Host.ts"
 import { type Cell, type Hold, Ledger } from "./Ledger.ts"
 import { Network } from "./Network.ts"
@@ -47,7 +47,7 @@ const unrelated = DCounter.make("unrelated")
 const commitUnrelated = (count: number) =>
   Effect.replicateEffect(Effect.andThen(unrelated.add(1), Effect.yieldNow), count, { discard: true })
 
-class History implements Stage {
+class History implements FaultContext {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster
@@ -100,7 +100,7 @@ class History implements Stage {
     cluster.faults.resume()
     for (const user of users) user.begin()
     const faults = Array.from({ length: world.prng.between(2, 4) }, () =>
-      Effect.delay(strike(this), world.prng.between(1, stormMillis))
+      Effect.delay(injectFault(this), world.prng.between(1, stormMillis))
     )
     // Sometimes two users write the same keys at the same moment, usually at different servers.
     const writers = world.prng.shuffle(users).slice(0, world.prng.pick([1, 1, 2]))

@@ -12,7 +12,7 @@ import type { Network } from "./Network.ts"
 import type { User } from "./User.ts"
 import type { World } from "./World.ts"
 
-export interface Stage {
+export interface FaultContext {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster
@@ -33,7 +33,7 @@ interface Target {
   readonly lasts: Effect.Effect<void, unknown, Store>
 }
 
-type Fault = (stage: Stage, target: Target) => Effect.Effect<unknown, unknown, Store>
+type Fault = (stage: FaultContext, target: Target) => Effect.Effect<unknown, unknown, Store>
 
 /** Runs `begin`, and after `lasts` the function that it has returned. */
 export const during = (lasts: Effect.Effect<unknown, unknown, Store>, begin: () => () => void) =>
@@ -124,7 +124,7 @@ export const faultNames = Object.keys(faults)
 /**
  * Lets a user start some calls, and injects a fault while these are in flight. It prefers a user that holds something.
  */
-export const strike = Effect.fnUntraced(function* (stage: Stage) {
+export const injectFault = Effect.fnUntraced(function* (stage: FaultContext) {
   const { busy, network, users, world } = stage
   const { prng } = world
   // Few histories reach their store over the network, so these histories get store outages more often.

@@ -20,19 +20,19 @@ import { corruptedSuffix, newTempSuffix } from "./unfinishedCopies.ts"
  */
 export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
   Effect.callback<Integrity, StoreError.StoreError>((resume) => {
-    const order: Order = { task, tempSuffix: newTempSuffix() }
+    const input: Order = { task, tempSuffix: newTempSuffix() }
     const finish = (outcome: Outcome) =>
       resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
     // This bundle lacks the code of the thread, so the task runs here.
-    if (workerCode === undefined) return finish(outcomeOf(order))
-    const options = { eval: typeof workerCode === "string", workerData: order, name: `weft-file-${task._tag}` }
+    if (workerCode === undefined) return finish(outcomeOf(input))
+    const options = { eval: typeof workerCode === "string", workerData: input, name: `weft-file-${task._tag}` }
     const worker = new Worker(workerCode, options)
     const { threadId } = worker
     worker.once("message", finish)
     worker.once("error", (error) => resume(Effect.fail(rebuildError({ _tag: "Unavailable", message: error.message }))))
     return Effect.promise(async () => {
       await worker.terminate()
-      cleanUp(order, threadId)
+      cleanUp(input, threadId)
     })
   })
 

@@ -14,7 +14,7 @@ import { createPrivate, copyPermissions } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
 import * as SqliteError from "../sqliteError.ts"
 import * as UnsyncedCommits from "../unsyncedCommits.ts"
-import { inUse, refuseInUse, removeDatabase, replaceFile, syncFile } from "./maintenance.ts"
+import { inUseError, refuseInUse, removeDatabase, replaceFile, syncFile } from "./maintenance.ts"
 import { newTempSuffix, removeAbandoned } from "./unfinishedCopies.ts"
 
 export class Replacement {
@@ -49,12 +49,12 @@ export class Replacement {
         DirtyFlag.lockAndClear(db)
         UnsyncedCommits.markLost(db)
         const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
-        if (mode !== "delete") throw inUse(file)
+        if (mode !== "delete") throw inUseError(file)
       }
       return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
     } catch (error) {
       if (StoreError.is(error) || SqliteError.isFull(error)) throw error
-      if (SqliteError.isBusy(error)) throw inUse(file)
+      if (SqliteError.isBusy(error)) throw inUseError(file)
       // The file is too corrupt to tell.
       return undefined
     } finally {

@@ -49,7 +49,7 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
     return packedTo !== afterAllKeys
   }
 
-  const returnPages = (): boolean =>
+  const vacuumFreePages = (): boolean =>
     database.write(() => {
       database.db.exec(`PRAGMA incremental_vacuum(${Math.ceil(stepBytes / database.pageBytes)})`)
       return database.firstRow("PRAGMA freelist_count")?.[0] !== 0
@@ -61,7 +61,7 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
     return false
   }
 
-  return [flush, trimLog, pack, returnPages, truncate].map((step) => () => {
+  return [flush, trimLog, pack, vacuumFreePages, truncate].map((step) => () => {
     database.refuseFailed()
     // Checkpoints before each step. No other process counts the pages that compaction writes, so the write-ahead log
     // would otherwise become as large as the file.

@@ -92,7 +92,7 @@ export const integrity = (database: Database): Integrity => {
 }
 
 /** Creates an empty file with the permissions of `other`. If SQLite created it, all users could read it. */
-export const createLike = (file: string, other: string): void =>
+export const createWithModeOf = (file: string, other: string): void =>
   fs.writeFileSync(file, "", { mode: fs.statSync(other).mode & 0o777 })
 
 /** Gives a copy its final name. An earlier file of this name may have left a log behind. */
@@ -113,10 +113,10 @@ export const refuseExisting = (to: string): void => {
  * changed, and may be on a read-only disk.
  */
 export const copyFiles = (from: string, to: string): void => {
-  for (const end of ["", "-wal", "-journal"]) {
-    if (!fs.existsSync(from + end)) continue
-    fs.copyFileSync(from + end, to + end)
-    fs.chmodSync(to + end, fs.statSync(to + end).mode | 0o600)
+  for (const suffix of ["", "-wal", "-journal"]) {
+    if (!fs.existsSync(from + suffix)) continue
+    fs.copyFileSync(from + suffix, to + suffix)
+    fs.chmodSync(to + suffix, fs.statSync(to + suffix).mode | 0o600)
   }
 }
 
@@ -126,8 +126,8 @@ export const copyFiles = (from: string, to: string): void => {
  */
 const sideFiles = ["-journal", "-wal", "-shm"]
 
-export const removeDatabase = (file: string, ends: ReadonlyArray<string> = ["", ...sideFiles]): void => {
-  for (const end of ends) fs.rmSync(file + end, { force: true })
+export const removeDatabase = (file: string, suffixes: ReadonlyArray<string> = ["", ...sideFiles]): void => {
+  for (const suffix of suffixes) fs.rmSync(file + suffix, { force: true })
 }
 
 /** Copies a store to `tempFile`, checks or changes the copy, and syncs it. Removes the copy if that fails. */
@@ -153,10 +153,10 @@ export const makeCopy = (tempFile: string, copyTo: () => void, change: (copy: Da
 }
 
 export const refuseInUse = (file: string): void => {
-  if (isInUse(file)) throw inUse(file)
+  if (isInUse(file)) throw inUseError(file)
 }
 
-export const inUse = (file: string): StoreError =>
+export const inUseError = (file: string): StoreError =>
   unavailable(
     `The store in ${file} is open in a process. Nothing was changed. Stop all processes that use it, then try again.`
   )

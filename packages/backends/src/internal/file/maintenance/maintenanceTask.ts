@@ -41,11 +41,11 @@ const run = ({ tempSuffix, task }: Order): Maintenance.Integrity => {
 }
 
 /** Runs a task to its end. Never throws. */
-export const outcomeOf = (order: Order): Outcome => {
+export const outcomeOf = (input: Order): Outcome => {
   try {
-    return { _tag: "Done", integrity: run(order) }
+    return { _tag: "Done", integrity: run(input) }
   } catch (error) {
-    const { reason } = SqliteError.toStoreError(order.task.path, taskDescriptions[order.task._tag], error)
+    const { reason } = SqliteError.toStoreError(input.task.path, taskDescriptions[input.task._tag], error)
     return { _tag: "Failed", reason: { ...reason, _tag: reason._tag, message: reason.message } }
   }
 }

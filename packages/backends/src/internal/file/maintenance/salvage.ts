@@ -27,30 +27,30 @@ export const salvage = (store: string, to: string, tempSuffix: string): Maintena
   Maintenance.refuseExisting(to)
   Maintenance.refuseInUse(from)
   removeAbandoned(locate(to))
-  const old = tempFile + corruptedSuffix
+  const scratchFile = tempFile + corruptedSuffix
   let opened: Database | undefined
   try {
     // Opening the store changes it, so this opens a copy.
-    Maintenance.copyFiles(from, old)
-    const missing = [...fillMissingPages(old), ...fillMissingLog(old)]
+    Maintenance.copyFiles(from, scratchFile)
+    const missing = [...fillMissingPages(scratchFile), ...fillMissingLog(scratchFile)]
     const corrupted = (opened = new Database({
-      path: old,
+      path: scratchFile,
       journal: "rollback",
       pageBytes: 4096,
       version: Version.none
     }))
     // No other process knows this copy, so it need not be listed as open.
     corrupted.presence.leave()
-    const start = () => Maintenance.createLike(tempFile, from)
+    const start = () => Maintenance.createWithModeOf(tempFile, from)
     const found = Maintenance.makeCopy(tempFile, start, (copy) => {
-      const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) => text.replaceAll(old, from))
+      const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) => text.replaceAll(scratchFile, from))
       return { ...Maintenance.integrity(copy), corruptions }
     })
     Maintenance.replaceFile(tempFile, to)
     return found
   } finally {
     opened?.disconnect()
-    Maintenance.removeDatabase(old)
+    Maintenance.removeDatabase(scratchFile)
   }
 }
 
@@ -88,7 +88,7 @@ const fillMissingLog = (file: string): ReadonlyArray<string> => {
 const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string> => {
   const corruptions: Array<string> = []
   let version = Version.none
-  const read = <A>(work: () => A): A | undefined => {
+  const tryRead = <A>(work: () => A): A | undefined => {
     try {
       return work()
     } catch (error) {
@@ -97,8 +97,8 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
       return undefined
     }
   }
-  const first = (sql: string, ...params: Array<number | Uint8Array>) =>
-    read(() => corrupted.firstRow(sql, ...params))?.[0]
+  const queryValue = (sql: string, ...params: Array<number | Uint8Array>) =>
+    tryRead(() => corrupted.firstRow(sql, ...params))?.[0]
   const put = (writes: ReadonlyArray<CellWrite>): void => {
     for (const { cell } of writes) version = Math.max(version, cell?.version ?? 0)
     writeCells(copy, writes)
@@ -106,12 +106,12 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   copy.beginImmediate()
   // Goes through the rows of the table, and not through its index, which may be corrupted. The index is not needed,
   // because each block contains its own keys.
-  for (const rowid of readableRows(first, "blocks", 0)) put(read(() => corrupted.blockInRow(rowid).entries()) ?? [])
+  for (const rowid of readableRows(queryValue, "blocks", 0)) put(tryRead(() => corrupted.blockInRow(rowid).entries()) ?? [])
   // The latest changes may be only in the log. But a change in these rows may also be older than the cell that the
   // blocks have, so only newer changes are applied.
-  const flushedTo = read(() => corrupted.flushedTo()) ?? 0
-  for (const seq of readableRows(first, "batches", flushedTo)) {
-    const commits = read(() => decodeBatch(corrupted.logRow(seq).body).commits) ?? []
+  const flushedTo = tryRead(() => corrupted.flushedTo()) ?? 0
+  for (const seq of readableRows(queryValue, "batches", flushedTo)) {
+    const commits = tryRead(() => decodeBatch(corrupted.logRow(seq).body).commits) ?? []
     for (const { changes, version: at } of commits) {
       // The log row of a bulk load omits the new values, so `after` is missing. If the blocks have the cell of that
       // load, it is kept. If they have only an older cell, that one is deleted, because it is known to be outdated.
@@ -119,7 +119,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
       put(changes.filter(isNewer).map(({ after, key }) => ({ key, cell: after })))
     }
   }
-  version = Math.max(version, Number(first("SELECT max(version) FROM batches") ?? 0))
+  version = Math.max(version, Number(queryValue("SELECT max(version) FROM batches") ?? 0))
   // Nobody can tell which commits are lost. So the copy begins a new epoch, and has no history.
   version = versionAfterLoss(version)
   const cells = new SalvagedCells(copy, version)
@@ -129,7 +129,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   const body = new LogWriter().encode([])
   copy.appendLog({ seq, version, commits: 0, bytesBefore: 0, flushedTo: seq, body })
   copy.trimLog(seq)
-  read(() => nameLocation(copy.db, locationNameOf(corrupted.db)))
+  tryRead(() => nameLocation(copy.db, locationNameOf(corrupted.db)))
   copy.commit()
   return corruptions
 }
@@ -139,17 +139,17 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
  * backwards from the end of the table up to the last corrupted page.
  */
 const readableRows = (
-  first: (sql: string, seq: number) => unknown,
+  queryValue: (sql: string, seq: number) => unknown,
   table: "blocks" | "batches",
   seq: number
 ): ReadonlyArray<number> => {
   // In a corrupted page, the ids may be out of order, and lead in a circle.
   const next = (at: number) => {
-    const id = first(`SELECT rowid FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`, at)
+    const id = queryValue(`SELECT rowid FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`, at)
     return Number(id) > at ? id : undefined
   }
   const before = (at: number) => {
-    const id = first(`SELECT rowid FROM ${table} WHERE rowid < ? ORDER BY rowid DESC LIMIT 1`, at)
+    const id = queryValue(`SELECT rowid FROM ${table} WHERE rowid < ? ORDER BY rowid DESC LIMIT 1`, at)
     return Number(id) < at ? id : undefined
   }
   const rows: Array<number> = []

@@ -27,7 +27,7 @@ export interface Connection {
   readonly watched: <A>(call: Effect.Effect<A, SqlError>) => Effect.Effect<A, SqlError>
 }
 
-interface Use {
+interface ConnectOptions {
   /**
    * Set for a connection that only listens, as its `application_name`. Such a connection makes no calls that would
    * reveal a silent server, so it sends pings.
@@ -38,7 +38,7 @@ interface Use {
 }
 
 export interface Endpoint {
-  readonly connect: (use: Use) => Effect.Effect<Connection, SqlError, Scope.Scope>
+  readonly connect: (use: ConnectOptions) => Effect.Effect<Connection, SqlError, Scope.Scope>
   /** Callbacks that are called before an unresponsive connection is closed. */
   readonly onSilence: Set<() => void>
   /** Closes all connections but `except`. Their calls fail as after a network failure. */
@@ -76,19 +76,19 @@ const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => erro
  * configuration that has worked is tried first from then on.
  */
 const withTlsFallback = <A, R>(
-  ways: Array<PgConnection.Config>,
-  use: (way: PgConnection.Config) => Effect.Effect<A, SqlError, R>
+  tlsConfigs: Array<PgConnection.Config>,
+  use: (config: PgConnection.Config) => Effect.Effect<A, SqlError, R>
 ): Effect.Effect<A, SqlError, R> =>
   Effect.suspend(() => {
-    const [first, second] = ways
+    const [first, second] = tlsConfigs
     if (second === undefined) return use(first!)
     return Effect.catchIf(use(first!), wantsOtherTls, () =>
-      Effect.tap(use(second), () => Effect.sync(() => ways.splice(0, 2, second, first!)))
+      Effect.tap(use(second), () => Effect.sync(() => tlsConfigs.splice(0, 2, second, first!)))
     )
   })
 
 /** What the connections of an endpoint share. */
-interface Shared {
+interface EndpointState {
   readonly watchdog: Watchdog
   readonly onSilence: Endpoint["onSilence"]
   /** Adds the tag of a closed connection to the list of those whose sessions later probes end. */
@@ -104,7 +104,7 @@ class WatchedSocket {
   private acknowledgedBytes = 0
   private hasCalled = false
 
-  constructor(socket: Socket, { abandon, onSilence, watchdog }: Shared, ping: (() => void) | undefined) {
+  constructor(socket: Socket, { abandon, onSilence, watchdog }: EndpointState, ping: (() => void) | undefined) {
     const { tag } = this
     this.socket = socket
     this.watch = watchdog.watch({
@@ -157,7 +157,7 @@ class WatchedSocket {
 export const make = Effect.fnUntraced(function* (configs: Configs, label: string, responseTimeoutMillis: number) {
   const pg = yield* loadDriver
   const run = Effect.runPromiseWith(yield* Effect.context<never>())
-  const ways: Array<PgConnection.Config> = configs.map((config) => ({
+  const tlsConfigs: Array<PgConnection.Config> = configs.map((config) => ({
     ...config,
     // This default is for probes, which run one statement at a time. `connect` sets its own value.
     multiplex: false,
@@ -168,7 +168,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   const abandon = (tag: string) => {
     if (abandoned.push(tag) > maxAbandoned) abandoned.shift()
   }
-  const probe = () => openProbe(withTlsFallback(ways, pg.make), abandoned, run)
+  const probe = () => openProbe(withTlsFallback(tlsConfigs, pg.make), abandoned, run)
   const logs = new Set<OutageLog>()
   const watchdog = new Watchdog(label, probe, {
     responseTimeoutMillis,
@@ -177,10 +177,10 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     warn: yield* makeWarn
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => watchdog.close()))
-  const shared: Shared = { watchdog, abandon, onSilence: new Set() }
+  const shared: EndpointState = { watchdog, abandon, onSilence: new Set() }
   const sockets = new Map<Connection, Socket>()
 
-  const connect = Effect.fnUntraced(function* (config: PgConnection.Config, { listenerName, onClose }: Use) {
+  const connect = Effect.fnUntraced(function* (config: PgConnection.Config, { listenerName, onClose }: ConnectOptions) {
     let opened: WatchedSocket | undefined
     const ping = () => void run(Effect.exit(watched(driver.query(`${tag}select`))))
     const stream = () => {
@@ -218,7 +218,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     return connection
   })
   const endpoint: Endpoint = {
-    connect: (use) => withTlsFallback(ways, (config) => connect(config, use)),
+    connect: (use) => withTlsFallback(tlsConfigs, (config) => connect(config, use)),
     closeAll: (except) => {
       for (const [connection, socket] of sockets)
         if (connection !== except) socket.destroy(new Error("the URL now leads to another server"))

@@ -14,9 +14,9 @@ import * as Latch from "effect/Latch"
 const maxWaitMillis = 250
 
 /** A leaky bucket that tells whether something happens more than ten times a second, or twenty times in a burst. */
-class Frequency {
+class RateDetector {
   private static readonly eventMillis = 100
-  private static readonly oftenMillis = 2000
+  private static readonly thresholdMillis = 2000
   private emptyAtMillis = 0
 
   /**
@@ -24,10 +24,10 @@ class Frequency {
    * the last event.
    */
   add(nowMillis: number): boolean {
-    const { eventMillis, oftenMillis } = Frequency
-    const level = Math.min(Math.max(this.emptyAtMillis - nowMillis, 0) + eventMillis, 2 * oftenMillis)
+    const { eventMillis, thresholdMillis } = RateDetector
+    const level = Math.min(Math.max(this.emptyAtMillis - nowMillis, 0) + eventMillis, 2 * thresholdMillis)
     this.emptyAtMillis = nowMillis + level
-    return level > oftenMillis
+    return level > thresholdMillis
   }
 }
 
@@ -40,9 +40,9 @@ interface Call {
 
 export class QuietCalls {
   /** How often a new call overlaps at least one, two and three others. */
-  private readonly overlaps = [new Frequency(), new Frequency(), new Frequency()]
+  private readonly overlaps = [new RateDetector(), new RateDetector(), new RateDetector()]
   /** The last calls that may still run or wait, the newest first. */
-  private newest: ReadonlyArray<Call> = []
+  private recentCalls: ReadonlyArray<Call> = []
 
   /**
    * Returns a call that first waits for an earlier one, unless calls overlap often. The call counts from now on, so the
@@ -51,16 +51,16 @@ export class QuietCalls {
   afterOthers<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
     const now = performance.now()
     const own: Call = { sinceMillis: now, hasEnded: false, end: undefined }
-    const newest = [own]
-    let before: Call | undefined
-    for (const other of this.newest) {
+    const recentCalls = [own]
+    let callToAwait: Call | undefined
+    for (const other of this.recentCalls) {
       if (other.hasEnded || now - other.sinceMillis >= maxWaitMillis) continue
-      if (!this.overlaps[newest.length - 1]!.add(now)) before ??= other
-      newest.push(other)
+      if (!this.overlaps[recentCalls.length - 1]!.add(now)) callToAwait ??= other
+      recentCalls.push(other)
     }
-    if (newest.length > this.overlaps.length) newest.pop()
-    this.newest = newest
-    return Effect.onExitPrimitive(before === undefined ? self : Effect.andThen(waitFor(before), self), () => {
+    if (recentCalls.length > this.overlaps.length) recentCalls.pop()
+    this.recentCalls = recentCalls
+    return Effect.onExitPrimitive(callToAwait === undefined ? self : Effect.andThen(waitFor(callToAwait), self), () => {
       own.hasEnded = true
       return own.end && Effect.asVoid(own.end.open)
     })

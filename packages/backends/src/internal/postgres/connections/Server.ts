@@ -97,7 +97,7 @@ const poolerHint = ". Open transactions may hold all connections of the pooler, 
 const maxIdleMillis = 60_000
 
 /** How often the pool looks for unused connections while it has several, in milliseconds. It closes all but one. */
-const spareMillis = 10_000
+const spareCheckMillis = 10_000
 
 /** An interrupted call keeps its connection if its response comes within this time, in milliseconds. */
 const drainMillis = 10
@@ -109,7 +109,7 @@ const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction
  * Asks a new connection about its server. Fails on a standby, which may lack commits, and so must not even serve
  * reads. A primary that is set to read-only has all commits, and passes.
  */
-const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
+const inspectSession = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
   watched(driver.query(tag + sessionSql, [], false)).pipe(
     Effect.mapError((error) => callFailed(error, false)),
     Effect.flatMap(({ rows: [row = {}] }) =>
@@ -160,16 +160,16 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
     used.delete(connection)
     if (open.delete(connection)) runFork(Pool.invalidate(pool, connection))
   }
-  const hasSeveral = Latch.makeUnsafe()
+  const hasSeveralOpen = Latch.makeUnsafe()
   const closeSpares = Effect.sync(() => {
     for (const connection of open) if (open.size > 1 && !used.has(connection)) retire(connection)
     used.clear()
-    if (open.size <= 1) hasSeveral.closeUnsafe()
+    if (open.size <= 1) hasSeveralOpen.closeUnsafe()
   })
   const acquire = Effect.mapBoth(withRealClock(endpoint.connect({ onClose: retire })), {
     onFailure: (error) => callFailed(error, false),
     onSuccess: (connection) => {
-      if (open.add(connection).size > 1) hasSeveral.openUnsafe()
+      if (open.add(connection).size > 1) hasSeveralOpen.openUnsafe()
       return connection
     }
   })
@@ -192,7 +192,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   // When one connection is silent, all are retired. A NAT or a failover silences all of them together, and a call would
   // otherwise time out on one after the other.
   endpoint.onSilence.add(retireAll)
-  yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
+  yield* Effect.forkScoped(Effect.forever(hasSeveralOpen.whenOpen(Effect.delay(closeSpares, spareCheckMillis))))
   return {
     retireAll,
     invalidate: (connection: Connection) => Pool.invalidate(pool, connection),
@@ -245,7 +245,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       // after an interruption.
       return known.isReadCommitted ? handled : Effect.onInterrupt(handled, () => pool.invalidate(connection))
     }
-    return Effect.matchEffect(inspect(connection), {
+    return Effect.matchEffect(inspectSession(connection), {
       onFailure: (failure) => onFailure(connection, failure),
       onSuccess: (session) => {
         sessions.set(connection, session)
@@ -276,7 +276,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         const millis = Math.min(maxMillis, transientMillis(failure, isOpening))
         return failure.kind === "readOnly" && readOnly.extend() >= millis ? 0 : millis
       }
-      return retried<Row>(attempt, outageTimeoutMillis, options.endpoint)
+      return retryWithBackoff<Row>(attempt, outageTimeoutMillis, options.endpoint)
     })
   const quietCalls = new QuietCalls()
   const waits = Semaphore.makeUnsafe(maxWaitsOf(options))
@@ -298,7 +298,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
  * Repeats an attempt with a backoff, until it has failed for longer than `outageTimeoutMillis` allows for its last
  * failure.
  */
-const retried = <Row>(
+const retryWithBackoff = <Row>(
   attempt: () => Attempt,
   outageTimeoutMillis: (failure: CallFailed) => number,
   { logs }: Endpoint

@@ -10,7 +10,7 @@ import * as Settings from "../../../Settings.ts"
 import { encodeCredentials, splitUrl } from "../../shared/urlSecrets.ts"
 
 /** Parameters of other tools. No setting of Weft has `_` or `-` in its name. `schema` is Prisma's. */
-const foreignName =
+const thirdPartyName =
   /^(\w+[_-][\w-]+|host|port|user|password|dbname|options|ssl|sslmode|sslaccept|sslnegotiation|sslsni|sslcompression|gssencmode|keepalives|uselibpqcompat|schema|currentSchema|pgbouncer|pool|supa|workaround|charset|serverVersion|timezone|TimeZone|prepare|prepareThreshold)=/
 
 /**
@@ -19,8 +19,8 @@ const foreignName =
  */
 const refusedParameter = /^(gssencmode=require|require_auth=|ssl_m(in|ax)_protocol_version=|weft[_-])/
 
-const isForeign = (parameter: string): boolean =>
-  parameter === "sslrootcert=system" || (foreignName.test(parameter) && !refusedParameter.test(parameter))
+const isThirdParty = (parameter: string): boolean =>
+  parameter === "sslrootcert=system" || (thirdPartyName.test(parameter) && !refusedParameter.test(parameter))
 
 /** Parameters that are settings under another name. */
 const settingNames: Readonly<Record<string, string>> = {
@@ -38,21 +38,21 @@ export const postgresFromText = (address: string): object => {
   const { query } = splitUrl(address)
   if (query === undefined) return { url: address }
   const parameters = query.split("&").filter((parameter) => parameter !== "")
-  const foreign = parameters.filter(isForeign).join("&")
+  const thirdParty = parameters.filter(isThirdParty).join("&")
   // In libpq, `sslcert` is the client's certificate. In Prisma, it is the CA that has signed the server's certificate.
   // A client's certificate would come with its key. So without a key or another CA, it has Prisma's meaning.
   const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query)
     ? settingNames
     : { ...settingNames, sslcert: "tls.ca" }
   const own = parameters
-    .filter((parameter) => !isForeign(parameter))
+    .filter((parameter) => !isThirdParty(parameter))
     .map((parameter) => parameter.replace(/^(ssl\w+|weftSchema)/, (name) => names[name] ?? name))
-  const url = address.slice(0, -query.length - 1) + (foreign === "" ? "" : `?${foreign}`)
+  const url = address.slice(0, -query.length - 1) + (thirdParty === "" ? "" : `?${thirdParty}`)
   return { ...Settings.fromQuery(own.join("&")), url }
 }
 
 /** Parses a URL. Returns `undefined` if it is not a PostgreSQL URL. */
-export const urlOf = (address: string): URL | undefined => {
+export const parseUrl = (address: string): URL | undefined => {
   const { credentials, location, query, start } = splitUrl(address)
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
   // A URL with a user needs a host. The parameter `host` overrides it, as with a Unix socket.
@@ -64,7 +64,7 @@ export const urlOf = (address: string): URL | undefined => {
 type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
 
 /** One way to connect: with these options of TLS, or without it. */
-type Way = ConnectionOptions | false
+type TlsOption = ConnectionOptions | false
 
 /**
  * Returns the `sslmode` of a URL. It also translates the parameters with which other tools say the same. If
@@ -79,33 +79,33 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
     return named === "require" ? "no-verify" : (named ?? "prefer")
   // Channel binding protects against a man in the middle. The driver does not have it, so a full check of the
   // certificate replaces it.
-  const asksForCheck =
+  const requiresVerification =
     parameters.get("channel_binding") === "require" ||
     parameters.get("sslaccept") === "strict" ||
     parameters.get("sslrootcert") === "system"
-  return asksForCheck ? "verify-full" : (named ?? (hasCertificates ? "verify-full" : "prefer"))
+  return requiresVerification ? "verify-full" : (named ?? (hasCertificates ? "verify-full" : "prefer"))
 }
 
 /**
  * Returns the ways to connect that a URL allows, in the order in which to try them. `undefined` for an unknown
  * `sslmode`.
  */
-export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {
+export const tlsOptionsToTry = (url: URL, certificates: Certificates | undefined): ReadonlyArray<TlsOption> | undefined => {
   const { hostname, searchParams } = url
-  const full = { ...certificates }
+  const verifyFull = { ...certificates }
   // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with a private CA,
   // because anybody can get some certificate from a public CA. So without `ca`, the host name is checked, too.
-  const byAuthority = full.ca === undefined ? full : { ...full, checkServerIdentity: () => undefined }
-  const unchecked = { ...full, rejectUnauthorized: false }
-  const encrypted = full.ca === undefined ? unchecked : byAuthority
-  const ways = new Map<string, ReadonlyArray<Way>>([
+  const verifyCa = verifyFull.ca === undefined ? verifyFull : { ...verifyFull, checkServerIdentity: () => undefined }
+  const noVerify = { ...verifyFull, rejectUnauthorized: false }
+  const encrypted = verifyFull.ca === undefined ? noVerify : verifyCa
+  const ways = new Map<string, ReadonlyArray<TlsOption>>([
     ["disable", [false]],
     ["allow", [false, encrypted]],
     ["prefer", [encrypted, false]],
     ["require", [encrypted]],
-    ["no-verify", [unchecked]],
-    ["verify-ca", [byAuthority]],
-    ["verify-full", [full]]
+    ["no-verify", [noVerify]],
+    ["verify-ca", [verifyCa]],
+    ["verify-full", [verifyFull]]
   ]).get(modeOf(searchParams, certificates !== undefined))
   // PostgreSQL has no TLS on a Unix socket, and libpq ignores the mode there.
   return ways && (/^(\/|%2f)/i.test(searchParams.get("host") ?? hostname) ? [false] : ways)

@@ -105,7 +105,7 @@ const isVersion = (version: number): boolean => Number.isSafeInteger(version) &&
 class ChangeList {
   private readonly knowledge: Knowledge
   /** The number of the current request. Numbers and indexes count from 1, as in SQL. */
-  private number = 0
+  private requestNumber = 0
   // These three arrays have an element for each change. A counter has no value here: the server computes it.
   private readonly keys: Array<Key | undefined> = []
   private readonly requests: Array<number> = []
@@ -125,10 +125,10 @@ class ChangeList {
 
   request({ base, ranges, reads, seal, writes }: CommitRequest): boolean {
     if (seal === true || ranges.length > 0 || !isVersion(base)) return false
-    this.number++
+    this.requestNumber++
     const isSimple = reads.every((read) => this.read(read)) && writes.every((_, i) => this.write(writes, i))
     // The request must also have made at least one change, so that it gets a version of its own.
-    return isSimple && this.requests.at(-1) === this.number
+    return isSimple && this.requests.at(-1) === this.requestNumber
   }
 
   /**
@@ -182,7 +182,7 @@ class ChangeList {
         return delta === 0 || this.add(write, delta)
       }
       case "Take":
-        return (this.takes ??= new Takes()).add(write, this.number, index + 1)
+        return (this.takes ??= new Takes()).add(write, this.requestNumber, index + 1)
       default:
         return false
     }
@@ -212,7 +212,7 @@ class ChangeList {
   private add({ _tag, key }: Add | Count, delta: number): boolean {
     const previous = this.counters.get(key) ?? 0
     // The batch is not simple if it also sets or deletes the counter, or if one request adds to it twice.
-    if (this.written.has(key) || this.requests[previous - 1] === this.number) return false
+    if (this.written.has(key) || this.requests[previous - 1] === this.requestNumber) return false
     const change = this.change(previous === 0 ? key : undefined, undefined)
     this.counters.set(key, change)
     this.additions.push(change, previous, delta, _tag === "Add" ? 1 : 0)
@@ -225,7 +225,7 @@ class ChangeList {
 
   /** Returns the index of the new change. */
   private change(key: Key | undefined, value: Value | undefined): number {
-    this.requests.push(this.number)
+    this.requests.push(this.requestNumber)
     this.values.push(value)
     return this.keys.push(key)
   }

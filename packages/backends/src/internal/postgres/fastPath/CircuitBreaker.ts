@@ -14,7 +14,7 @@ const maxSkipped = 1024
 
 export class CircuitBreaker {
   private toSkip = 0
-  private nextSkipped = minSkipped
+  private backoffBatches = minSkipped
 
   /** Whether the next batch may try the fast path. Call it once for each batch. */
   mayTry(): boolean {
@@ -24,12 +24,12 @@ export class CircuitBreaker {
   }
 
   succeeded(): void {
-    this.nextSkipped = Math.max(this.nextSkipped - 1, minSkipped)
+    this.backoffBatches = Math.max(this.backoffBatches - 1, minSkipped)
   }
 
   failed(): void {
-    this.toSkip = this.nextSkipped
-    this.nextSkipped = Math.min(this.nextSkipped * 2, maxSkipped)
+    this.toSkip = this.backoffBatches
+    this.backoffBatches = Math.min(this.backoffBatches * 2, maxSkipped)
   }
 }
 

@@ -89,12 +89,12 @@ export class Takes {
     const byTarget = new Map<Key, TakenRange>()
     for (const range of ranges.values()) if (range.to !== undefined) byTarget.set(range.to, range)
     const lengths = new Set([...ranges.keys(), ...byTarget.keys()].map(({ length }) => length))
-    const meets = (key: Key, prefix: Key): boolean => {
+    const touchesKey = (key: Key, prefix: Key): boolean => {
       if (ranges.has(prefix)) return true
       const range = byTarget.get(prefix)
       return range !== undefined && range.suffixes.has(key.slice(key.length - range.suffixLength)) && mayBeTarget(key)
     }
-    return [...lengths].some((length) => keys.some((key) => key !== undefined && meets(key, key.slice(0, length))))
+    return [...lengths].some((length) => keys.some((key) => key !== undefined && touchesKey(key, key.slice(0, length))))
   }
 
   /** The arguments that `takeParameters` names. */

@@ -29,7 +29,7 @@ const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeField
 /**
  * The placeholder in `cell_rows` for a change that a later change of the batch replaces. No real row has this address.
  */
-const replaced = "'(0,0)'::tid"
+const supersededRow = "'(0,0)'::tid"
 
 /** Gives up if the store must be opened first, or if a request has a base in the future or in another epoch. */
 const checkBases = `
@@ -84,7 +84,7 @@ const addToCounters = `
       old_versions[change] := change_versions[previous];
       old_values[change] := new_values[previous];
       cell_rows[change] := cell_rows[previous];
-      cell_rows[previous] := ${replaced};
+      cell_rows[previous] := ${supersededRow};
     elsif ${isNotCounter("old_values[change]")} then
       return;
     else${readCounter("old_values[change]")}
@@ -203,7 +203,7 @@ const saveChanges = (schema: string): string => `
   if 0 < any (old_versions) then
     update ${schema}.cells t set ${replaceCell("c.version::bigint", "c.value")}
     from (select unnest(cell_rows) as address, unnest(change_versions) as version, unnest(new_values) as value) c
-    where c.value is not null and c.address <> ${replaced} and t.ctid = c.address;
+    where c.value is not null and c.address <> ${supersededRow} and t.ctid = c.address;
   end if;
   if 0 = any (old_versions) then
     insert into ${schema}.cells

@@ -28,7 +28,7 @@ const renewal = { rows: 64, commits: 64, millis: 1000 }
 /**
  * A crash or an operator may set the sequence back without a new epoch. So a gap expires after this many milliseconds.
  */
-const gapMillis = 60_000
+const gapTtlMillis = 60_000
 
 /** The result of `inbox_watermark`. The strings are prefixes of positions. */
 interface Watermark {
@@ -50,21 +50,21 @@ const isInbox = ({ end, start }: Range): boolean =>
 
 export class InboxFronts {
   /** Asks the server for the watermark. */
-  private readonly ask: Effect.Effect<void>
+  private readonly fetchWatermark: Effect.Effect<void>
   /** The gap of each inbox, by the start of its range. */
   private readonly gaps = new Map<Key, Gap>()
   private clearedMillis = performance.now()
   private epoch = -1
   private watermark: Watermark | undefined
   /** The last renewal, and the rows that were read since. */
-  private renewed: { readonly version: Version; readonly millis: number; rows: number } | undefined
+  private lastRenewal: { readonly version: Version; readonly millis: number; rows: number } | undefined
   private version: Version = -1
 
   /** `schema` is quoted. */
   constructor(server: Server, schema: string, namespace: string) {
     // This call always runs concurrently with a read. Its errors are ignored, because that read reports any error that
     // lasts.
-    this.ask = Effect.suspend(() =>
+    this.fetchWatermark = Effect.suspend(() =>
       server.query<Watermark>(`select * from ${schema}.inbox_watermark($1)`, [namespace])
     ).pipe(
       Effect.map(({ rows }) => void (this.watermark = rows[0])),
@@ -90,7 +90,7 @@ export class InboxFronts {
   ): Effect.Effect<Reply, StoreError> {
     if (!request.ranges.some(isInbox)) return send(request)
     const [watermark, epoch] = [this.watermark, this.epoch]
-    if (performance.now() - this.clearedMillis > gapMillis) this.clear()
+    if (performance.now() - this.clearedMillis > gapTtlMillis) this.clear()
     const subranges = request.ranges.map(this.subrangesOf)
     const read = Effect.flatMap(send({ ...request, ranges: subranges.flat() }), (reply) => {
       if (epochOf(reply.version) !== this.epoch) this.clear()
@@ -108,8 +108,8 @@ export class InboxFronts {
       return Effect.succeed({ ...reply, ranges })
     })
     if (!this.isRenewalDue()) return read
-    this.renewed = undefined
-    return Effect.zipWith(read, this.ask, (reply) => reply, { concurrent: true })
+    this.lastRenewal = undefined
+    return Effect.zipWith(read, this.fetchWatermark, (reply) => reply, { concurrent: true })
   }
 
   private clear(): void {
@@ -118,8 +118,8 @@ export class InboxFronts {
   }
 
   private isRenewalDue(): boolean {
-    if (this.renewed === undefined) return false
-    const { millis, rows, version } = this.renewed
+    if (this.lastRenewal === undefined) return false
+    const { millis, rows, version } = this.lastRenewal
     return (
       rows >= renewal.rows ||
       (this.version - version >= renewal.commits && performance.now() - millis >= renewal.millis)
@@ -132,8 +132,8 @@ export class InboxFronts {
     found: ReadonlyArray<Entry>,
     watermark: Watermark | undefined
   ): void {
-    this.renewed ??= { version: this.version, millis: performance.now(), rows: 0 }
-    this.renewed.rows += found.length
+    this.lastRenewal ??= { version: this.version, millis: performance.now(), rows: 0 }
+    this.lastRenewal.rows += found.length
     if (watermark === undefined || epochOf(watermark.epoch_version) !== this.epoch || reverse === true || limit === 0)
       return
     const [low, first] = [start + encodePart(watermark.low_position), found[0]?.key]

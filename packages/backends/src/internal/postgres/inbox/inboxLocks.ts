@@ -44,7 +44,7 @@ export const lockKeySql = (name: string): string => `('x' || right(${name}, 3)):
 const contended = "contended"
 
 /** A relay begins to poll only if a `contended` notification follows the one before within this many milliseconds. */
-const recentMillis = 1000
+const contentionMillis = 1000
 
 /** Time between two reads of a relay that is awake, in milliseconds. */
 const awakePollMillis = 25
@@ -74,7 +74,7 @@ export const wakeRelaySql = (name: string, key: string): string => {
 }
 
 /** Polls for a relay while callers contend, and returns when the relay should sleep again. */
-const stayAwake = Effect.fnUntraced(function* (relay: Relay) {
+const pollWhileContended = Effect.fnUntraced(function* (relay: Relay) {
   for (let [polls, quiet] = [0, 0]; polls < maxAwakePolls && quiet < quietPolls; polls++) {
     yield* Effect.sleep(awakePollMillis)
     quiet = relay.isBusy() ? 0 : quiet + 1
@@ -86,7 +86,7 @@ const stayAwake = Effect.fnUntraced(function* (relay: Relay) {
 export const listenToInbox = Effect.fnUntraced(function* ({ driver, tag }: Connection, name: string, relay: Relay) {
   const notifications = yield* driver.listen(name)
   // Calls a function for an advisory lock. It is uninterruptible, because an interruption would close the connection.
-  const call = (lockFunction: string, lock: number) =>
+  const lockQuery = (lockFunction: string, lock: number) =>
     driver.query(`${tag}select ${lockFunction}(${lock}, ${lockKeySql("$1::text")}) as is_done`, [name]).pipe(
       Effect.map(({ rows }) => rows[0]!["is_done"] === true),
       Effect.uninterruptible
@@ -95,22 +95,22 @@ export const listenToInbox = Effect.fnUntraced(function* ({ driver, tag }: Conne
     for (let lastMillis = Number.NEGATIVE_INFINITY; ; lastMillis = performance.now()) {
       const { payload } = yield* Queue.take(notifications)
       relay.wake()
-      if (payload === contended && performance.now() - lastMillis < recentMillis) return
+      if (payload === contended && performance.now() - lastMillis < contentionMillis) return
     }
   })
   // A caller that saw no sleeper sends no notification, and may commit later. So the relay polls until all such callers
   // have ended.
-  const outwaitSilentCallers = Effect.gen(function* () {
+  const awaitSilentCallers = Effect.gen(function* () {
     for (let millis = awakePollMillis; ; millis = Math.min(1.25 * millis, maxSilentPollMillis)) {
-      const haveEnded = yield* call("pg_try_advisory_xact_lock", locks.silent)
+      const haveEnded = yield* lockQuery("pg_try_advisory_xact_lock", locks.silent)
       relay.wake()
       yield* haveEnded ? Effect.never : Effect.sleep(millis)
     }
   })
   const sleep = Effect.acquireUseRelease(
-    call("pg_try_advisory_lock_shared", locks.sleepers),
-    (isHeld) => (isHeld ? Effect.raceFirst(untilContended, outwaitSilentCallers) : Effect.void),
-    (isHeld) => (isHeld ? Effect.asVoid(call("pg_advisory_unlock_shared", locks.sleepers)) : Effect.void)
+    lockQuery("pg_try_advisory_lock_shared", locks.sleepers),
+    (isHeld) => (isHeld ? Effect.raceFirst(untilContended, awaitSilentCallers) : Effect.void),
+    (isHeld) => (isHeld ? Effect.asVoid(lockQuery("pg_advisory_unlock_shared", locks.sleepers)) : Effect.void)
   )
-  return yield* Effect.forever(Effect.all([sleep, stayAwake(relay), Queue.clear(notifications)]))
+  return yield* Effect.forever(Effect.all([sleep, pollWhileContended(relay), Queue.clear(notifications)]))
 }, Effect.scoped)

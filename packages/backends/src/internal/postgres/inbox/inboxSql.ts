@@ -26,7 +26,7 @@ const storeHasMoved = "WF021"
 /** The name of a queue is a part of each key. */
 const maxQueueBytes = 1000
 
-const literal = (bytes: Key | Uint8Array): string =>
+const byteaLiteral = (bytes: Key | Uint8Array): string =>
   `decode('${Buffer.from(typeof bytes === "string" ? bytesOf(bytes) : bytes).toString("hex")}', 'hex')`
 
 const stringStart = String.fromCharCode(typeBytes.string)
@@ -34,11 +34,11 @@ const stringStart = String.fromCharCode(typeBytes.string)
 /** What a key has before the name of its queue, and between that and the position of a waiting row. */
 const [beforeQueue, beforePosition] = [InboxCells.all.start + stringStart, `\0${encodePart("waiting")}${stringStart}`]
 
-const idValue = literal(InboxCells.idValue().bytes)
+const idValue = byteaLiteral(InboxCells.idValue().bytes)
 
 /** Encodes a text as a part of a key. */
-const partOf = (text: string): string =>
-  `${literal(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal("\0")}`
+const keyPartSql = (text: string): string =>
+  `${byteaLiteral(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${byteaLiteral("\0")}`
 
 /**
  * The maximum size of a queue's name and a job's id together, in bytes. Beside each row, `add_job` inserts an *id
@@ -70,7 +70,7 @@ const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'
 
 /** Whether a store has the *fence* of a move: the cell that stops `add_job` while the store moves away. */
 export const hasFenceSql = (schema: string, store: string): string =>
-  `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${literal(sqlFence)})`
+  `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${byteaLiteral(sqlFence)})`
 
 export const inboxSequenceSql = (schema: string): string => `
 -- Orders the jobs that SQL adds. Unlike the clock, it cannot be set back. The position of a job begins with the epoch,
@@ -92,7 +92,7 @@ from ${schema}.stores head, lateral (
   -- OFFSET 0 keeps the planner from merging this subquery with the outer query. Otherwise it could evaluate a condition
   -- of the caller first, and so try to parse other cells as JSON.
   select key, value from ${schema}.cells
-  where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)}
+  where store = head.id and key >= ${byteaLiteral(InboxCells.all.start)} and key < ${byteaLiteral(InboxCells.all.end)}
     and value <> ${idValue} offset 0
 ) c, lateral (select convert_from(substring(${valueOf(schema, "c.value")} from ${headerBytes + 1}), 'UTF8')::jsonb as j offset 0) r;
 `
@@ -115,8 +115,8 @@ declare
   job bytea := convert_to(jsonb_build_object(
     'id', job_id, 'addedMillis', round(extract(epoch from clock_timestamp()) * 1000, 3), 'options', given, 'value', value
   )::text, 'UTF8');
-  queue_part bytea := ${partOf("queue")};
-  id_part bytea := ${partOf("job_id")};
+  queue_part bytea := ${keyPartSql("queue")};
+  id_part bytea := ${keyPartSql("job_id")};
   job_bytes int := length(job) - least(coalesce(octet_length(given->>'encoded'), 0), ${maxEncodedBytes});
   relay_name text := ${inboxNameSql(schema, "namespace", "queue")};
   relay_key int := ${lockKeySql("relay_name")};
@@ -154,9 +154,9 @@ begin
     end if;
   end if;
   insert into ${schema}.cells values
-    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(encodePart("waiting"))} || ${partOf("place")},
-      1, ${literal(InboxCells.rowValue("").bytes)} || job),
-    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(InboxCells.idsPart)} || id_part || ${partOf("place")},
+    (store_id, ${byteaLiteral(InboxCells.all.start)} || queue_part || ${byteaLiteral(encodePart("waiting"))} || ${keyPartSql("place")},
+      1, ${byteaLiteral(InboxCells.rowValue("").bytes)} || job),
+    (store_id, ${byteaLiteral(InboxCells.all.start)} || queue_part || ${byteaLiteral(InboxCells.idsPart)} || id_part || ${keyPartSql("place")},
       1, ${idValue});
   ${wakeRelaySql("relay_name", "relay_key")}
   return job_id;

@@ -91,7 +91,7 @@ const variables = (schema: string): string => `
  * clients takes milliseconds, and a stored count would be a row that changes all the time. So only some new clients
  * trigger the cleanup, chosen by the hash of their name: about one in `clients / 64`, where `clients` is the limit.
  */
-const forgetParts = 64
+const evictionSampleDivisor = 64
 
 /** Replaces the row of the client. */
 const saveClient = (schema: string): string => `
@@ -105,7 +105,7 @@ const saveClient = (schema: string): string => `
           coalesce(array_agg(o.sequence), '{}'), coalesce(array_agg(o.outcome), '{}')
         from unnest(client_sequences, client_outcomes) o(sequence, outcome) where o.sequence >= client.sequence_watermark;
         if client.revision is null then
-          must_forget := must_forget or hashtext(encode(blobs[client_blob], 'hex')) % (${setting.clients} / ${forgetParts} + 1) = 0;
+          must_forget := must_forget or hashtext(encode(blobs[client_blob], 'hex')) % (${setting.clients} / ${evictionSampleDivisor} + 1) = 0;
           if not head.has_clients then
             update ${schema}.stores set has_clients = true where id = head.id returning has_clients into head.has_clients;
           end if;
@@ -319,7 +319,7 @@ const recordOutcome = `
  * Evicts the least recently used clients beyond the limit, and raises the store's version watermark above their
  * requests. That watermark must not exceed the version, or new clients could not commit at all.
  */
-const forgetClients = (schema: string): string => `
+const evictClients = (schema: string): string => `
   if must_forget then
     with forgotten as (
       delete from ${schema}.clients c
@@ -384,7 +384,7 @@ begin
   if written_count > saved_count then${saveCells(schema)}
   end if;
   if change_count > 0 then${appendToLog(schema, "cell_values")}
-  end if;${resolveTakenValues(schema)}${forgetClients(schema)}
+  end if;${resolveTakenValues(schema)}${evictClients(schema)}
   lowest_base := head.version_watermark;${endBatch(schema)}
 end $$;
 `

@@ -21,7 +21,7 @@ const changeBytes = 36
  * Returns a condition that holds each time the log has grown by `1 / parts` of its limit, in commits or in bytes. It
  * triggers periodic work without a stored counter.
  */
-const crosses = (parts: number, maxCommits: string): string => {
+const crossesBoundary = (parts: number, maxCommits: string): string => {
   const [commits, bytes] = [maxCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
   return `current_version / ${commits} > head.version / ${commits}
       or (head.total_bytes + log_bytes) / ${bytes} > head.total_bytes / ${bytes}`
@@ -31,7 +31,7 @@ const crosses = (parts: number, maxCommits: string): string => {
  * Whether no other process is likely to want the lock during the sync of this batch. A receipt would then only cost time: a
  * second transaction, and after a pause a second sync, because an asynchronous commit wakes the WAL writer.
  */
-const isAlone = `head.durable = head.version
+const isUncontended = `head.durable = head.version
       and (head.writer = pg_backend_pid() or head.written < statement_timestamp() - interval '200 milliseconds')`
 
 /** The column `durable` of the new row: the highest version that is known to be durable once that row is visible. */
@@ -59,7 +59,7 @@ const findOldRows = (schema: string): string => `
  * expiring (`Progress.expiring`).
  */
 const trimLog = (schema: string): string => `${findOldRows(schema)}
-    if old_up_to is not null or ${crosses(16, setting.recentCommits)} then${trimReceipts(schema)}
+    if old_up_to is not null or ${crossesBoundary(16, setting.recentCommits)} then${trimReceipts(schema)}
       with trimmed as (
         delete from ${schema}.log
         where store = head.id and version > head.log_start and version <= ${durableOnceVisible} and version < (
@@ -82,7 +82,7 @@ const trimLog = (schema: string): string => `${findOldRows(schema)}
  * a few commits pay for a `NOTIFY` of their own.
  */
 export const notifyListeners = (schema: string): string => `
-    if ${crosses(4, setting.certainCommits)} then
+    if ${crossesBoundary(4, setting.certainCommits)} then
       perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
     end if;`
 
@@ -100,7 +100,7 @@ export const logVariables = `
 export const appendToLog = (schema: string, remaining: string): string => `${saveLargeValues(schema, remaining)}
     log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint
       + pg_column_size(old_values) + pg_column_size(new_values) + coalesce(freed_bytes, 0);
-    keeps_lock := keeps_lock or ${isAlone};
+    keeps_lock := keeps_lock or ${isUncontended};
     insert into ${schema}.log values (
       head.id, current_version, ${durableOnceVisible},
       head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,

@@ -8,10 +8,10 @@
  */
 import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"
-import { deleteLargeValues, largeStoreOf, unusedReferences } from "../largeValues.ts"
+import { deleteLargeValues, largeValuesIdOf, unusedReferences } from "../largeValues.ts"
 import { findCell } from "./cellsSql.ts"
 import { readSettings, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
-import { receiptStoreOf } from "./receiptsSql.ts"
+import { receiptsIdOf } from "./receiptsSql.ts"
 
 /** The SQLSTATEs that the functions raise. */
 export const sqlStates = {
@@ -27,13 +27,13 @@ export const sqlStates = {
 export const epochShift = Math.log2(maxNumber + 1)
 
 /** Whether the tables show no loss in the store `head`. */
-export const isWhole = "head.has_sentinel and head.has_log and head.has_cells"
+export const showsNoLoss = "head.has_sentinel and head.has_log and head.has_cells"
 
 /**
  * Whether the store `head` shows no loss, is the store that the caller has seen, and has the caller's version in its
  * present epoch. Otherwise the caller must open the store again.
  */
-export const isIntact = `(${isWhole} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
+export const isIntact = `(${showsNoLoss} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
 
 /** The name of a server: the time of its start. So a server also gets a new name when it restarts. */
 export const serverNameSql = "encode(timestamptz_send(pg_postmaster_start_time()), 'hex')"
@@ -61,7 +61,7 @@ export const witnessOf = (name: string): string => `store = 0 and key = convert_
 const storeTables = ["cells", "log", "clients", "crash_sentinels"]
 
 /** Refuses to create a store or to begin an epoch while PostgreSQL fills the tables, or if they don't belong together. */
-const requireOwnTables = (schema: string): string => {
+const requireSoundTables = (schema: string): string => {
   const tables = ["stores", ...storeTables].map((table) => `'${schema}.${table}'::regclass`)
   return `if exists (select from pg_subscription_rel where srrelid in (${tables.join(", ")})) then
     raise 'a subscription of logical replication fills its tables' using errcode = '${sqlStates.subscriber}';
@@ -89,7 +89,7 @@ const startEpoch = (schema: string): string => `if head.has_log then
     else
       ${deleteLargeValues(schema, unusedReferences(schema))};
     end if;
-    delete from ${schema}.cells where store = ${receiptStoreOf("head.id")};
+    delete from ${schema}.cells where store = ${receiptsIdOf("head.id")};
     insert into ${schema}.log
     values (head.id, first_version, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
     insert into ${schema}.cells values (0, convert_to(namespace, 'UTF8'), first_version, convert_to(head.id::text, 'UTF8'))
@@ -102,13 +102,13 @@ const startEpoch = (schema: string): string => `if head.has_log then
     where id = head.id;`
 
 /** Whether the store is in a later epoch than the version `above`. */
-const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
+const isInLaterEpoch = `head.version >> ${epochShift} > above >> ${epochShift}`
 
 /**
  * Whether opening has nothing to change: the store shows no loss and is in a late enough epoch. A store in another
  * location than the caller expects is left alone, too.
  */
-const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
+const needsNoEpoch = `(seen_place not in ('', head.place) or (${showsNoLoss} and ${isInLaterEpoch})) is true`
 
 /** The result of `open_store`. */
 export interface OpenedRow {
@@ -195,7 +195,7 @@ begin
   end if;
   is_new := head.id is null;
 
-  ${requireOwnTables(schema)}
+  ${requireSoundTables(schema)}
 
   -- The first version of the next epoch, as in Version.nextEpoch: the number within the epoch comes from the clock.
   -- That also holds for a new store, because the server may have lost an earlier store of this name, whose versions
@@ -212,7 +212,7 @@ begin
   -- which does lose commits. So a restart begins an epoch, too, unless restarts are so frequent that the epochs would
   -- run out. The store may spend restart_epochs on them at once, and gets one back each week. Beyond that, it only gets
   -- a new sentinel.
-  is_restart := head.has_sentinel is null and head.has_log and ${isAbove}
+  is_restart := head.has_sentinel is null and head.has_log and ${isInLaterEpoch}
     and head.timeline = ${schema}.timeline(namespace);
   if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
     first_version := head.epoch_start;
@@ -250,8 +250,8 @@ begin
   -- The witness has the id of the store, too. So its rows are found even if the table stores was emptied.
   delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
 ${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
-  delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});
-  delete from ${schema}.cells where store in (${receiptStoreOf("dropped")}, ${receiptStoreOf("witnessed")});
+  delete from ${schema}.cells where store in (${largeValuesIdOf("dropped")}, ${largeValuesIdOf("witnessed")});
+  delete from ${schema}.cells where store in (${receiptsIdOf("dropped")}, ${receiptsIdOf("witnessed")});
   return coalesce(dropped, witnessed) is not null;
 end $$;
 `

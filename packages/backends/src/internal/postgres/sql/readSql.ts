@@ -14,7 +14,7 @@ import { maxSentValueBytes, maxSentValues } from "@weft/domain/internal"
 import { type Columns, declared } from "../commitCodec.ts"
 import { hasReference, sizeOf, valueOf, valuesOf } from "../largeValues.ts"
 import { findCell } from "./cellsSql.ts"
-import { isIntact, isWhole } from "./openSql.ts"
+import { isIntact, showsNoLoss } from "./openSql.ts"
 import { readSettings } from "./planSql.ts"
 import { isOverdue, loadUndo, undoneCells, undoVariables } from "./receiptsSql.ts"
 
@@ -38,13 +38,13 @@ const maxBatchValueBytes = 256 * 1024 * 1024
  * Whether a key is on one of some channels. `bounds` has the starts and ends of their ranges (`channelParams` in
  * `columns.ts`). This search is five times as fast as cutting the channel's name out of the key.
  */
-const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
+const isOnChannels = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
 /**
  * Like `isOnChannels`, but also true if the key ends with one of the wake keys, which are channels that match by suffix
  * (`Channels.ts`).
  */
-const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
+const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOnChannels(key, bounds)}
         or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
 /** Whether the log has the commits after a version, and they are few enough to scan. */
@@ -65,7 +65,7 @@ const loadMissedValues = (schema: string): string => `
       from (
         select distinct on (u.key) u.*
         from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version, unnest(l.new_values) as stored")}
-        ) u where ${isOn("u.key", "value_channels")} order by u.key, u.version desc limit ${maxSentValues}
+        ) u where ${isOnChannels("u.key", "value_channels")} order by u.key, u.version desc limit ${maxSentValues}
       ) m where ${sizeOf("m.stored")} <= ${maxSentValueBytes};
     end if;`
 
@@ -85,7 +85,7 @@ export const loadMissedKeys = (schema: string): string => `
       select coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
       into missed_keys, missed_versions
       from (
-        select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
+        select u.key, u.version, ${isOnChannels("u.key", "cached_channels")} as is_asked
         from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
         ) u
       ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
@@ -115,7 +115,7 @@ export const isUnchangedSince = (schema: string, version: string, start: string,
     )`
 
 /** Adds the requested keys `w` to the results. `cells` is a join that finds their cells `c`. */
-const addKeys = (schema: string, cells: string): string => `
+const collectKeys = (schema: string, cells: string): string => `
     select found_positions || array_agg(w.position::int), found_keys || array_agg(null::bytea),
       found_versions || array_agg(c.version::float8), found_values
         || array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)
@@ -141,7 +141,7 @@ const undoneInRange = (schema: string): string => `
       ) e order by case when r.most > 0 then e.key end, e.key desc limit abs(r.most)`
 
 /** Adds the requested ranges to the results. `cells` is a query for the cells of one range `r`. */
-const addRanges = (schema: string, cells: string): string => `
+const collectRanges = (schema: string, cells: string): string => `
     select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
       found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
     into found_positions, found_keys, found_versions, found_values
@@ -208,14 +208,14 @@ begin
   if cached < head.epoch_start then
     known_versions := null;
   end if;
-  if cardinality(wanted) > 0 then${addKeys(schema, `join lateral ${findCell(schema, "version, value", "w.key")} c on c.version <= head.version`)}
-    if undo_keys is not null then${addKeys(schema, `join (select * from ${undoneCells}) c on c.key = w.key`)}
+  if cardinality(wanted) > 0 then${collectKeys(schema, `join lateral ${findCell(schema, "version, value", "w.key")} c on c.version <= head.version`)}
+    if undo_keys is not null then${collectKeys(schema, `join (select * from ${undoneCells}) c on c.key = w.key`)}
     end if;
   end if;
   if starts is null then
     return;
-  elsif undo_keys is null then${addRanges(schema, storedInRange(schema))}
-  else${addRanges(schema, undoneInRange(schema))}
+  elsif undo_keys is null then${collectRanges(schema, storedInRange(schema))}
+  else${collectRanges(schema, undoneInRange(schema))}
   end if;
 end $$;
 `
@@ -312,7 +312,7 @@ create or replace function ${schema}.read_versions(namespaces text[]) returns fl
 language plpgsql stable ${readSettings} as $$
 begin
   return array(
-    select (select head.durable from ${schema}.heads head where head.name = n.name and ${isWhole} and not ${isOverdue})
+    select (select head.durable from ${schema}.heads head where head.name = n.name and ${showsNoLoss} and not ${isOverdue})
     from unnest(namespaces) with ordinality n(name, position) order by n.position
   );
 end $$;

@@ -13,12 +13,12 @@
  * The number under which `cells` has the receipts of a store. It is the id of no store, because the lowest two bits of
  * each id are 1.
  */
-export const receiptStoreOf = (id: string): string => `${id} - 2`
+export const receiptsIdOf = (id: string): string => `${id} - 2`
 
 /** The highest durable version of the store `s`, whose last row of the log is `l`. */
 export const durableVersion = (schema: string): string => `coalesce(case when l.durable < l.version then (
     select version from ${schema}.cells
-    where store = ${receiptStoreOf("s.id")} and key >= int8send(l.durable + 1) and key < int8send(l.version + 1)
+    where store = ${receiptsIdOf("s.id")} and key >= int8send(l.durable + 1) and key < int8send(l.version + 1)
     order by key desc limit 1
   ) end, l.durable, s.log_start)`
 
@@ -40,7 +40,7 @@ export const waitsSince = `case when head.durable < head.version and head.durabl
 const receiptKey = (version: string): string => `int8send(${version}) || xid8send(pg_current_xact_id())`
 
 const insertReceipt = (schema: string, version: string): string =>
-  `insert into ${schema}.cells values (${receiptStoreOf("head.id")}, ${receiptKey(version)}, ${version}, '')`
+  `insert into ${schema}.cells values (${receiptsIdOf("head.id")}, ${receiptKey(version)}, ${version}, '')`
 
 /**
  * Writes the receipt for `current_version`. A batch that has changed only its client's row must wait for a sync, too, and
@@ -52,7 +52,7 @@ export const writeReceipt = (schema: string): string => `
         ${insertReceipt(schema, "current_version")};
       else
         ${insertReceipt(schema, "0")};
-        delete from ${schema}.cells where store = ${receiptStoreOf("head.id")} and key = ${receiptKey("0")};
+        delete from ${schema}.cells where store = ${receiptsIdOf("head.id")} and key = ${receiptKey("0")};
       end if;`
 
 /**
@@ -61,7 +61,7 @@ export const writeReceipt = (schema: string): string => `
  */
 export const trimReceipts = (schema: string): string => `
       delete from ${schema}.cells
-      where store = ${receiptStoreOf("head.id")} and key >= int8send(head.log_start) and key < int8send(head.durable + 1);`
+      where store = ${receiptsIdOf("head.id")} and key >= int8send(head.log_start) and key < int8send(head.durable + 1);`
 
 export const undoVariables = `
   -- The cells as they were at the durable version, for the keys that later commits have replaced or deleted.

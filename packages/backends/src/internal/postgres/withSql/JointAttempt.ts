@@ -48,7 +48,7 @@ export class JointAttempt {
    * Set if the connection failed during a statement for savepoints. Nobody knows then which savepoints the server has,
    * so the transaction can only roll back.
    */
-  private lost: SqlError | undefined = undefined
+  private connectionError: SqlError | undefined = undefined
   private readonly sender: Sender
   private readonly savepoints = new Savepoints()
   /** Held for each statement: from sending the savepoints that it needs, until its response. */
@@ -63,7 +63,7 @@ export class JointAttempt {
 
   /** Runs a statement of the body, in the savepoint of the caller's branch. */
   run<A>(statement: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
-    return Effect.tapError(this.exclusively(statement), (error) => Effect.sync(() => this.notice(error)))
+    return Effect.tapError(this.runExclusively(statement), (error) => Effect.sync(() => this.notice(error)))
   }
 
   /** Remembers an error of a statement if it is a conflict in SQL. */
@@ -86,7 +86,7 @@ export class JointAttempt {
   commitBoth(): Effect.Effect<void, SqlError | StoreError> {
     const { commit, sender, store } = this
     return this.end((before) => {
-      if (this.lost !== undefined) return Effect.fail(this.lost)
+      if (this.connectionError !== undefined) return Effect.fail(this.connectionError)
       const committed = commit.usesStore
         ? commit.commit((request) => store.commitOn((call) => sender.commitWith(before, call), request))
         : // The transaction has only SQL, so the store has no record of it. If the response to `COMMIT` gets lost,
@@ -112,18 +112,18 @@ export class JointAttempt {
    * Runs a statement when it is alone on the connection, after the savepoints that its branch needs. If a stream or
    * another branch has the connection, it waits without the lock, and tries again.
    */
-  private exclusively<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
+  private runExclusively<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
     const { idle, lock, savepoints, sender } = this
     const locked = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
       if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
-      if (this.lost !== undefined) return Effect.fail(this.lost)
+      if (this.connectionError !== undefined) return Effect.fail(this.connectionError)
       const attempt = attemptOf(fiber)
       // The engine sometimes runs a function of the user outside this attempt, for example a Schema while it builds an
       // index. A statement from such a fiber belongs to no branch.
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
       const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.blockerOf(attempt) : undefined
-      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.exclusively(self)))
+      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.runExclusively(self)))
       const before = this.send(() =>
         isOurs
           ? sender.beforeStatement(savepoints.enter(attempt), attempt)
@@ -147,7 +147,7 @@ export class JointAttempt {
     // rest of the transaction.
     const remember = (error: SqlError) =>
       Effect.sync(() => {
-        if (error.reason._tag === "ConnectionError") this.lost = error
+        if (error.reason._tag === "ConnectionError") this.connectionError = error
       })
     return Effect.uninterruptible(Effect.tapError(sent, remember))
   }

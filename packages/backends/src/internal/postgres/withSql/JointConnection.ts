@@ -116,7 +116,7 @@ export class JointConnection implements DriverConnection {
     noRows?: A
   ): Effect.Effect<A, SqlError> {
     const nested = noRows === undefined ? null : nestedControl.exec(texts[0]!)
-    if (nested !== null && noRows !== undefined) return Effect.as(this.nest(nested[1]!, Number(nested[2])), noRows)
+    if (nested !== null && noRows !== undefined) return Effect.as(this.handleSavepoint(nested[1]!, Number(nested[2])), noRows)
     const control = texts.map(transactionControlOf).find((keyword) => keyword !== undefined)
     if (control === undefined) return this.attempt.run(self)
     return Effect.fail(
@@ -128,7 +128,7 @@ export class JointConnection implements DriverConnection {
   }
 
   /** Begins or ends a branch of the engine in place of a savepoint statement. `Savepoints.ts` sends the real ones. */
-  private nest(control: string, depth: number): Effect.Effect<unknown, SqlError> {
+  private handleSavepoint(control: string, depth: number): Effect.Effect<unknown, SqlError> {
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
       if (attempt?.root !== this.attempt.commit.attempt)

@@ -29,15 +29,15 @@ export const withOwnAfterCommit = (
   let transaction = outer
   const withTransaction = withoutStatements(transactionService, outer[0])
   const isCommitted = Latch.makeUnsafe()
-  const hold = Effect.withFiber((fiber) => {
+  const awaitBranchCommit = Effect.withFiber((fiber) => {
     transaction = Context.getUnsafe(fiber.context, transactionService)
     return isCommitted.await
   })
   // With the default scheduler, the forked fiber has reached `awaitBranchCommit` when the fork returns. So
   // `transaction` is set.
   const untraced = Context.add(Context.pick(CurrentLoggers)(context), TracerEnabled, false)
-  const holder = Effect.runForkWith(untraced)(withTransaction(hold))
-  branch.onCommit({ effect: Effect.andThen(isCommitted.open, Fiber.await(holder)) })
+  const dummyFiber = Effect.runForkWith(untraced)(withTransaction(awaitBranchCommit))
+  branch.onCommit({ effect: Effect.andThen(isCommitted.open, Fiber.await(dummyFiber)) })
   // The `afterCommit` effects inherit from `untraced` what their own context lacks. So the caller's tracing setting is
   // made explicit here.
   const traced = Context.add(context, TracerEnabled, Context.get(context, TracerEnabled))

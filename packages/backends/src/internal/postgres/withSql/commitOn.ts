@@ -44,7 +44,7 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     const call = store.statement("commit_with_sql", [...params, databaseId])
     return yield* Effect.matchEffect(inTime("COMMIT", send(call)), {
       onSuccess: (row) => Effect.sync(() => accept(row)[0]!),
-      onFailure: (error) => explain(options, error, request, databaseId)
+      onFailure: (error) => replyFromError(options, error, request, databaseId)
     })
   })
   // A transaction with only SQL writes nothing to the store. If the response to its `COMMIT` is lost, the store asks
@@ -80,7 +80,7 @@ const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreE
   })
 
 /** Returns the reply that an error stands for. Errors of the user's own checks, and lost connections, are rethrown. */
-const explain = Effect.fnUntraced(function* (
+const replyFromError = Effect.fnUntraced(function* (
   options: Options,
   error: SqlError,
   request: CommitRequest,

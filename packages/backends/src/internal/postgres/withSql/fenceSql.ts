@@ -41,10 +41,10 @@ revoke all on function ${schema}.shares_transactions from public;
  * Lists the open transactions of this database. Each holds a lock on its own virtual id. The test of `usesysid` leaves
  * out autovacuum, which has no user. The query uses only columns that every role may read.
  */
-const openSql = `select l.virtualxid as id, 'the process ' || l.pid as name from pg_locks l join pg_stat_activity a using (pid)
+const openTransactionsSql = `select l.virtualxid as id, 'the process ' || l.pid as name from pg_locks l join pg_stat_activity a using (pid)
 where l.virtualxid = l.virtualtransaction and a.datname = current_database() and a.usesysid is not null and pid <> pg_backend_pid()`
 
-const preparedSql = `select transaction::text as id, 'the prepared transaction ' || gid as name
+const preparedTransactionsSql = `select transaction::text as id, 'the prepared transaction ' || gid as name
 from pg_prepared_xacts where database = current_database()`
 
 /** Time between two polls of the open transactions, in milliseconds. */
@@ -67,13 +67,13 @@ export const makeFence = (options: {
       Effect.suspend(() => server.query<Row>(sql, params)),
       { onFailure: (failure) => toStoreError(label, failure), onSuccess: ({ rows }) => rows }
     )
-  const ask = (name: string) =>
+  const callFunction = (name: string) =>
     Effect.map(
       query<{ answer: boolean | null }>(`select ${store.schema}.${name}($1) as answer`, [store.namespace]),
       ([row]) => row!.answer === true
     )
   /** Waits until the transactions that a query lists at first have all ended. Later ones don't count. */
-  const outwait = Effect.fnUntraced(function* (sql: string) {
+  const awaitListed = Effect.fnUntraced(function* (sql: string) {
     const list = query<{ id: string; name: string }>(sql)
     let open = yield* list
     const first = new Set(open.map(({ id }) => id))
@@ -86,11 +86,11 @@ export const makeFence = (options: {
     }
   })
   return {
-    isInUse: ask("shares_transactions"),
+    isInUse: callFunction("shares_transactions"),
     // Waits for the open transactions first, and then for the prepared ones (`PREPARE TRANSACTION`), because an open
     // transaction may turn into a prepared one.
-    awaitOpen: Effect.flatMap(ask("note_fence"), (hasFence) =>
-      hasFence ? Effect.andThen(outwait(openSql), outwait(preparedSql)) : Effect.void
+    awaitOpen: Effect.flatMap(callFunction("note_fence"), (hasFence) =>
+      hasFence ? Effect.andThen(awaitListed(openTransactionsSql), awaitListed(preparedTransactionsSql)) : Effect.void
     )
   }
 }

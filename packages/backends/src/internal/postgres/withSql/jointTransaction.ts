@@ -35,26 +35,26 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     const open = Context.getOrUndefined(fiber.context, client.transactionService)
     if (client.driver !== "pg") return refuse(`needs a SqlClient of @effect/sql-pg, not of "${client.driver}"`)
     if (attemptOf(fiber) !== undefined && JointConnection.is(open?.[0])) return Tx.transactWith(body, options)
-    const outside = Context.omit(client.transactionService)
-    const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nesting) => {
-      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
+    const withoutSqlTransaction = Context.omit(client.transactionService)
+    const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nestingKey) => {
+      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nestingKey, Semaphore.makeUnsafe(1))
       const external = {
         // Effect lets nested SQL transactions run one at a time, by a semaphore in the context. `Savepoints.ts` orders
         // concurrent branches, too. With both mechanisms, two branches could deadlock. So each branch gets a
         // semaphore of its own.
         contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
           withOwnAfterCommit(client, withOwnNesting(context), branch),
-        contextAfterCommit: outside,
+        contextAfterCommit: withoutSqlTransaction,
         isAfterCommit: (context: Context.Context<never>) =>
           !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
       }
       // Refuses a body that returns a promise right here. The engine's own check would come only after the commit.
-      const inside = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
+      const guardedBody = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
       const attempt = (commit: ExternalCommit) =>
-        Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(inside, commit, client, store))
+        Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(guardedBody, commit, client, store))
       return transactExternally(attempt, key, { ...options, external })
     })
-    return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => outside(context))
+    return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => withoutSqlTransaction(context))
   })
 
 const spanAttributes = [["db.system.name", "postgresql"]] as const

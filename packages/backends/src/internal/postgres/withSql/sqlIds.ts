@@ -22,10 +22,10 @@ const clientPrefix = "PostgreSQL since "
  * Names the incarnation of the server. After the crash of one of its processes, the server recovers without a new start
  * time. But it then resets its statistics, so the name has that time, too.
  */
-const runSql = `concat('${clientPrefix}', extract(epoch from pg_postmaster_start_time()), '/',
+const incarnationSql = `concat('${clientPrefix}', extract(epoch from pg_postmaster_start_time()), '/',
   extract(epoch from pg_stat_get_bgwriter_stat_reset_time()))`
 
-export const sqlIdSql = `select ${databaseIdSql} as database, ${runSql} as client,
+export const sqlIdSql = `select ${databaseIdSql} as database, ${incarnationSql} as client,
   pg_current_xact_id_if_assigned()::text as sequence`
 
 /** The result of `sqlIdSql`. A transaction that has written nothing has no sequence. */
@@ -43,7 +43,7 @@ export const isSqlId = ({ client }: CommitId): boolean => client.startsWith(clie
  */
 const statusSql = (schema: string): string => `
 with written as (update ${schema}.stores set log_start = log_start where name = $3)
-select ${runSql} = $1 as is_same_run,
+select ${incarnationSql} = $1 as is_same_run,
   case when $2::text::xid8 >= pg_current_xact_id() then 'aborted' else pg_xact_status($2::text::xid8) end as status`
 
 /**
@@ -51,7 +51,7 @@ select ${runSql} = $1 as is_same_run,
  * state.
  */
 const endSessionSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
-where backend_xid = xid($2::text::xid8) and state = 'idle in transaction' and ${runSql} = $1`
+where backend_xid = xid($2::text::xid8) and state = 'idle in transaction' and ${incarnationSql} = $1`
 
 interface Status {
   readonly is_same_run: boolean

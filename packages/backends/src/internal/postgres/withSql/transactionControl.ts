@@ -3,7 +3,7 @@
  * body of `PostgresTx.transact`, because the store would not commit or roll back with them. Pure.
  */
 
-const control = /^(abort|commit|end|prepare transaction|release|rollback|savepoint)\b/i
+const controlKeywords = /^(abort|commit|end|prepare transaction|release|rollback|savepoint)\b/i
 
 /**
  * Returns the beginning of a statement without comments, and with one space between its words. PostgreSQL's comments
@@ -26,4 +26,4 @@ const firstWords = (sql: string): string => {
 
 /** Returns the keyword of a transaction control statement, or `undefined` for any other. */
 export const transactionControlOf = (sql: string): string | undefined =>
-  control.exec(firstWords(sql))?.[1]!.toUpperCase()
+  controlKeywords.exec(firstWords(sql))?.[1]!.toUpperCase()

@@ -90,11 +90,11 @@ interface Subscription {
 export class Connection {
   private readonly options: Options
   /** The name of the stream of changes. */
-  private readonly changes: string
+  private readonly changesKey: string
   /** The arguments of a script that declare its keys. */
-  private readonly declared: ReadonlyArray<string>
+  private readonly keyArguments: ReadonlyArray<string>
   /** For each script, the encoded beginning of its `EVALSHA` command. */
-  private readonly heads = new Map<Script, Head>()
+  private readonly encodedPrefixes = new Map<Script, Head>()
   private readonly subscriptions = new Set<Subscription>()
   private isClosed = false
   /** Whether the user could publish and subscribe when the store was opened. */
@@ -113,8 +113,8 @@ export class Connection {
     this.options = options
     this.metaKey = options.keys[0]!
     this.primary = options.route.primary
-    this.changes = options.keys[1]!
-    this.declared = [String(options.keys.length), ...options.keys]
+    this.changesKey = options.keys[1]!
+    this.keyArguments = [String(options.keys.length), ...options.keys]
     this.isCluster = options.topology.isCluster
     this.database = options.database
     this.hasStore = options.hasStore
@@ -128,19 +128,19 @@ export class Connection {
 
   /** Runs a script that the server already has, with the keys of the store. */
   run(script: Script, argument: Buffer): Promise<Buffer> {
-    let head = this.heads.get(script)
-    if (head === undefined) this.heads.set(script, (head = headOf(["EVALSHA", script.sha, ...this.declared])))
+    let head = this.encodedPrefixes.get(script)
+    if (head === undefined) this.encodedPrefixes.set(script, (head = headOf(["EVALSHA", script.sha, ...this.keyArguments])))
     return this.evaluate({ head, last: argument })
   }
 
   /** Sends the text of a script and runs it. The server keeps it from then on. */
   load({ text }: Script, argument: Buffer): Promise<Buffer> {
-    return this.evaluate(["EVAL", text, ...this.declared, argument])
+    return this.evaluate(["EVAL", text, ...this.keyArguments, argument])
   }
 
   /** Returns the entries of the stream of changes after an id. */
   private async readStream(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
-    return entries(await this.send(["XRANGE", this.changes, `(${after}`, "+", "COUNT", String(count)], true))
+    return entries(await this.send(["XRANGE", this.changesKey, `(${after}`, "+", "COUNT", String(count)], true))
   }
 
   /**
@@ -149,7 +149,7 @@ export class Connection {
    * nothing.
    */
   async awaitEntries(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
-    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(maxBlockMillis), "STREAMS", this.changes, after]
+    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(maxBlockMillis), "STREAMS", this.changesKey, after]
     try {
       const blocked = this.options.route.primary().block(command, maxBlockMillis)
       if (blocked === undefined) this.onPolling()
@@ -205,7 +205,7 @@ export class Connection {
   /** Subscribes to that channel. */
   async subscribe(...[name, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
     // The result is not needed. If the slot has moved, any command with a key makes the route find the new primary.
-    if (this.isCluster) await this.send(["EXISTS", this.changes], false)
+    if (this.isCluster) await this.send(["EXISTS", this.changesKey], false)
     const channel = this.channelOf(name)
     const primary = this.options.route.primary()
     let isLost = false

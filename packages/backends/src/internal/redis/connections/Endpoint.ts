@@ -8,9 +8,9 @@ import { ignore, isResponse, NotSent } from "../redisError.ts"
 import {
   type Args,
   type Command,
-  connectLightly,
+  connectAndTune,
   type SendImmediately,
-  sendingImmediately,
+  makeSendImmediately,
   socketOf
 } from "./clientInternals.ts"
 import type { Subscriber } from "./Subscriptions.ts"
@@ -60,7 +60,7 @@ const connect = (client: NodeClient): { readonly ready: Promise<unknown>; readon
   client.on("connect", () => {
     if (!client.isOpen) client.destroy()
   })
-  connectLightly(client).then(resolve, reject)
+  connectAndTune(client).then(resolve, reject)
   const close = () => {
     reject(new NotSent("the connection was closed"))
     if (client.isOpen) client.destroy()
@@ -117,7 +117,7 @@ export class WatchedClient {
         "This version of @redis/client hides its socket, so a large response on a slow link may count as silence. Use version 6.3, or a newer Weft."
       )
     this.client = client
-    this.sendImmediately = sendingImmediately(client, socket)
+    this.sendImmediately = makeSendImmediately(client, socket)
     this.watch = watchdog.watch({
       bytesRead: () => bytesRead,
       pendingBytes: () => this.pendingBytes,

@@ -62,7 +62,7 @@ export const socketOf = (client: object & Internals): Socket | undefined => {
 const newSockets = "net.client.socket"
 
 /** Connects a client, and tunes its socket, so that a response costs neither a timer nor an extra tick. */
-export const connectLightly = (client: { connect(): Promise<unknown> }): Promise<unknown> => {
+export const connectAndTune = (client: { connect(): Promise<unknown> }): Promise<unknown> => {
   let socket: Net.Socket | undefined
   const onSocket = (message: unknown) => void ({ socket } = message as { socket: Net.Socket })
   subscribe(newSockets, onSocket)
@@ -97,7 +97,7 @@ const encode = (head: Uint8Array, last: Buffer): Buffer => {
 /** Like `sendCommand` of a client that is ready, but writes immediately. Returns `undefined` if it has sent nothing. */
 export type SendImmediately = (command: Prepared, options?: object) => Promise<unknown> | undefined
 
-export const sendingImmediately = (client: object & Internals, socket: Socket | undefined): SendImmediately => {
+export const makeSendImmediately = (client: object & Internals, socket: Socket | undefined): SendImmediately => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
   // `sendImmediately` writes first, and queues afterwards. A queue with a limit could refuse a command that was already

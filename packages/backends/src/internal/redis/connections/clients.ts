@@ -32,7 +32,7 @@ const settingsOf = (socket: object | undefined) => ({
 })
 
 /** The name that TLS sends (SNI), and for which the certificate must be valid. An IP address is not sent. */
-const nameOf = (host: string, { serverName }: Options) => {
+const serverNameOf = (host: string, { serverName }: Options) => {
   const servername = serverName ?? (isIP(host.replace(/^\[|\]$/g, "")) === 0 ? host : undefined)
   return servername === undefined ? {} : { servername }
 }
@@ -40,7 +40,7 @@ const nameOf = (host: string, { serverName }: Options) => {
 const tlsOf = (url: string, { tls }: Options) => (url.startsWith("rediss:") ? { ...tls, tls: true } : {})
 
 const nodeSettings = (url: string, options: Options) => ({
-  ...settingsOf({ ...tlsOf(url, options), ...nameOf(new URL(url).hostname, options) }),
+  ...settingsOf({ ...tlsOf(url, options), ...serverNameOf(new URL(url).hostname, options) }),
   url
 })
 
@@ -119,38 +119,38 @@ export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, opti
   }
 }
 
-interface OwnSettings {
+interface UserClientSettings {
   readonly url?: string | undefined
   readonly socket?: object
   readonly database?: number
   readonly keyPrefix?: string | Buffer
-  readonly defaults?: OwnSettings
-  readonly rootNodes?: ReadonlyArray<OwnSettings>
+  readonly defaults?: UserClientSettings
+  readonly rootNodes?: ReadonlyArray<UserClientSettings>
   readonly nodeAddressMap?: Readonly<Record<string, Endpoint>> | ((address: string) => Endpoint | undefined)
 }
 
 /** The settings with which the user has created a client or a cluster. */
-export const settingsOfOwn = (own: OwnClient): OwnSettings => {
-  const { _options, options } = own as { readonly options?: OwnSettings; readonly _options?: OwnSettings }
+export const userClientSettings = (userClient: OwnClient): UserClientSettings => {
+  const { _options, options } = userClient as { readonly options?: UserClientSettings; readonly _options?: UserClientSettings }
   return options ?? _options ?? {}
 }
 
 /** What kind of client the user has given. `undefined`: none that a store can use. */
-export const kindOfOwn = (own: OwnClient): "server" | "cluster" | undefined =>
-  "masters" in own ? "cluster" : "isReady" in own && "options" in own ? "server" : undefined
+export const userClientKind = (userClient: OwnClient): "server" | "cluster" | undefined =>
+  "masters" in userClient ? "cluster" : "isReady" in userClient && "options" in userClient ? "server" : undefined
 
 /** A new client with the address and the credentials of the user's client. It is not connected yet. */
-export const copyOfClient = (own: OwnClient): NodeClient => {
+export const copyOfClient = (userClient: OwnClient): NodeClient => {
   // `OwnClient` leaves the type of a copy open.
-  const copy = own.duplicate(settingsOf(settingsOfOwn(own).socket)) as NodeClient
+  const copy = userClient.duplicate(settingsOf(userClientSettings(userClient).socket)) as NodeClient
   copy.on("error", ignore)
   return copy
 }
 
 /** Like `clusterOf`, with the addresses and the credentials of the user's client of a cluster. */
-export const copyOfCluster = (redis: typeof Redis, own: OwnClient): ClusterClients => {
-  const { defaults, nodeAddressMap, rootNodes = [] } = settingsOfOwn(own)
-  const nodeOf = (endpoint: Endpoint, node: OwnSettings) =>
+export const copyOfCluster = (redis: typeof Redis, userClient: OwnClient): ClusterClients => {
+  const { defaults, nodeAddressMap, rootNodes = [] } = userClientSettings(userClient)
+  const nodeOf = (endpoint: Endpoint, node: UserClientSettings) =>
     clusterNode(endpoint, () =>
       bareClient(redis, { ...defaults, ...node, ...settingsOf({ ...defaults?.socket, ...node.socket }) })
     )

@@ -26,7 +26,7 @@ import {
   noRequest,
   rangeElements,
   readElements,
-  refusals,
+  refusalCodes,
   replyKinds,
   requestElements,
   sameClient,
@@ -58,7 +58,7 @@ export const writeBatch = (
   let length = 0
   for (let i = 0; i < batch.length; i++) length += refused[i] === undefined ? requestLength(batch[i]!) : 1
   beginList(to, length)
-  const needs = new Needs()
+  const needs = new BatchNeeds()
   for (let i = 0; i < batch.length; i++) {
     if (refused[i] === undefined) writeRequest(to, batch, batch[i]!, needs)
     else to.number(invalidRequest)
@@ -72,7 +72,7 @@ export const writeBatch = (
 }
 
 /** What the script needs for the requests that were encoded so far. */
-class Needs {
+class BatchNeeds {
   /** The keys that they read or write, each with the number by which the payload refers to it. */
   readonly keys = new Map<Key, number>()
   hasRanges = false
@@ -100,7 +100,7 @@ const writeRequest = (
   to: Writer,
   batch: ReadonlyArray<Commit.CommitRequest>,
   request: Commit.CommitRequest,
-  needs: Needs
+  needs: BatchNeeds
 ): void => {
   const { id, ranges, reads, writes } = request
   if (id === undefined) to.boolean(false)
@@ -142,7 +142,7 @@ const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, rang
   for (const writer of writers) to.number(writer)
 }
 
-const writeWrite = (to: Writer, write: Commit.Write, needs: Needs): void => {
+const writeWrite = (to: Writer, write: Commit.Write, needs: BatchNeeds): void => {
   switch (write._tag) {
     case "Set":
       to.number(writeKinds.Set).number(needs.numberOf(write.key)).value(write.value)
@@ -236,21 +236,21 @@ const readConflict = (from: Reader, request: Commit.CommitRequest): Commit.Confl
 }
 
 /** A value that is not a counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
-const noCounter = new Value(new Uint8Array(3))
+const nonCounterValue = new Value(new Uint8Array(3))
 
 const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused | Commit.Conflict => {
   const reason = from.number()
   const key = from.text()
   switch (reason) {
-    case refusals.notCounter:
-      return Writes.add(noCounter, 0, key) as Commit.Refused
-    case refusals.overflow:
+    case refusalCodes.notCounter:
+      return Writes.add(nonCounterValue, 0, key) as Commit.Refused
+    case refusalCodes.overflow:
       return Writes.add(fromCounter(from.number()), from.number(), key) as Commit.Refused
-    case refusals.deleteRangeKeys:
+    case refusalCodes.deleteRangeKeys:
       return Limits.exceeded("deleteRangeKeys", limits, from.number(), key)
-    case refusals.keyBytes:
+    case refusalCodes.keyBytes:
       return Limits.exceeded("keyBytes", limits, from.number(), key)
-    case refusals.takenKey:
+    case refusalCodes.takenKey:
       return { _tag: "Conflict", keys: [], ranges: [], version: from.number(), takenKey: key }
     default:
       return duplicateAppend(key, from.number())

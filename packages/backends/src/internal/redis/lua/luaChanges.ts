@@ -29,7 +29,7 @@ import {
   luaBytes,
   maxUnpacked,
   meta,
-  recordHeader,
+  recordHeaderElements,
   status,
   versionBytes
 } from "./scriptLayout.ts"
@@ -74,7 +74,7 @@ end
 local function addChange(list, record, j, detail)
   local last = list[#list]
   if not last or last[1] ~= record[1] then
-    last = { unpack(record, 1, ${recordHeader}) }
+    last = { unpack(record, 1, ${recordHeaderElements}) }
     list[#list + 1] = last
   end
   local n, after = #last, detail > 2 and record[j + 2]
@@ -124,7 +124,7 @@ ${channelsLua}
       end
     end
     for _, record in ipairs(records) do
-      for j = ${recordHeader + 1}, #record, ${changeElements} do
+      for j = ${recordHeaderElements + 1}, #record, ${changeElements} do
         local whole, narrow, wakeKey = channelsOf(record[j])
         report('', record, j)
         report(whole, record, j)
@@ -176,7 +176,7 @@ local function wantedPart(entry)
   if wanted[''] == 3 then return entry end
   local list = {}
   for _, record in ipairs(munpack(entry)[2]) do
-    for j = ${recordHeader + 1}, #record, ${changeElements} do
+    for j = ${recordHeaderElements + 1}, #record, ${changeElements} do
       local detail = detailOf(record[j])
       if detail > 0 then addChange(list, record, j, detail) end
     end

@@ -110,7 +110,7 @@ end
 `
 
 /** Evicts the least recently used clients beyond MAX_CLIENTS. Comes after their states are written. */
-export const forgetClientsLua = String.raw`
+export const evictClientsLua = String.raw`
 while ${meta.clients} > MAX_CLIENTS do
   local name, score = unpack(call('ZRANGE', RECENCY, '0', '0', 'WITHSCORES'))
   local _, watermark, lastUse = sunpack('>ddd', call('HGET', META, name))

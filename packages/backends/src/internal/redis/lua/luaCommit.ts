@@ -59,8 +59,8 @@ import {
   noRequest,
   rangeElements,
   readElements,
-  recordHeader,
-  refusals,
+  recordHeaderElements,
+  refusalCodes,
   replyKinds,
   requestElements,
   room,
@@ -72,13 +72,13 @@ import {
 } from "./scriptLayout.ts"
 
 /** The number of versions in an epoch. */
-const epoch = maxNumber + 1
+const versionsPerEpoch = maxNumber + 1
 
 /** What `existsAfter` returns for a key that the request leaves present. */
 const isPresent = 1
 
 /** The reply to a rejected id: a conflict without keys. */
-const rejected = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
+const rejectedReply = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
 
 /** A counter is a header, which begins with the byte of its codec, and then a float64. */
 const counter = fromCounter(0).bytes
@@ -198,11 +198,11 @@ ${lookUpLua("t + 1")}
 end
 if kind == ${writeKinds.Add} or delta ~= 0 then
   if before and (#before ~= ${versionBytes + counter.length} or byte(before, ${versionBytes + 1}) ~= ${counter[0]}) then
-    reply = { ${replyKinds.refused}, ${refusals.notCounter}, k }
+    reply = { ${replyKinds.refused}, ${refusalCodes.notCounter}, k }
   else
     local number = before and sunpack('>d', before, ${versionBytes + headerBytes + 1}) or 0
     local sum = number + delta
-    if sum > ${Number.MAX_SAFE_INTEGER} or sum < -${Number.MAX_SAFE_INTEGER} then reply = { ${replyKinds.refused}, ${refusals.overflow}, k, number, delta }
+    if sum > ${Number.MAX_SAFE_INTEGER} or sum < -${Number.MAX_SAFE_INTEGER} then reply = { ${replyKinds.refused}, ${refusalCodes.overflow}, k, number, delta }
     else cell = spack('>c0c0d', stamp, '${counterHeader}', sum) end
     if kind == ${writeKinds.Add} then sums[#sums + 1], sums[#sums + 2] = i, sum end
   end
@@ -234,19 +234,19 @@ ${addLua}
     j = j + ${writeElements.Take}
   elseif kind == ${writeKinds.DeleteRange} then
     local removed = deleteRange(BATCH[j + 1], BATCH[j + 2], BATCH[j + 3])
-    if removed > MAX_DELETED then reply = { ${replyKinds.refused}, ${refusals.deleteRangeKeys}, BATCH[j + 1], removed } end
+    if removed > MAX_DELETED then reply = { ${replyKinds.refused}, ${refusalCodes.deleteRangeKeys}, BATCH[j + 1], removed } end
     j = j + ${writeElements.DeleteRange}
   else
     local prefix, index, suffix, value = unpack(BATCH, j + 1, j + 4)
     k = prefix .. spack('>BI4I4I2', ${typeBytes.stamp}, floor((version + 1) / ${2 ** 32}), (version + 1) % ${2 ** 32}, index) .. suffix
     appended = appended or ${smallMap}
-    if appended[k] then reply = { ${replyKinds.refused}, ${refusals.duplicateAppend}, prefix, index } end
+    if appended[k] then reply = { ${replyKinds.refused}, ${refusalCodes.duplicateAppend}, prefix, index } end
     -- An appended key is new, so it needs no look at the store.
     appended[k], before, cell = true, cells[k] or false, stamp .. value
     j = j + ${writeElements.Append}
   end
   if takenKeys and obeysTurns and (kind <= ${writeKinds.Delete} or kind == ${writeKinds.Add}) and takenKeys[k] then
-    reply = { ${replyKinds.refused}, ${refusals.takenKey}, k, version }
+    reply = { ${replyKinds.refused}, ${refusalCodes.takenKey}, k, version }
   elseif cell ~= nil then ${putLua} end
 end
 `
@@ -254,26 +254,26 @@ end
 /** Applies a valid request, and sets `reply` and `hasVersion`. */
 const applyLua = String.raw`
 local takes
-record, length = { version + 1, name, sequence, atMillis, ${room(4 * changeElements)} }, ${recordHeader}
+record, length = { version + 1, name, sequence, atMillis, ${room(4 * changeElements)} }, ${recordHeaderElements}
 ${writesLua}
 elementsBefore = elementsBefore + length
-if not reply and full and not full.admits(record, cells) then reply = ${rejected} end
+if not reply and full and not full.admits(record, cells) then reply = ${rejectedReply} end
 if reply then
   -- The request is refused, so put back the cells that it has changed.
-  for j = ${recordHeader + 1}, length, ${changeElements} do cells[record[j]] = record[j + 1] end
+  for j = ${recordHeaderElements + 1}, length, ${changeElements} do cells[record[j]] = record[j + 1] end
   -- Drop the cursors of the takes (luaTakes.ts), because keys that they have passed may now be present again.
   cursors = {}
 else
   -- Remove from the record each key that the request has created and deleted again, because that is no change.
-  local touched, n = { version + 1, ${room(4)} }, ${recordHeader}
-  for j = ${recordHeader + 1}, length, ${changeElements} do
+  local touched, n = { version + 1, ${room(4)} }, ${recordHeaderElements}
+  for j = ${recordHeaderElements + 1}, length, ${changeElements} do
     if record[j + 1] or record[j + 2] then
       if j > n + 1 then record[n + 1], record[n + 2], record[n + 3] = record[j], record[j + 1], record[j + 2] end
       touched[#touched + 1], n = record[j], n + ${changeElements}
     end
   end
   for j = length, n + 1, -1 do record[j] = nil end
-  hasVersion = n > ${recordHeader}
+  hasVersion = n > ${recordHeaderElements}
   if hasVersion then
     version = version + 1
     local count = version - versionBefore
@@ -307,13 +307,13 @@ ${findOutcomeCodeLua}
     local reply, hasVersion
     -- A known id gets its earlier outcome again. A request is too old if its base is ahead of the store or in an
     -- earlier epoch, or if the store may have forgotten its outcome (rules 2 and 3 in docs/internals/CONTRACT.md).
-    if code and code ~= ${outcomeCodes.maybeForgotten} then reply = code > 0 and code - 1 or ${rejected}
-    elseif not isSeal and (base > version or base < version - version % ${epoch})
+    if code and code ~= ${outcomeCodes.maybeForgotten} then reply = code > 0 and code - 1 or ${rejectedReply}
+    elseif not isSeal and (base > version or base < version - version % ${versionsPerEpoch})
       or c and ${client.sequenceWatermark} and sequence < ${client.sequenceWatermark}
       or c and base < ${meta.versionWatermark} and (code or not ${client.sequenceWatermark}) then
       reply = { ${replyKinds.tooOld}, version }
     else
-      if isSeal then reply = ${rejected} else ${validateLua} end
+      if isSeal then reply = ${rejectedReply} else ${validateLua} end
       if not reply then ${applyLua} end
       if c then ${recordOutcomeLua} end
     end

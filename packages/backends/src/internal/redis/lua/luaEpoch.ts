@@ -9,30 +9,30 @@ import { Value } from "@weft/domain/core/values/Value"
 import type { Reader } from "../../shared/msgpack.ts"
 import { keysBeforeHashes } from "../keys.ts"
 import { fetchLua, redisFormat } from "./luaOpen.ts"
-import { argument, luaBytes, meta, nameDigits, status, versionBytes } from "./scriptLayout.ts"
+import { argument, luaBytes, meta, idDigits, status, versionBytes } from "./scriptLayout.ts"
 
 /** The number of versions in an epoch. */
-const epoch = maxNumber + 1
+const versionsPerEpoch = maxNumber + 1
 
 /** Begins an epoch with a new history if the call needs one. Sets `history`, `versionBefore` and `version`. */
 export const historyLua = String.raw`
 if ${argument.opens} and meta then
   -- A store in another place than the client expects is left alone.
-  local isExpected = ${argument.opens} == '' or ${argument.opens} == sub(${meta.place}, 1, ${nameDigits})
-  isNewHistory = isExpected and (isNewHistory or floor(${meta.version} / ${epoch}) <= floor(${argument.seenVersion} / ${epoch}))
+  local isExpected = ${argument.opens} == '' or ${argument.opens} == sub(${meta.place}, 1, ${idDigits})
+  isNewHistory = isExpected and (isNewHistory or floor(${meta.version} / ${versionsPerEpoch}) <= floor(${argument.seenVersion} / ${versionsPerEpoch}))
 end
 if isNewHistory then
   local top = max(meta and ${meta.version} or -1, ${argument.seenVersion})
   -- The first version of the next epoch, as in Version.nextEpoch: the number within the epoch comes from the clock.
   -- That also holds for a new store, because the server may have lost an earlier store of this name, whose versions
   -- must not be given out again.
-  local first = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli} + min(floor(top / ${epoch}) + 1, ${maxEpoch}) * ${epoch}
+  local first = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli} + min(floor(top / ${versionsPerEpoch}) + 1, ${maxEpoch}) * ${versionsPerEpoch}
   -- No epoch can follow the last one. So the store stays in it, and skips more versions than it can have lost. The part
   -- from the clock makes the versions differ if the same backup is started twice.
-  if top >= ${maxEpoch} * ${epoch} then first = top + ${maxLostCommits} + math.fmod(first, ${maxLostCommits}) end
+  if top >= ${maxEpoch} * ${versionsPerEpoch} then first = top + ${maxLostCommits} + math.fmod(first, ${maxLostCommits}) end
   -- The name of the history is a hash of the name of the server, the time in microseconds, and the first version. That
   -- is unique, because a server gets a new random name at each start.
-  ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${nameDigits})
+  ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${idDigits})
   if meta then
     -- Add the last version of the old epoch and the first of the new one to the place. If it lists maxPastEpochs past
     -- epochs already, drop the oldest first. The first gsub changes nothing, and only counts the spaces.

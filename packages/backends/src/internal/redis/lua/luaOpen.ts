@@ -42,7 +42,7 @@ import {
   maxUnpacked,
   meta,
   metaStruct,
-  nameDigits,
+  idDigits,
   nextList,
   room,
   status,
@@ -71,7 +71,7 @@ if find(server, 'role:slave', 1, true) then
   return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
 end
 local serverAt = find(server, '${replid}', 1, true) + ${replid.length}
-server = sub(server, serverAt, serverAt + ${nameDigits - 1})`
+server = sub(server, serverAt, serverAt + ${idDigits - 1})`
 
 /** Sets a local for each value of an argument, up to its payload. */
 export const argumentsLua = (bytes: string): string => String.raw`

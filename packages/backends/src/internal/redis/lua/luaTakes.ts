@@ -6,7 +6,7 @@
  * keys in the sorted set ORDER, and a heap of those that this batch has written.
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
-import { changeElements, maxUnpacked, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"
+import { changeElements, maxUnpacked, refusalCodes, replyKinds, versionBytes } from "./scriptLayout.ts"
 
 /**
  * The maximum number of cells that a take loads at a time. It is small, because a few large cells may already reach
@@ -92,7 +92,7 @@ function take(j, takes, stamp)
         cursors[s] = nil
         return
       end
-      if #key > KEY_BYTES then return { ${replyKinds.refused}, ${refusals.keyBytes}, k, #key } end
+      if #key > KEY_BYTES then return { ${replyKinds.refused}, ${refusalCodes.keyBytes}, k, #key } end
       put(k, false)
       if to then put(key, stamp .. sub(cell, ${versionBytes + 1})) end
       -- If the two calls of put have added two changes to the record, the first has the value as its old cell. The

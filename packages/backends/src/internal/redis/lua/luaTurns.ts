@@ -21,7 +21,7 @@ const maxPushedBytes = 1024 * 1024
  * Loads the tickets that have not expired into `tickets`. Sets `hasNewTickets`, which says that the queue has changed,
  * if any have expired.
  */
-const loadLua = String.raw`
+const loadTicketsLua = String.raw`
 tickets = {}
 if ${meta.tickets} > 0 then
   for _, t in ipairs(munpack(call('HGET', META, ${queueField}))) do
@@ -34,7 +34,7 @@ end
 `
 
 /** Removes the tickets of `turnClient` whose turn numbers have a bit in `endedTurns`. */
-const leaveLua = String.raw`
+const removeEndedLua = String.raw`
 for j = #tickets, 1, -1 do
   local t = tickets[j]
   if ${ticket.client} == turnClient and math.floor(endedTurns / 2 ^ ${ticket.turnNumber}) % 2 == 1 then
@@ -57,7 +57,7 @@ end
 `
 
 /** Begins all turns that can begin, by the rule of `TurnQueue`, and saves the queue. */
-const advanceLua = String.raw`
+const grantTurnsLua = String.raw`
 if hasNewTickets then
   local wanted, left = {}, {}
   for _, t in ipairs(tickets) do
@@ -83,7 +83,7 @@ end
 export const takenKeysLua = String.raw`
 local tickets, hasNewTickets, takenKeys
 if turnClient and ${meta.tickets} > 0 then
-  ${loadLua}
+  ${loadTicketsLua}
   takenKeys = {}
   for _, t in ipairs(tickets) do
     if not ${ticket.argument} and ${ticket.client} ~= turnClient then
@@ -100,8 +100,8 @@ end
  */
 export const endTurnLua = String.raw`
 if tickets and ${meta.uses} > usesBefore then
-  if endedTurns > 0 then ${leaveLua} end
-  ${advanceLua}
+  if endedTurns > 0 then ${removeEndedLua} end
+  ${grantTurnsLua}
 end
 `
 
@@ -120,11 +120,11 @@ do
 end
 local turnClient, number, isNew, publish, channel, turnNumber = unpack(VALUES, nextValue, nextValue + 5)
 local tickets, hasNewTickets
-${loadLua}
+${loadTicketsLua}
 if isNew then
   -- A new ticket replaces the one that this client may still have for the same turn number.
   local endedTurns = 2 ^ turnNumber
-  ${leaveLua}
+  ${removeEndedLua}
   nextValue = nextValue + 6
   ${nextList("keys", "keysOffset", "lastKey")}
   if lastKey > keysOffset then
@@ -132,7 +132,7 @@ if isNew then
     tickets[#tickets + 1], hasNewTickets = t, true
   end
 end
-${advanceLua}
+${grantTurnsLua}
 local state = 'gone'
 for _, t in ipairs(tickets) do
   if ${ticket.client} == turnClient and ${ticket.number} == number then state = ${ticket.argument} and 'waits' or 'holds' end

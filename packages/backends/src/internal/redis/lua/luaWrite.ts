@@ -9,11 +9,11 @@ import * as LogAge from "@weft/domain/core/commits/LogAge"
 import { maxEntryBytes } from "../redisError.ts"
 import { endBytes } from "./commitCodec.ts"
 import { publishLua } from "./luaChanges.ts"
-import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
+import { evictClientsLua, packClientsLua } from "./luaClients.ts"
 import { openedLua } from "./luaEpoch.ts"
 import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
 import { endTurnLua } from "./luaTurns.ts"
-import { callInParts, digitsOf, meta, recordHeader, room, status } from "./scriptLayout.ts"
+import { callInChunks, digitsOf, meta, recordHeaderElements, room, status } from "./scriptLayout.ts"
 
 /** The streams are trimmed once in this many versions. */
 const versionsPerTrim = 64
@@ -54,15 +54,15 @@ for j = 1, #written do
   end
 end
 if #KEYS == ${firstHash} then
-  ${callInParts("HSET", `KEYS[${firstHash}]`, "sets")}
-  ${callInParts("HDEL", `KEYS[${firstHash}]`, "removed")}
+  ${callInChunks("HSET", `KEYS[${firstHash}]`, "sets")}
+  ${callInChunks("HDEL", `KEYS[${firstHash}]`, "removed")}
 else
 ${byHashLua}
-  for hash, list in pairs(byHash(sets, 1, #sets, 2)) do ${callInParts("HSET", "hash", "list")} end
-  for hash, list in pairs(byHash(removed, 1, #removed, 1)) do ${callInParts("HDEL", "hash", "list")} end
+  for hash, list in pairs(byHash(sets, 1, #sets, 2)) do ${callInChunks("HSET", "hash", "list")} end
+  for hash, list in pairs(byHash(removed, 1, #removed, 1)) do ${callInChunks("HDEL", "hash", "list")} end
 end
-${callInParts("ZADD", "ORDER", "added")}
-${callInParts("ZREM", "ORDER", "removed")}
+${callInChunks("ZADD", "ORDER", "added")}
+${callInChunks("ZREM", "ORDER", "removed")}
 `
 
 /**
@@ -75,7 +75,7 @@ const logSegments = 8
 const segmentsField = String.raw`string.rep('\254', 256)`
 
 /** Another field of META. It has the time of the commit that `truncateByAgeLua` has last checked. */
-const marginField = String.raw`string.rep('\253', 256)`
+const checkedTimeField = String.raw`string.rep('\253', 256)`
 
 const isOldLua = "not (math.abs(nowMillis - marginMillis) <= RECENT_MILLIS)"
 
@@ -83,14 +83,14 @@ const isOldLua = "not (math.abs(nowMillis - marginMillis) <= RECENT_MILLIS)"
  * Truncates the oldest commits if they are too old (`LogAge.ts`). An entry may be large, so none is decoded until the
  * time in `checkedTimeField` is old. The time of a commit is the last element of its record's header.
  */
-const ageLua = String.raw`
+const truncateByAgeLua = String.raw`
 if RECENT_MILLIS < ${LogAge.unlimited} and version - kept >= ${LogAge.minCommits + LogAge.stepCommits} then
-  local nowMillis, marginMillis = records[#records][${recordHeader}], tonumber(call('HGET', META, ${marginField}))
+  local nowMillis, marginMillis = records[#records][${recordHeaderElements}], tonumber(call('HGET', META, ${checkedTimeField}))
   if not marginMillis or ${isOldLua} then
     local found = call('XRANGE', CHANGES, ${digitsOf(`kept + ${LogAge.stepCommits + LogAge.marginCommits}`)}, '+', 'COUNT', 1)
     local batch = munpack(found[1][2][2])[2]
-    marginMillis = batch[#batch][${recordHeader}]
-    call('HSET', META, ${marginField}, marginMillis)
+    marginMillis = batch[#batch][${recordHeaderElements}]
+    call('HSET', META, ${checkedTimeField}, marginMillis)
     if ${isOldLua} then
       kept = kept + ${LogAge.stepCommits}
       call('XTRIM', CHANGES, 'MINID', ${digitsOf("kept + 1")})
@@ -147,16 +147,16 @@ if isNewHistory then
   call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
 end
 local endsSegment = false
-if version > versionBefore then ${cellsLua}${logLua}${ageLua} end
+if version > versionBefore then ${cellsLua}${logLua}${truncateByAgeLua} end
 ${publishLua}
 if isNewHistory or ${meta.uses} > usesBefore then
   ${meta.version}, ${meta.kept}, ${meta.usedReserve} = version, kept, full and full.reserved or 0
   local metaWrites = { '', '', ${room(2)} }
 ${packClientsLua}
   metaWrites[2] = ${packedMeta}
-  ${callInParts("HSET", "META", "metaWrites")}
+  ${callInChunks("HSET", "META", "metaWrites")}
   if ${meta.clients} > MAX_CLIENTS then
-${forgetClientsLua}
+${evictClientsLua}
     call('HSET', META, '', ${packedMeta})
   end
 end${openedLua}${endTurnLua}

@@ -19,7 +19,7 @@ import { details, type Interest, type LogPage } from "../../shared/ChangeReader.
 import type { Reader, Writer } from "../../shared/msgpack.ts"
 import type { ScriptResponse } from "../Server.ts"
 import { capEnd } from "./commitCodec.ts"
-import { beginList, changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
+import { beginList, changeElements, recordHeaderElements, versionBytes } from "./scriptLayout.ts"
 
 /** A range with a higher limit is sent as unlimited. No store in Redis has this many keys. */
 const maxLimit = 2 ** 32
@@ -92,7 +92,7 @@ export const readBatch = (
 }
 
 const readRecord = (from: Reader): CommitRecord => {
-  const length = (from.array() - recordHeader) / changeElements
+  const length = (from.array() - recordHeaderElements) / changeElements
   const version = from.number()
   const id = { client: from.text(), sequence: from.number() }
   const atMillis = from.number()

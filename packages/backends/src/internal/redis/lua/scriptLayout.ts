@@ -24,7 +24,7 @@ export const argument = fieldsOf(
 )
 
 /** The length of a server id and of an epoch id, in hex digits. A server id is the beginning of its `master_replid`. */
-export const nameDigits = 12
+export const idDigits = 12
 
 /** The fields of a store's state, in the order in which they are packed in the hash `meta`. */
 export const meta = fieldsOf(
@@ -62,7 +62,7 @@ export const meta = fieldsOf(
 )
 
 /** How Lua's `struct` packs the first six of these fields: two bytes, two ids, a string, and a float64. */
-export const metaStructUpToVersion = `>BBc${nameDigits}c${nameDigits}sd`
+export const metaStructUpToVersion = `>BBc${idDigits}c${idDigits}sd`
 
 /** The same for all fields. Each further one is a float64. */
 export const metaStruct = metaStructUpToVersion + "d".repeat(Object.keys(meta).length - 6)
@@ -137,7 +137,7 @@ export const replyKinds = { conflict: 1, tooOld: 2, refused: 3, taken: 4 } as co
 /**
  * The second element of a reply of the kind `refused`. `takenKey` means that another client has the turn on the key.
  */
-export const refusals = {
+export const refusalCodes = {
   notCounter: 1,
   overflow: 2,
   deleteRangeKeys: 3,
@@ -153,7 +153,7 @@ export const versionBytes = 8
  * A commit in the stream `changes` begins with four elements: version, client, sequence and time. Three more follow for
  * each change: the key, the old cell and the new cell.
  */
-export const recordHeader = 4
+export const recordHeaderElements = 4
 export const changeElements = 3
 
 /** The maximum number of values that one command gets from `unpack`, which fails at 8,000. */
@@ -195,5 +195,5 @@ export const digitsOf = (version: string): string =>
 export const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 /** Returns Lua that runs a command on a key and the values of a list, in chunks that `unpack` can take. */
-export const callInParts = (command: string, key: string, list: string): string =>
+export const callInChunks = (command: string, key: string, list: string): string =>
   `for j = 1, #${list}, ${maxUnpacked} do call('${command}', ${key}, unpack(${list}, j, j + ${maxUnpacked} > #${list} and #${list} or j + ${maxUnpacked - 1})) end`

@@ -72,7 +72,7 @@ export class Sentinels {
   private primary: Report | undefined
   /** Until when the primary may be used, and when it last had all its replicas, in the time of `performance.now()`. */
   private trustedUntilMillis = 0
-  private hadReplicasMillis = -Infinity
+  private replicasSeenAtMillis = -Infinity
   private isChoosing = false
   private timer: NodeJS.Timeout | undefined
   private isClosed = false
@@ -109,7 +109,7 @@ export class Sentinels {
   }
 
   /** How many Sentinels must have responded recently. */
-  private get needed(): number {
+  private get quorumSize(): number {
     return Math.ceil(this.sentinels.length / 2)
   }
 
@@ -161,10 +161,10 @@ export class Sentinels {
     const { name } = this.options
     if (this.isChoosing) return new NotSent(`the Sentinels are replacing the primary "${name}"`)
     const failed = this.sentinels.filter(({ error }) => error !== undefined)
-    const lasting = failed.filter(({ error }) => !isTransient(failureOf(error)))
-    if (this.sentinels.length - lasting.length < this.needed) return lasting[0]!.error
+    const permanentFailures = failed.filter(({ error }) => !isTransient(failureOf(error)))
+    if (this.sentinels.length - permanentFailures.length < this.quorumSize) return permanentFailures[0]!.error
     const reasons = failed.map(({ error, host }) => `; ${host}: ${textOf(error)}`).join("")
-    return new NotSent(`${this.needed} of the Sentinels must confirm the primary "${name}"${reasons}`)
+    return new NotSent(`${this.quorumSize} of the Sentinels must confirm the primary "${name}"${reasons}`)
   }
 
   private askRegularly(): void {
@@ -191,9 +191,9 @@ export class Sentinels {
         sentinel.report = await readReport(sentinel.link, this.options.name)
         sentinel.error = undefined
       } catch (error) {
-        sentinel.error = explain(error, sentinel.host, this.options.name)
+        sentinel.error = explainSentinelError(error, sentinel.host, this.options.name)
       }
-      this.decide()
+      this.choosePrimary()
     } while (sentinel.hasNews && !this.isClosed)
     sentinel.asking = undefined
   }
@@ -210,18 +210,18 @@ export class Sentinels {
    * Chooses the primary from the reports of the latest failover, and sets until when it is trusted. Drops the
    * connections to a former primary.
    */
-  private decide(): void {
+  private choosePrimary(): void {
     const reports = this.reports()
     const configEpoch = Math.max(...reports.map((report) => report.configEpoch))
     const latest = reports.filter((report) => report.configEpoch === configEpoch)
     const address = this.primary?.address
     this.primary = latest.find((report) => report.address === address) ?? latest[0] ?? this.primary
     if (this.primary?.address !== address) {
-      this.hadReplicasMillis = -Infinity
+      this.replicasSeenAtMillis = -Infinity
       for (const link of this.links) link.drop()
     }
     this.isChoosing = latest.some((report) => report.isChoosing)
-    const confirmedMillis = Math.max(reports[this.needed - 1]?.atMillis ?? -Infinity, this.hadReplicasMillis)
+    const confirmedMillis = Math.max(reports[this.quorumSize - 1]?.atMillis ?? -Infinity, this.replicasSeenAtMillis)
     this.trustedUntilMillis = this.isChoosing ? 0 : confirmedMillis + this.trustMillis
   }
 
@@ -229,15 +229,15 @@ export class Sentinels {
   private async checkReplicas(): Promise<void> {
     const { primary } = this
     const atMillis = performance.now()
-    const confirmedMillis = this.reports()[this.needed - 1]?.atMillis ?? -Infinity
+    const confirmedMillis = this.reports()[this.quorumSize - 1]?.atMillis ?? -Infinity
     if (primary === undefined || confirmedMillis > atMillis - this.trustMillis / 2) return
     const info = String(await this.links[0]!.ask(["INFO", "replication"]).catch(ignore))
     // A replica reports to its primary each second.
     const connected = info.match(/^slave\d+:.*state=online.*lag=[01]\b/gm)?.length ?? 0
     if (!info.includes("role:master") || connected < primary.replicas || primary.address !== this.primary?.address)
       return
-    this.hadReplicasMillis = atMillis
-    this.decide()
+    this.replicasSeenAtMillis = atMillis
+    this.choosePrimary()
   }
 }
 
@@ -259,7 +259,7 @@ const readReport = async (link: Link, name: string): Promise<Report> => {
   }
 }
 
-const explain = (error: unknown, host: string, name: string): unknown => {
+const explainSentinelError = (error: unknown, host: string, name: string): unknown => {
   const text = textOf(error)
   if (failureOf(error) === "denied")
     return new Refusal("denied", `the Sentinel at ${host} needs sentinelUsername and sentinelPassword: ${text}`)

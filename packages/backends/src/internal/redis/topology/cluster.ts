@@ -19,10 +19,10 @@ const maxRedirections = 3
 
 const { backoffMillis, checkMillis } = timeoutsOf()
 
-type Announced = readonly [host: string | null, port: number]
+type NodeAddress = readonly [host: string | null, port: number]
 
 /** The reply of `CLUSTER SLOTS`. The first node of a range is its primary. */
-type SlotRanges = ReadonlyArray<readonly [first: number, last: number, ...nodes: Array<Announced>]>
+type SlotRanges = ReadonlyArray<readonly [first: number, last: number, ...nodes: Array<NodeAddress>]>
 
 /** A primary that this process uses. */
 interface Node {
@@ -34,11 +34,11 @@ interface Node {
 /**
  * Returns `host:port`. If a node is announced without a host, it has the host of `namedBy`, the node that responded.
  */
-const addressOf = ([host, port]: Announced, namedBy: string): string =>
+const addressOf = ([host, port]: NodeAddress, namedBy: string): string =>
   `${host || namedBy.slice(0, namedBy.lastIndexOf(":"))}:${port}`
 
 /** Rejects if no node responds. */
-export const ofCluster = async (clients: ClusterClients, options: Options): Promise<Topology> => {
+export const connectCluster = async (clients: ClusterClients, options: Options): Promise<Topology> => {
   const cluster = new Cluster(clients, options)
   await cluster.readSlots()
   return cluster
@@ -157,10 +157,10 @@ class Cluster implements Topology {
       throw errors.find((error) => !isTransient(failureOf(error))) ?? errors[0]
     })
     found.abort()
-    this.adopt(ranges, namedBy)
+    this.applySlots(ranges, namedBy)
   }
 
-  private adopt(ranges: SlotRanges, namedBy: string): void {
+  private applySlots(ranges: SlotRanges, namedBy: string): void {
     const members = new Set<string>()
     for (const [first, last, ...nodes] of ranges) {
       this.owners.fill(addressOf(nodes[0]!, namedBy), first, last + 1)

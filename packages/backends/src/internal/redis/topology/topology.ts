@@ -14,7 +14,7 @@ import { loadDriver, refuseOldClient } from "../driverVersion.ts"
 import { failureOf, ignore, isTransient, Refusal } from "../redisError.ts"
 import { loadRedis } from "../redisPackage.ts"
 import type { OwnClient } from "../settings.ts"
-import { ofCluster } from "./cluster.ts"
+import { connectCluster } from "./cluster.ts"
 import { Sentinels } from "./Sentinels.ts"
 
 export interface Options extends Clients.Options, Watchdog.Options {
@@ -31,27 +31,27 @@ const sentinelPort = "26379"
 
 /** Rejects if no server responds, or if its user lacks a command that a cluster needs. */
 export const discover = async (options: Options): Promise<Topology> => {
-  if (options.client !== undefined) return ofOwnClient(options.client, options)
+  if (options.client !== undefined) return fromUserClient(options.client, options)
   const redis = await loadDriver()
-  if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
-  const cluster = () => ofCluster(Clients.clusterOf(redis, options.urls, options), options)
+  if (options.sentinel !== undefined) return fromSentinels(redis, options.sentinel, options)
+  const cluster = () => connectCluster(Clients.clusterOf(redis, options.urls, options), options)
   // With several addresses, it is probably a cluster. Try that first, because it asks the other nodes, too, if the
   // first one is paused. If it fails, the loop below finds out why.
   const found = options.urls.length > 1 ? await cluster().catch(() => undefined) : undefined
   if (found !== undefined) return found
-  let last: unknown
+  let lastError: unknown
   for (const url of options.urls) {
     try {
-      return (await ofServer(serverAt(redis, url, options), options)) ?? (await cluster())
+      return (await fromSingleServer(serverAt(redis, url, options), options)) ?? (await cluster())
     } catch (error) {
       if (error instanceof Refusal) throw error
       // The address may lead to a Sentinel by mistake. A Sentinel refuses the user or the database meant for its
       // primary, with an error that hides the real cause.
       if (!isTransient(failureOf(error))) await refuseSentinelAt(redis, url, options)
-      last = error
+      lastError = error
     }
   }
-  throw last
+  throw lastError
 }
 
 const serverAt = (redis: typeof Redis, url: string, options: Options): Target => ({
@@ -63,7 +63,7 @@ const serverAt = (redis: typeof Redis, url: string, options: Options): Target =>
 /**
  * The topology with one primary. `open` returns one more client of it. `close` ends `main`, and what all clients share.
  */
-const ofPrimary = (main: Client, open: () => Client, close: () => void): Topology => {
+const singlePrimaryTopology = (main: Client, open: () => Client, close: () => void): Topology => {
   const primary = new Primary((args) => main.ask(args), open)
   const route: Route = { send: (args, raw) => main.send(args, raw), primary: () => primary }
   return {
@@ -81,7 +81,7 @@ const ofPrimary = (main: Client, open: () => Client, close: () => void): Topolog
 }
 
 /** Returns `undefined` if the server is a node of a cluster. Rejects if it is a Sentinel. */
-const ofServer = async (target: Target, options: Options): Promise<Topology | undefined> => {
+const fromSingleServer = async (target: Target, options: Options): Promise<Topology | undefined> => {
   const endpoint = new Endpoint(target, options)
   const open = () => new Link(endpoint)
   const link = open()
@@ -92,7 +92,7 @@ const ofServer = async (target: Target, options: Options): Promise<Topology | un
   try {
     const info = String(await link.ask(["INFO"]))
     refuseSentinel(info)
-    if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open, close)
+    if (!info.includes("cluster_enabled:1")) return singlePrimaryTopology(link, open, close)
     // Checks the ACL for the cluster's commands now, so that one error lists all forbidden commands, not only the
     // first.
     await checkCommands((args) => link.ask(args), [], true)
@@ -120,18 +120,18 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
   refuseSentinel(String(info))
 }
 
-const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
-  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadDriver(), own), options)
+const fromUserClient = async (own: OwnClient, options: Options): Promise<Topology> => {
+  if (Clients.userClientKind(own) !== "server") return connectCluster(Clients.copyOfCluster(await loadDriver(), own), options)
   // The package is loaded only to recognize the classes of its errors. It may be missing, which does no harm here.
   await loadRedis().catch(ignore)
   const create = () => Clients.copyOfClient(own)
   refuseOldClient(create())
-  const topology = await ofServer({ label: "the Redis server of the given client", kind: "server", create }, options)
+  const topology = await fromSingleServer({ label: "the Redis server of the given client", kind: "server", create }, options)
   if (topology !== undefined) return topology
   throw new Refusal("misaddressed", "The server is a node of a cluster. Pass a client from createCluster.")
 }
 
-const ofSentinels = async (redis: typeof Redis, name: string, options: Options): Promise<Topology> => {
+const fromSentinels = async (redis: typeof Redis, name: string, options: Options): Promise<Topology> => {
   const sentinels = new Sentinels({
     name,
     urls: options.urls.map((url) => sentinelUrl(url, options)),
@@ -145,7 +145,7 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
   })
   await sentinels.start()
   const open = () => sentinels.client()
-  return { ...ofPrimary(open(), open, () => sentinels.close()), failoverMillis: () => sentinels.failoverMillis }
+  return { ...singlePrimaryTopology(open(), open, () => sentinels.close()), failoverMillis: () => sentinels.failoverMillis }
 }
 
 const sentinelUrl = (url: string, { sentinelPassword = "", sentinelTls, sentinelUsername = "" }: Options): string => {

@@ -60,7 +60,7 @@ const runAll = Effect.fnUntraced(function* (load: ClientLoad) {
   return states
 })
 
-const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
+const assertJobsMatchRows = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
   const { namespace } = load.place
   const ask = (sql: string) => Effect.promise(() => query<{ name: string }>(on.url(), sql, [namespace]))
   const ran: Array<string> = []
@@ -104,7 +104,7 @@ const register = (on: OnPostgres): void => {
         }
         const place = locationAt(on.url())
         const transactions = Array.from({ length: count }, (_, i) => [`${i} of ${place.namespace}`, fateOf(i)] as const)
-        return Effect.provide(Effect.scoped(match(on, { place, client, way, transactions })), storeLayer(place))
+        return Effect.provide(Effect.scoped(assertJobsMatchRows(on, { place, client, way, transactions })), storeLayer(place))
       })
 }
 

@@ -50,7 +50,7 @@ export interface Options {
   readonly from?: Version | Position | undefined
 }
 
-interface Base<out K> {
+interface ChangeBase<out K> {
   /** Identifies the item that changed. Each collection's `changes` says what its keys are. */
   readonly key: K
   /** Version of the commit. */
@@ -73,14 +73,14 @@ interface Base<out K> {
 }
 
 /** A key that had no value now has one. */
-export interface Added<out K, out V> extends Base<K> {
+export interface Added<out K, out V> extends ChangeBase<K> {
   readonly _tag: "Added"
   /** The value after the commit. */
   readonly value: V
 }
 
 /** The value of an existing key was replaced. */
-export interface Updated<out K, out V> extends Base<K> {
+export interface Updated<out K, out V> extends ChangeBase<K> {
   readonly _tag: "Updated"
   /** The value after the commit. */
   readonly value: V
@@ -89,14 +89,14 @@ export interface Updated<out K, out V> extends Base<K> {
 }
 
 /** An item was removed. */
-export interface Deleted<out K, out V> extends Base<K> {
+export interface Deleted<out K, out V> extends ChangeBase<K> {
   readonly _tag: "Deleted"
   /** The value before the commit. */
   readonly oldValue: V
 }
 
 /** The item was removed because its TTL has elapsed. */
-export interface Evicted<out K, out V> extends Base<K> {
+export interface Evicted<out K, out V> extends ChangeBase<K> {
   readonly _tag: "Evicted"
   /** The value that expired. */
   readonly oldValue: V
@@ -127,7 +127,7 @@ export interface UnreadableEntry<out K> {
 }
 
 /** This process cannot read the key, the old value or the new value. The stream continues. */
-export interface Unreadable<out K> extends Omit<Base<K>, "key">, UnreadableEntry<K> {
+export interface Unreadable<out K> extends Omit<ChangeBase<K>, "key">, UnreadableEntry<K> {
   readonly _tag: "Unreadable"
   /** Whether there is a value now. */
   readonly isPresent: boolean
@@ -150,10 +150,10 @@ export interface Snapshot<out K, out V> {
 /** What `follow` emits. */
 export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
-type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
+type WithoutCommitInfo<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
 
 /** How an entry at `version` differs from what the stream has last reported for it. It may combine several commits. */
-export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
+export type Difference<K, V> = WithoutCommitInfo<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
 
 /** The keys whose changes are streamed, and how to decode them. */
 interface Source<K, V> {
@@ -168,7 +168,7 @@ interface Source<K, V> {
  * restored in between, the schema number in a value may by then stand for another Schema. So this source checks the
  * number before it decodes a value.
  */
-const sourceAt = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
+const withSchemaCheck = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
   ...source,
   valueOf: (tx, value, key) => {
     base.registration.checkSchemaOf(tx, value, key, version)
@@ -181,7 +181,7 @@ const changeOf = <K, V>(
   source: Source<K, V>,
   tx: TxView,
   record: CommitRecord,
-  writer: Pick<Base<K>, "isLocal" | "isMigration">,
+  writer: Pick<ChangeBase<K>, "isLocal" | "isMigration">,
   { after, before, key }: KeyChange,
   index: number
 ): ReadonlyArray<Change<K, V>> => {
@@ -206,7 +206,7 @@ const readChange = <K, V>(
   tx: TxView,
   record: CommitRecord,
   { after, before, key }: KeyChange,
-  base: Base<K>
+  base: ChangeBase<K>
 ): ReadonlyArray<Change<K, V>> => {
   const hadExpired = before !== undefined && isExpired(before.value, record.atMillis)
   const value = after === undefined ? undefined : source.valueOf(tx, after.value, key)
@@ -301,7 +301,7 @@ const stream = <K, V>(
   return commits(base, [...base.maintenanceRanges, { start, end }], options, (record, handledIndex, isLocal) => {
     const writer = { isLocal, ...base.migrationFlagOf(record) }
     const { expiring } = base
-    const committed = sourceAt(base, source, record.version)
+    const committed = withSchemaCheck(base, source, record.version)
     const changes = [...record.changes.filter(({ key }) => key >= start && key < end).entries()]
     // This commit may have dropped the collection. If so, `checkedOperation` fails, and that ends the stream.
     return base[base.beginsRevision(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
@@ -316,7 +316,7 @@ const stream = <K, V>(
   })
 }
 
-const entriesOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {
+const entrySourceOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {
   const { items } = base
   return {
     start: items,
@@ -331,7 +331,7 @@ export const entries = <K, V>(
   base: Collection<V>,
   key: KeyOf<K>,
   options: Options | undefined
-): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entriesOf(base, key), options)
+): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entrySourceOf(base, key), options)
 
 /** Changes of the items of a collection whose keys have no Schema. */
 export const items = <K, V>(

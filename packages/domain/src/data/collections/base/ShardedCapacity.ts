@@ -120,8 +120,8 @@ export class ShardedCapacity {
    * it. So all items of an attempt go to the same shard, and so do those of several attempts in a row.
    */
   private readonly releaseShard = oncePerAttempt(() => {
-    const run = Math.ceil(this.max / maxShards ** 2)
-    return Math.floor(this.releases++ / run) % this.shards
+    const attemptsPerShard = Math.ceil(this.max / maxShards ** 2)
+    return Math.floor(this.releases++ / attemptsPerShard) % this.shards
   })
 
   /** Sets the number of items to `count`. Reads nothing. */

@@ -32,7 +32,7 @@ const maxLostSnapshots = 2
  * A call that `discardsRows`, such as `count`, returns much less than it reads, so its read set would take most of its
  * memory. It therefore runs as `readOnly`, which keeps no read set, unless it is part of the caller's transaction.
  */
-const atomically = <A>(
+const inOneTransaction = <A>(
   base: Collection<any>,
   label: string,
   steps: () => Iterable<Results<A>>,
@@ -72,7 +72,7 @@ export const forPages = <A, B>(
       return results
     })
   if (given.length <= pageItems) return step(given)
-  return atomically(base, label, function* () {
+  return inOneTransaction(base, label, function* () {
     for (let from = 0; from < given.length; from += pageItems) yield step(given.slice(from, from + pageItems))
   })
 }
@@ -163,7 +163,7 @@ export const inPages = <A>(base: Collection<any>, label: string, step: (page: Ra
     return Effect.flatMap(step(firstTry), (results) =>
       firstTry.lastKey === undefined
         ? Effect.succeed(results)
-        : atomically(base, label, () => pageByPage(step), firstTry.discardsRows)
+        : inOneTransaction(base, label, () => pageByPage(step), firstTry.discardsRows)
     )
   })
 

@@ -36,7 +36,7 @@ export const checkInteger = (name: string, value: number): number => {
 }
 
 /** How long `addAndGet` searches the change feed for the sum if the commit's response lacks it, in milliseconds. */
-const lostSumMillis = 10_000
+const sumSearchMillis = 10_000
 
 export class CountersImpl<K> implements ByKey<K, any> {
   readonly name: string
@@ -90,12 +90,12 @@ export class CountersImpl<K> implements ByKey<K, any> {
     // checks that. A wrong guess costs a conflict, so we don't guess if another process has probably begun a new
     // period. That is so if the period that we know is over, or if we know none although the counter has a time to
     // live.
-    const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
-    if (isAlone && isLikely) assume(tx, counter.period, known?.cell)
+    const isGuessLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
+    if (isAlone && isGuessLikely) assume(tx, counter.period, known?.cell)
     const period = cells.periodOf(tx, counter)
-    const isOver = period !== undefined && !this.#isLive(tx, counter, period)
-    if (isOver) cells.remove(tx, counter)
-    if (endMillis !== undefined && (period === undefined || isOver)) cells.setPeriod(tx, counter, { endMillis })
+    const isExpired = period !== undefined && !this.#isLive(tx, counter, period)
+    if (isExpired) cells.remove(tx, counter)
+    if (endMillis !== undefined && (period === undefined || isExpired)) cells.setPeriod(tx, counter, { endMillis })
     tx.add(counter.count, delta)
   }
 
@@ -151,7 +151,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const head = Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
       // The addition is committed. An error of this read, such as `Unavailable`, would tell the caller that nothing was
       // written. So it is dropped, and the caller gets the error below.
-      const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, lostSumMillis), Option.none))
+      const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, sumSearchMillis), Option.none))
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!
       const message = `The addition to ${formatEntry(count)} was committed, but its response was lost, and the store does not report the sum. Don't add again. \`get\` returns the current value`
@@ -185,7 +185,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const { index, items } = this.#base
     const counts = { start: items, end: prefixEnd(items) }
     return Items.clearInSteps(this.#base, {
-      size: (tx) => tx.peek({ ...counts, limit: Items.clearItems + 1 }).length,
+      size: (tx) => tx.peek({ ...counts, limit: Items.maxClearedItems + 1 }).length,
       ranges: [counts],
       remove: (tx, { key }) => this.#cells.remove(tx, this.#cells.counterAt(key)),
       clearAll: (tx) => {

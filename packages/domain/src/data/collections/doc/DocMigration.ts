@@ -23,7 +23,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection, Examiner } from "../base/Collection.ts"
 
 /** The functions that split an object into cells, and join cells into an object. `DDoc.ts` provides them. */
-export interface Division {
+export interface CellLayout {
   /** Makes a function that decodes an object of an old Schema from its cells. */
   readonly joinerOf: (from: Schema.Constraint) => (tx: TxView, cells: ReadonlyArray<Item>) => unknown
   /**
@@ -52,18 +52,18 @@ interface Converted {
 }
 
 /** The key of an object's marker. */
-export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
+export const markerKeyOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
 
 export class DocMigration {
   readonly marker: Key
   private readonly base: Collection<any>
-  private readonly division: Division
-  private readonly joiners = new Map<PreparedMigration, (tx: TxView, cells: ReadonlyArray<Item>) => unknown>()
+  private readonly layout: CellLayout
+  private readonly decoders = new Map<PreparedMigration, (tx: TxView, cells: ReadonlyArray<Item>) => unknown>()
 
-  constructor(base: Collection<any>, division: Division) {
-    this.marker = markerOf(base)
+  constructor(base: Collection<any>, layout: CellLayout) {
+    this.marker = markerKeyOf(base)
     this.base = base
-    this.division = division
+    this.layout = layout
   }
 
   /** Stores the object under the current schema, for `Migrations.migrate` (`Hooks.rewrite`). */
@@ -83,10 +83,10 @@ export class DocMigration {
       const converted = Result.getOrThrow(migration)
       if (converted !== undefined) return loss
       if (key === this.marker) return void this.examineDefaults(tx)
-      const codec = this.division.codecAt(key)
+      const codec = this.layout.codecAt(key)
       if (codec !== undefined) return this.base.values.examine(tx, value, key, codec)
       // An update keeps an unknown leaf, but fails if it removes the object around that leaf and adds another.
-      return this.division.isRemovable(key) ? wouldLoseFields(key, schemaNumberOf(value.bytes)) : "kept"
+      return this.layout.isRemovable(key) ? wouldLoseFields(key, schemaNumberOf(value.bytes)) : "kept"
     }
   }
 
@@ -96,7 +96,7 @@ export class DocMigration {
    */
   private examineDefaults(tx: TxView): void {
     const { codec, items, values } = this.base
-    const { defaultsOf } = this.division
+    const { defaultsOf } = this.layout
     if (defaultsOf === undefined || values.onConversion === undefined) return
     const cells = tx.range({ start: items, end: prefixEnd(items) })
     const again = () => defaultsOf(tx, cells)
@@ -149,8 +149,8 @@ export class DocMigration {
     const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
     if (migration === undefined) return undefined
     const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
-    const join = this.joiners.get(migration) ?? this.division.joinerOf(migration.from)
-    this.joiners.set(migration, join)
+    const join = this.decoders.get(migration) ?? this.layout.joinerOf(migration.from)
+    this.decoders.set(migration, join)
     const whole = base.values.remember(id, () =>
       base.values.runMigration(tx, migration, () => join(tx, cells), base.items)
     )
@@ -180,7 +180,7 @@ export class DocMigration {
     // Refuse to lose data. The exception is `Migrations.migrate` with a migration other than a `migrationBack`: there
     // the application has explicitly asked to store the result of that migration.
     if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
-    const cells = this.division.split(tx, whole)
+    const cells = this.layout.split(tx, whole)
     const { items } = this.base
     tx.deleteRange(items, prefixEnd(items))
     for (const [key, value] of cells) tx.set(key, value)

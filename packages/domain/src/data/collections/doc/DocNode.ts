@@ -32,7 +32,7 @@ export class DocNode {
    * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
-  private readonly inStruct: FieldWrapper | undefined
+  private readonly wrapperStruct: FieldWrapper | undefined
   private cachedShape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
@@ -42,7 +42,7 @@ export class DocNode {
     if (!isBranch(ast)) {
       this.codec = new Codec(this.schema)
       this.cell = { schema: this.schema, codec: this.codec }
-      this.inStruct = isEntry ? undefined : wrapperOf(given)
+      this.wrapperStruct = isEntry ? undefined : wrapperOf(given)
       return
     }
     this.cell = { schema: Empty, codec: new Codec(Empty) }
@@ -67,13 +67,13 @@ export class DocNode {
    * none.
    */
   withoutCell(context: SchemaContext): Option.Option<unknown> {
-    return defaultOf(this.inStruct, context)
+    return defaultOf(this.wrapperStruct, context)
   }
 
   /** Whether a required leaf in this part may lack its cell. */
   get hasDefault(): boolean {
     return (
-      this.inStruct !== undefined ||
+      this.wrapperStruct !== undefined ||
       this.entry?.hasDefault === true ||
       [...this.fields.values()].some((field) => field.hasDefault)
     )
@@ -81,7 +81,7 @@ export class DocNode {
 
   /** Whether the Schema stores this value of a required leaf by leaving it out. */
   isLeftOut(value: unknown, context: SchemaContext): boolean {
-    const written = this.inStruct && runSchema(Schema.encodeUnknownEffect(this.inStruct)({ field: value }), context)
+    const written = this.wrapperStruct && runSchema(Schema.encodeUnknownEffect(this.wrapperStruct)({ field: value }), context)
     return written?._tag === "Success" && !("field" in written.value)
   }
 

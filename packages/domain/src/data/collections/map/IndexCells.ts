@@ -100,10 +100,10 @@ export interface Row {
  *   written the value. Reads skip the cell, but must not remove it.
  * - `stale`: the entry is gone or has other keys now. The cell can be removed.
  */
-type Status = "current" | "trusted" | "expired" | "hidden" | "stale"
+type CellStatus = "current" | "trusted" | "expired" | "hidden" | "stale"
 
 /** Whether a read returns the entry of a cell with this status. */
-const isVisible = (status: Status): boolean => status === "current" || status === "trusted"
+const isVisible = (status: CellStatus): boolean => status === "current" || status === "trusted"
 
 /** The key of an entry, for messages. */
 export const formatEntry = (entrySuffix: Key): string => formatPart(decodePart(entrySuffix, 0).part)
@@ -159,7 +159,7 @@ export class IndexCells<K, V> {
   private readonly options: Keyed<K, V>
   private readonly indexKeys: IndexKeys
   /** What `cellsToRead` has computed in each attempt, by the key of the entry. */
-  private readonly computed = new WeakMap<
+  private readonly cellsByAttempt = new WeakMap<
     TxView,
     Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>
   >()
@@ -276,16 +276,16 @@ export class IndexCells<K, V> {
    */
   cellsToRead(tx: TxView, cellKey: Key, value: Value | undefined): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
-    if (!this.computed.has(tx)) this.computed.set(tx, new Map())
-    const computed = this.computed.get(tx)!
-    const known = computed.get(cellKey)
+    if (!this.cellsByAttempt.has(tx)) this.cellsByAttempt.set(tx, new Map())
+    const cellsByAttempt = this.cellsByAttempt.get(tx)!
+    const known = cellsByAttempt.get(cellKey)
     const isSame = (other: Value) =>
       schemaNumberOf(other.bytes) === schemaNumberOf(value.bytes) &&
       expiryOf(other) === expiryOf(value) &&
       hasSameContent(other, value)
     if (known !== undefined && isSame(known.value)) return known.found
     const found = this.cellsOf(tx, cellKey, value)
-    computed.set(cellKey, { value, found })
+    cellsByAttempt.set(cellKey, { value, found })
     return found
   }
 
@@ -370,10 +370,10 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.notUnique(entrySuffix, other)
       }
     }
-    const givenUp = this.isUnique && this.uniqueAmong(after).length === 0 ? this.uniqueAmong(before) : []
-    if (givenUp.length > 0) tx.prefetch(givenUp, [this.firstFlaw])
+    const releasedCells = this.isUnique && this.uniqueAmong(after).length === 0 ? this.uniqueAmong(before) : []
+    if (releasedCells.length > 0) tx.prefetch(releasedCells, [this.firstFlaw])
     for (const cell of before) if (!after.has(cell)) this.remove(tx, cell, entrySuffix, next === undefined)
-    if (isKnown ? givenUp.length > 0 : this.isUnique && next === undefined) this.removeFlaw(tx, entrySuffix)
+    if (isKnown ? releasedCells.length > 0 : this.isUnique && next === undefined) this.removeFlaw(tx, entrySuffix)
     for (const cell of added) this.add(tx, cell, entrySuffix, !hasCells)
   }
 
@@ -444,7 +444,7 @@ export class IndexCells<K, V> {
   /** Prefetches what `otherHolder` reads for these cells. */
   prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
     tx.prefetch(cells, [this.firstFlaw])
-    const ranges = this.hasDuplicates(tx) ? cells.map(holdersOf) : []
+    const ranges = this.hasDuplicates(tx) ? cells.map(holderRangeOf) : []
     tx.prefetch([], ranges)
     const owners = cells.flatMap((key) => {
       const value = tx.get(key)
@@ -479,17 +479,17 @@ export class IndexCells<K, V> {
    * entries don't count.
    */
   otherHolder(tx: TxView, cell: Key, entrySuffix: Key): Key | undefined {
-    const among = (cells: ReadonlyArray<Item>) =>
+    const findOtherIn = (cells: ReadonlyArray<Item>) =>
       cells
         .map((each) => this.rowOf(each))
         .find((row) => row.entrySuffix !== entrySuffix && isVisible(this.statusOf(tx, row)))?.entrySuffix
     if (!this.hasDuplicates(tx)) {
       const value = tx.get(cell)
-      return value && among([{ key: cell, value }])
+      return value && findOtherIn([{ key: cell, value }])
     }
-    for (let range = holdersOf(cell); ;) {
+    for (let range = holderRangeOf(cell); ;) {
       const found = tx.range(range)
-      const other = among(found)
+      const other = findOtherIn(found)
       if (other !== undefined || found.length < range.limit!) return other
       range = { ...range, start: successor(found.at(-1)!.key), limit: 2 * found.length }
     }
@@ -647,7 +647,7 @@ export class IndexCells<K, V> {
   }
 
   /** Compares an index cell with its entry. */
-  private statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
+  private statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): CellStatus {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
     if (this.base.isExpired(tx, value, cellKey)) return "expired"
@@ -702,7 +702,7 @@ export class IndexCells<K, V> {
     const [first] = tx.range(trustRanges[1])
     const hasExpiredEntry =
       first !== undefined && hasExpired(tx, decodePart(first.key, this.base.index.length).part as number)
-    const statusOf = (row: Row): Status => {
+    const statusOf = (row: Row): CellStatus => {
       if (isFlagged(row)) return this.statusOf(tx, row)
       return hasExpiredEntry && this.base.getLive(tx, row.cellKey) === undefined ? "expired" : "current"
     }
@@ -717,7 +717,7 @@ export class IndexCells<K, V> {
     tx: TxView,
     range: CellRange,
     needsEntry: (row: Row) => boolean,
-    statusOf: (row: Row) => Status
+    statusOf: (row: Row) => CellStatus
   ): Array<Row> {
     const { limit = Infinity, reverse } = range
     const out: Array<Row> = []
@@ -749,7 +749,7 @@ export class IndexCells<K, V> {
    */
   private removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
-    const [surplus] = this.unflagged(tx, stale)
+    const [surplus] = this.withoutStaleFlag(tx, stale)
     const suffixes = stale.map(({ entrySuffix }) => entrySuffix)
     const mismatch = surplus === undefined ? this.compare(tx, suffixes) : this.differsAt(surplus)
     if (mismatch !== undefined) throw mismatch
@@ -760,7 +760,7 @@ export class IndexCells<K, V> {
    * Returns the suffixes of the entries that have stale cells but no stale flag. By the invariant, a different `of` has
    * written these cells.
    */
-  private unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
+  private withoutStaleFlag(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
     const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
     tx.prefetch(staleFlags, [])
     return stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
@@ -770,7 +770,7 @@ export class IndexCells<K, V> {
    * Compares cells with their entries, and groups them by status. The caller has read the cells by `tx.peek`, which
    * does not add them to the read set. So this reads them again.
    */
-  private byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
+  private byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<CellStatus, ReadonlyArray<Row>>> {
     const keys = cells.map(({ key }) => key)
     tx.prefetch(keys, [])
     const rows = keys.flatMap((key) => {
@@ -786,7 +786,7 @@ export class IndexCells<K, V> {
    * their entries.
    */
   surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
-    return this.unflagged(tx, this.byStatus(tx, cells).stale ?? [])
+    return this.withoutStaleFlag(tx, this.byStatus(tx, cells).stale ?? [])
   }
 
   /**
@@ -809,4 +809,4 @@ export const cannotIndex = (cellKey: Key, why: string): StoreError =>
   )
 
 /** Returns the range of the first index cells with the index key of `cell`. */
-export const holdersOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })
+export const holderRangeOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })

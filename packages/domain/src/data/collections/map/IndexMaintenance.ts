@@ -14,12 +14,12 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyOutside } from "../../../stm/context/onlyOutside.ts"
 import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { codeOf } from "./indexCode.ts"
+import { hashOfCode } from "./indexCode.ts"
 import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
 import { findProblems, type IndexProblem, recordedProblems } from "./indexProblems.ts"
 import type { Declared } from "./IndexRegistry.ts"
-import { findDifferences, markVerified, needsNewVersion, type Verification, replace } from "./indexVerification.ts"
+import { findDifferences, markVerified, newVersionError, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
@@ -32,7 +32,7 @@ const maxDroppedCells = 1_024
  * The maximum number of a total's notes that one transaction removes, each with its two counters. A note says that a
  * count may have reached 0 (`TotalCells.ts`).
  */
-const maxRemovedNotes = 256
+const maxRemovedZeroNotes = 256
 
 /**
  * The maximum number of catch-ups (`indexEntries.ts`) before a process begins to serve. The process can't wait until no
@@ -99,7 +99,7 @@ export class IndexMaintenance {
    */
   get removeEmptyCounters(): Work<void> {
     const { base, registry } = this.indexes
-    const step = inSmallSteps(maxRemovedNotes, (limit) =>
+    const step = inSmallSteps(maxRemovedZeroNotes, (limit) =>
       this.indexes.operation((tx) => {
         const totals = registry.list(tx).filter(({ isTotal }) => isTotal === true)
         return totals.some((total) => new TotalCounters(base, total).removeEmpty(tx, limit) <= tx.nowMillis())
@@ -154,7 +154,7 @@ export class IndexMaintenance {
 
   /** The definition of each declared index, with the fingerprint of its functions. */
   get declarations(): ReadonlyArray<unknown> {
-    return this.indexes.declared.map(({ definition, options }) => [definition, codeOf([options.of, options.sum])])
+    return this.indexes.declared.map(({ definition, options }) => [definition, hashOfCode([options.of, options.sum])])
   }
 
   /**
@@ -192,11 +192,11 @@ export class IndexMaintenance {
   get accept(): Work<unknown> {
     const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.void
-    const forget = indexes.operation((tx) => {
+    const clearMayHaveFlaws = indexes.operation((tx) => {
       for (const { id, isUsed } of this.listIn(tx))
         if (isUsed) indexes.registry.amend(tx, id, { mayHaveFlaws: undefined })
     })
-    return indexes.ifAllowed(Effect.andThen(forget, this.drainPending))
+    return indexes.ifAllowed(Effect.andThen(clearMayHaveFlaws, this.drainPending))
   }
 
   /**
@@ -228,11 +228,11 @@ export class IndexMaintenance {
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
     const { complete, registry } = this.indexes
-    const doubtEarlier = this.indexes.operation((tx) => {
+    const putOldIndexesOnTrial = this.indexes.operation((tx) => {
       for (const { id, isUsed } of this.listIn(tx))
         if (!isUsed && registry.isBeforeMigration(tx, id)) registry.amend(tx, id, { isOnTrial: true })
     })
-    return outsideTransactions(Effect.andThen(complete, doubtEarlier))
+    return outsideTransactions(Effect.andThen(complete, putOldIndexesOnTrial))
   }
 
   /**
@@ -248,33 +248,33 @@ export class IndexMaintenance {
         const used = yield* indexes.operation((tx) =>
           open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
         )
-        const doubted = yield* indexes.operation((tx) =>
+        const toVerify = yield* indexes.operation((tx) =>
           used.filter(
             ({ id, mismatch }, i) => mismatch !== undefined || indexes.registry.needsVerification(tx, id, open[i]!)
           )
         )
-        const found = yield* findDifferences(indexes, doubted, verification)
-        const again: Array<Declared<any, any>> = []
+        const found = yield* findDifferences(indexes, toVerify, verification)
+        const rebuilt: Array<Declared<any, any>> = []
         for (const [i, index] of used.entries()) {
-          const [declared, missing] = [open[i]!, doubted.includes(index) ? found.get(index) : []]
+          const [declared, missing] = [open[i]!, toVerify.includes(index) ? found.get(index) : []]
           if (index.mismatch === undefined && missing?.[0] === undefined) {
-            if (missing !== undefined) yield* this.tidy(index, declared, verification)
+            if (missing !== undefined) yield* this.markVerifiedAndClean(index, declared, verification)
             continue
           }
-          if (replaced === maxReplacements) return yield* neverAgrees(index)
-          const refusal = yield* indexes.operation((tx) => needsNewVersion(tx, indexes, index, declared))
+          if (replaced === maxReplacements) return yield* unstableKeysError(index)
+          const refusal = yield* indexes.operation((tx) => newVersionError(tx, indexes, index, declared))
           if (refusal !== undefined) return yield* refusal
           yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is being rebuilt`)
           yield* replace(indexes, declared, index, missing ?? [])
-          again.push(declared)
+          rebuilt.push(declared)
         }
-        open = again
+        open = rebuilt
       }
     }).pipe(outsideTransactions)
   }
 
   /** Records that an index matches this code, and removes what it no longer needs. */
-  private tidy(
+  private markVerifiedAndClean(
     index: IndexCells<any, any>,
     declared: Declared<any, any>,
     { pace }: { readonly pace: Pace }
@@ -289,7 +289,7 @@ export class IndexMaintenance {
   }
 }
 
-const neverAgrees = ({ base, label }: IndexCells<any, any>): StoreError =>
+const unstableKeysError = ({ base, label }: IndexCells<any, any>): StoreError =>
   mismatchOf(
     base.name,
     `The ${label} was rebuilt, and lacks entries again. Reads of it may miss them. ` +

@@ -113,7 +113,7 @@ const parseDefinition = (text: string): Definition => {
   return { ...definition, migrations: definition.migrations.map(sharedShape) }
 }
 
-export const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): boolean =>
+export const hasSameDeclaration = (stored: Definition, own: DeclaredDefinition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
   stored.isTotal === own.isTotal &&
@@ -121,11 +121,11 @@ export const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): bo
   Shape.equal(stored.key, own.key)
 
 /** Returns the top-level fields that an index by `fields` reads. */
-export const rootsOf = (fields: ReadonlyArray<string>): ReadonlyArray<string> =>
+export const topLevelFieldsOf = (fields: ReadonlyArray<string>): ReadonlyArray<string> =>
   fields.map((path) => path.split(".")[0]!)
 
 /** Whether a migration between two Schemas must keep the values of these fields. */
-export const areKept = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape, b: Shape.Shape): boolean =>
+export const areFieldsKept = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape, b: Shape.Shape): boolean =>
   roots?.every((name) => Shape.keptFields(a, b).includes(name)) === true
 
 /** Whether the values of `a` read the same under `b`, as a whole or in these fields. */
@@ -136,7 +136,7 @@ const isCompatibleIn = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape
     const only = (field: Shape.Field): Shape.Shape => ({ t: "struct", fields: { [name]: field }, index: [] })
     // A recursive field refers to its ancestors, so it can't be compared without them.
     if (old === undefined || next === undefined || JSON.stringify([old, next]).includes('"t":"ref"'))
-      return areKept([name], a, b)
+      return areFieldsKept([name], a, b)
     return ShapeOrder.isCompatible(only(old), only(next))
   }) === true
 
@@ -145,14 +145,14 @@ const isCompatibleIn = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape
  * values may differ by a compatible change, and by migrations that keep the fields `roots`.
  */
 const isCompatible = (stored: Definition, own: Definition, roots: Declared<any, any>["roots"]): boolean => {
-  const addsNoChange = (a: Definition, b: Definition) => {
+  const hasNoOwnMigration = (a: Definition, b: Definition) => {
     const isShared = ShapeOrder.isAmong(b.migrations)
-    return a.migrations.every((from) => isShared(from) || areKept(roots, from, a.value))
+    return a.migrations.every((from) => isShared(from) || areFieldsKept(roots, from, a.value))
   }
   return (
-    isDeclaredAlike(stored, own) &&
-    addsNoChange(stored, own) &&
-    addsNoChange(own, stored) &&
+    hasSameDeclaration(stored, own) &&
+    hasNoOwnMigration(stored, own) &&
+    hasNoOwnMigration(own, stored) &&
     (isCompatibleIn(roots, stored.value, own.value) || isCompatibleIn(roots, own.value, stored.value))
   )
 }
@@ -203,7 +203,7 @@ export class IndexRegistry {
    * The results of `isBeforeMigration`, which `migrate` asks for each entry. An id is the hash of a definition, so a
    * result holds in every store.
    */
-  private readonly isBefore = new Map<number, boolean>()
+  private readonly isOlderRelease = new Map<number, boolean>()
   private cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
 
   constructor(base: Collection<any>) {
@@ -248,7 +248,7 @@ export class IndexRegistry {
   }
 
   /** Adds this process's Schema and migrations to the declared part of a definition. */
-  private complete(tx: TxView, declared: DeclaredDefinition): Definition {
+  private fullDefinition(tx: TxView, declared: DeclaredDefinition): Definition {
     const { codec, registration } = this.base
     return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
   }
@@ -258,12 +258,12 @@ export class IndexRegistry {
    * without that migration.
    */
   isBeforeMigration(tx: TxView, id: number): boolean {
-    const known = this.isBefore.get(id)
+    const known = this.isOlderRelease.get(id)
     if (known !== undefined) return known
     if (this.definitionOf(tx, id) === undefined) return false
-    const isBefore = this.migrationsAfter(tx, id).length > 0
-    this.isBefore.set(id, isBefore)
-    return isBefore
+    const isOlderRelease = this.migrationsAfter(tx, id).length > 0
+    this.isOlderRelease.set(id, isOlderRelease)
+    return isOlderRelease
   }
 
   /**
@@ -273,17 +273,17 @@ export class IndexRegistry {
    */
   migrationsAfter(tx: TxView, id: number): ReadonlyArray<PreparedMigration> {
     const { fields, isTotal, migrations, value } = this.definitionOf(tx, id)!
-    const roots = fields && rootsOf(fields)
+    const roots = fields && topLevelFieldsOf(fields)
     const wasKnown = ShapeOrder.isAmong(migrations)
     return this.base.registration.migrations
       .filter(({ shape }) => !wasKnown(shape) && isCompatibleIn(roots, value, shape))
-      .filter(({ shape }) => isTotal === true || !areKept(roots, shape, this.base.codec!.shape))
+      .filter(({ shape }) => isTotal === true || !areFieldsKept(roots, shape, this.base.codec!.shape))
   }
 
   /** Returns the generation that this process uses for an index, if there is one. */
   find(tx: TxView, declared: Declared<any, any>): Generation | undefined {
     const { definition, roots } = declared
-    const own = this.complete(tx, definition)
+    const own = this.fullDefinition(tx, definition)
     const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
     tx.prefetch(
       named.map(({ id }) => this.definitionKey(id)),
@@ -309,7 +309,7 @@ export class IndexRegistry {
   /** Returns the generation that `add` would add, and its definition. */
   plan(tx: TxView, declared: Declared<any, any>, mends?: Replacement) {
     const { code, defaults } = declared.fingerprintIn(tx)
-    const own = { ...this.complete(tx, declared.definition), verifiedCode: [code], defaults, mends }
+    const own = { ...this.fullDefinition(tx, declared.definition), verifiedCode: [code], defaults, mends }
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
     let id = murmur3(JSON.stringify([this.base.name, own]))
@@ -415,7 +415,7 @@ export class IndexRegistry {
   abandon(tx: TxView, isMapEmpty: boolean): void {
     for (const generation of this.list(tx)) {
       if (!isMapEmpty && generation.state !== "dropping") this.setState(tx, generation.id, "dropping")
-      if (isMapEmpty && generation.state === "dropping") this.forget(tx, generation)
+      if (isMapEmpty && generation.state === "dropping") this.removeRecords(tx, generation)
     }
   }
 
@@ -433,11 +433,11 @@ export class IndexRegistry {
       tx.deleteRange(cells[0]!.key, successor(cells.at(-1)!.key))
       return false
     }
-    this.forget(tx, generation)
+    this.removeRecords(tx, generation)
     return true
   }
 
-  private forget(tx: TxView, generation: Generation): void {
+  private removeRecords(tx: TxView, generation: Generation): void {
     const rest = this.list(tx).filter(({ id }) => id !== generation.id)
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))

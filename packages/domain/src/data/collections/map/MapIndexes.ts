@@ -51,7 +51,7 @@ import type { EntryCells } from "./IndexedEntry.ts"
 import * as Entries from "./indexEntries.ts"
 import type { Work } from "./indexPass.ts"
 import { type Declared, IndexRegistry } from "./IndexRegistry.ts"
-import { type Chosen, needsNewVersion, verifyRest, verifySample } from "./indexVerification.ts"
+import { type Chosen, newVersionError, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
 import { openCells, sweepIfNoted, TotalCounters } from "./TotalCells.ts"
@@ -81,10 +81,10 @@ type Update = (cellKey: Key, before: Value | undefined, after: Value | undefined
  * Returns the cells that an index has for the value that is being written, if `prepare` has computed them already. In
  * that case `prepare` has also fetched the cells of the value's unique keys.
  */
-type Prepared<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
+type PreparedCells<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
 
 /** The generations that this process uses in one store, by the name of their index, and the background work on them. */
-interface InStore<K, V> {
+interface StoreState<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
   readonly background: BackgroundWork
 }
@@ -97,7 +97,7 @@ export class MapIndexes<K, V> {
   readonly declared: ReadonlyArray<Declared<K, V>>
   /** The names of the declared totals. */
   private readonly totals: ReadonlyArray<string>
-  private readonly byStore = new WeakMap<object, InStore<K, V>>()
+  private readonly byStore = new WeakMap<object, StoreState<K, V>>()
   private readonly declarations: Declarations<K, V>
   private readonly opening: Opening<any>
 
@@ -183,7 +183,7 @@ export class MapIndexes<K, V> {
     )
   }
 
-  private inStore(tx: TxView): InStore<K, V> {
+  private storeState(tx: TxView): StoreState<K, V> {
     const known = this.byStore.get(tx.store) ?? {
       indexes: new Map(),
       background: new BackgroundWork(engineIn(tx), this.base.store)
@@ -259,7 +259,7 @@ export class MapIndexes<K, V> {
     tx: TxView,
     hasNewValues: boolean,
     by?: ChangedBy,
-    prepared?: Prepared<K, V>
+    prepared?: PreparedCells<K, V>
   ): ReadonlyArray<Update> {
     const generations = this.listToWrite(tx)
     if (hasNewValues && by === undefined) {
@@ -282,7 +282,7 @@ export class MapIndexes<K, V> {
    * Returns the update of a complete index that this process uses. Before the update checks a unique key, it indexes
    * the pending entries, because one of them may have that key.
    */
-  private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
+  private updateOf(tx: TxView, index: IndexCells<K, V>, prepared: PreparedCells<K, V> | undefined): Update {
     // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look
     // again.
     let mayHavePending = true
@@ -413,7 +413,7 @@ export class MapIndexes<K, V> {
       const cellKey = this.base.items + entry.entrySuffix
       const mayShare =
         entry.cells?.some((cell) => claimed.includes(cell)) ?? !index.canDecode(tx, cellKey, tx.get(cellKey)!)
-      if (cellKey !== replaced && mayShare) throw Entries.mayBelongTo(index, entry)
+      if (cellKey !== replaced && mayShare) throw Entries.notIndexedError(index, entry)
     })
   }
 
@@ -465,11 +465,11 @@ export class MapIndexes<K, V> {
    * this process's `of`, and sets `mismatch` if they differ. Only reads. With `startsSweep`, it also starts the cleanup
    * of a total's empty counters (`sweepIfNoted`).
    */
-  find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
+  find(declared: Declared<K, V>, startsSweep = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const { definition, options } = declared
     const find = (limit: number) =>
       this.operation((tx) => {
-        if (sweeps && definition.isTotal === true) sweepIfNoted(tx, this.base, [this.registry.listKey])
+        if (startsSweep && definition.isTotal === true) sweepIfNoted(tx, this.base, [this.registry.listKey])
         const generation = this.registry.find(tx, declared)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
@@ -481,26 +481,26 @@ export class MapIndexes<K, V> {
           (refuted && index.differsAt(refuted[1])) ??
           Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
           Entries.compareSample(index, tx, limit)
-        index.mismatch &&= needsNewVersion(tx, this, index, declared) ?? index.mismatch
+        index.mismatch &&= newVersionError(tx, this, index, declared) ?? index.mismatch
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
   }
 
   /** Finds or adds the generation of an index, and uses it from now on. */
-  private choose(
+  private chooseGeneration(
     declared: Declared<K, V>,
-    indexes: InStore<K, V>["indexes"]
+    indexes: StoreState<K, V>["indexes"]
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
     const { definition } = declared
     const add = this.operation((tx) => this.registry.find(tx, declared) ?? this.registry.add(tx, declared))
     return Effect.flatMap(this.find(declared, true), (index) => {
-      if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
+      if (index === undefined) return Effect.andThen(add, this.chooseGeneration(declared, indexes))
       indexes.set(definition.name, index)
-      const tidy = thenPause(removeStaleCells(this, index, thenPause), pauseFactor)
+      const removeStale = thenPause(removeStaleCells(this, index, thenPause), pauseFactor)
       index.onStaleFlags = (tx) =>
-        void (index.verified === "all" && this.inStore(tx).background.schedule(index.staleFlags, tidy))
-      index.onBacklog = (tx) => this.inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))
+        void (index.verified === "all" && this.storeState(tx).background.schedule(index.staleFlags, removeStale))
+      index.onBacklog = (tx) => this.storeState(tx).background.schedule(index.changedEntries, this.indexPending(index))
       return Effect.succeed(index)
     })
   }
@@ -524,13 +524,13 @@ export class MapIndexes<K, V> {
    * background. A process that can't add an index can still use the map and its other indexes.
    */
   readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
-    const inStore = yield* this.operation((tx) => this.inStore(tx))
-    const { background, indexes } = inStore
+    const storeState = yield* this.operation((tx) => this.storeState(tx))
+    const { background, indexes } = storeState
     const steps = Effect.gen({ self: this }, function* () {
-      for (const declared of this.declared) yield* this.ifAllowed(this.choose(declared, indexes))
+      for (const declared of this.declared) yield* this.ifAllowed(this.chooseGeneration(declared, indexes))
       const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
-      if (isBuilding === true) background.schedule("build", this.build(inStore))
-      yield* this.verifyNewCode(inStore)
+      if (isBuilding === true) background.schedule("build", this.build(storeState))
+      yield* this.verifyNewCode(storeState)
     })
     // Opening may take longer than the time limit of every request. So if a request is interrupted, an empty operation
     // is started in the background. Like any first operation, it opens the map.
@@ -545,7 +545,7 @@ export class MapIndexes<K, V> {
   })
 
   /** Waits for the build of all indexes that this process uses. They share one pass. */
-  private build({ background, indexes }: InStore<K, V>): Work<Overflows> {
+  private build({ background, indexes }: StoreState<K, V>): Work<Overflows> {
     return background.join(
       "build",
       Effect.suspend(() => build(this, [...indexes.values()]))
@@ -556,13 +556,13 @@ export class MapIndexes<K, V> {
    * Verifies the indexes for which the store does not know the fingerprint of this process's code. Compares a sample of
    * the entries immediately, and all others in the background.
    */
-  private verifyNewCode(inStore: InStore<K, V>): Work<void> {
-    const { background, indexes } = inStore
-    return Effect.map(verifySample(this, this.chosen(indexes)), (leftOut) => {
-      if (leftOut.length > 0) background.schedule("verify unused", this.verifyUnused(inStore))
+  private verifyNewCode(storeState: StoreState<K, V>): Work<void> {
+    const { background, indexes } = storeState
+    return Effect.map(verifySample(this, this.usedWithDeclarations(indexes)), (withChangedDefault) => {
+      if (withChangedDefault.length > 0) background.schedule("verify unused", this.verifyUnused(storeState))
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
-      const rest = Effect.suspend(() => verifyRest(this, this.chosen(indexes), "sample"))
+      const rest = Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "sample"))
       background.schedule("verify", rest)
     })
   }
@@ -571,12 +571,12 @@ export class MapIndexes<K, V> {
    * Waits for the full verification of the indexes that this process can't use before that, because a default has
    * changed. They share one pass.
    */
-  private verifyUnused({ background, indexes }: InStore<K, V>): Work<void> {
-    const verify = Effect.suspend(() => verifyRest(this, this.chosen(indexes), "none"))
+  private verifyUnused({ background, indexes }: StoreState<K, V>): Work<void> {
+    const verify = Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "none"))
     return background.join("verify unused", verify)
   }
 
-  private chosen(indexes: InStore<K, V>["indexes"]): Chosen {
+  private usedWithDeclarations(indexes: StoreState<K, V>["indexes"]): Chosen {
     return new Map(
       this.declared.flatMap((declared) => {
         const index = indexes.get(declared.definition.name)
@@ -607,7 +607,7 @@ export class MapIndexes<K, V> {
    */
   untilComplete(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
     return Effect.gen({ self: this }, function* () {
-      const { background } = yield* this.operation((tx) => this.inStore(tx))
+      const { background } = yield* this.operation((tx) => this.storeState(tx))
       for (const each of wanted)
         yield* background.join(`complete ${each.definition.name}`, this.completeOne(each, true))
     })
@@ -628,19 +628,19 @@ export class MapIndexes<K, V> {
       return (index && this.registry.stateOf(tx, index.id)) ?? "dropping"
     }
     return Effect.gen({ self: this }, function* () {
-      const inStore = yield* this.operation((tx) => this.inStore(tx))
-      const { indexes } = inStore
+      const storeState = yield* this.operation((tx) => this.storeState(tx))
+      const { indexes } = storeState
       while ((yield* this.operation((tx) => stateOf(tx, name))) !== "ready") {
-        const lacking = yield* this.operation((tx) =>
+        const withoutGeneration = yield* this.operation((tx) =>
           this.declared.filter(({ definition }) => stateOf(tx, definition.name) === "dropping")
         )
-        for (const declared of lacking) yield* this.choose(declared, indexes)
-        const overflow = (yield* this.build(inStore)).get(indexes.get(name)!.id)
+        for (const declared of withoutGeneration) yield* this.chooseGeneration(declared, indexes)
+        const overflow = (yield* this.build(storeState)).get(indexes.get(name)!.id)
         if (overflow !== undefined) return yield* overflow
       }
-      if (verifies) yield* this.verifyNewCode(inStore)
+      if (verifies) yield* this.verifyNewCode(storeState)
       const index = indexes.get(name)!
-      if (verifies && index.verified === "none") yield* this.verifyUnused(inStore)
+      if (verifies && index.verified === "none") yield* this.verifyUnused(storeState)
       // If the verification has failed, this process has another `of`, and would spoil the index for the others.
       if (index.verified !== "none") yield* this.indexPending(index)
     })

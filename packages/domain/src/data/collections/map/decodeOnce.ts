@@ -14,7 +14,7 @@ import type { Collection } from "../base/Collection.ts"
 const maxKeptValues = 4_096
 
 /** The decoded values of each attempt. It caches only those of the map that it has indexed last. */
-const known = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
+const decodedByAttempt = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
 
 /** Like `decodeOrError`. The result is shared, so only `of` and `sum` of an index or total may get it. */
 export const decodeOnce = <V>(
@@ -27,11 +27,11 @@ export const decodeOnce = <V>(
   if (value.codec === base.codec) return Result.succeed(value.decoded as V)
   const copy = base.codec?.copyOf(value)
   if (copy !== undefined) return Result.succeed(copy)
-  let own = known.get(tx)
-  if (own?.base === base && own.values.has(value)) return Result.succeed(own.values.get(value) as V)
+  let cache = decodedByAttempt.get(tx)
+  if (cache?.base === base && cache.values.has(value)) return Result.succeed(cache.values.get(value) as V)
   const read = base.values.decodeOrError(tx, value, cellKey)
   if (Result.isFailure(read) || value.codec === base.codec) return read
-  if (own?.base !== base || own.values.size === maxKeptValues) known.set(tx, (own = { base, values: new Map() }))
-  own.values.set(value, read.success)
+  if (cache?.base !== base || cache.values.size === maxKeptValues) decodedByAttempt.set(tx, (cache = { base, values: new Map() }))
+  cache.values.set(value, read.success)
   return read
 }

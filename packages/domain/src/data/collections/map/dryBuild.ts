@@ -13,7 +13,7 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { formatEntry, type IndexCells } from "./IndexCells.ts"
 import { flawsAmong } from "./indexEntries.ts"
-import { type Indexes, inSteps, type Pace, readRun, postingsPerStep } from "./indexPass.ts"
+import { type Indexes, inBatches, type Pace, readRun, postingsPerStep } from "./indexPass.ts"
 import { hashOf } from "./staleCells.ts"
 import { amountsInPosting } from "./TotalCells.ts"
 
@@ -38,7 +38,7 @@ class Findings {
   /**
    * The sum of all amounts of a total, without their signs. If even this is a safe integer, no sum of a key overflows.
    */
-  private magnitude = 0
+  private absoluteSum = 0
   private readonly sums = new Map<Key, number>()
 
   constructor(index: Index) {
@@ -48,7 +48,7 @@ class Findings {
   /** Handles a posting (an index key with its entry's key) in the first pass. */
   summarize(posting: Key): void {
     const index = this.index
-    if (index.kind === "total") for (const [, amount] of amountsInPosting(posting)) this.magnitude += Math.abs(amount)
+    if (index.kind === "total") for (const [, amount] of amountsInPosting(posting)) this.absoluteSum += Math.abs(amount)
     else if (index.isUniqueCell(posting)) this.hashes.push(longHashOf(index.splitPosting(posting)[0]))
   }
 
@@ -56,7 +56,7 @@ class Findings {
   findSuspects(): boolean {
     const sorted = Float64Array.from(this.hashes).sort()
     for (let i = 1; i < sorted.length; i++) if (sorted[i] === sorted[i - 1]) this.sharers.set(sorted[i]!, [])
-    return this.sharers.size > 0 || !Number.isSafeInteger(this.magnitude)
+    return this.sharers.size > 0 || !Number.isSafeInteger(this.absoluteSum)
   }
 
   /** Handles a posting in the second pass. */
@@ -89,21 +89,21 @@ export const dryBuild = Effect.fnUntraced(function* (
   const found = new Map(indexes.map((index) => [index, new Findings(index)]))
   // Entries change during a pass, and may have expired. So a transaction reads each suspect again before it counts as
   // flawed.
-  const confirm = (index: Index, suspects: Iterable<Key>) => {
+  const confirmSuspects = (index: Index, suspects: Iterable<Key>) => {
     const { flaws } = found.get(index)!
-    return inSteps(map, flaws.size < maxListedFlaws ? suspects : [], pace, (tx, some) => {
+    return inBatches(map, flaws.size < maxListedFlaws ? suspects : [], pace, (tx, some) => {
       for (const flaw of flawsAmong(index, tx, some)) flaws.add(flaw)
       return flaws.size < maxListedFlaws
     })
   }
-  const pass = Effect.fnUntraced(function* (open: ReadonlyArray<Index>, visit: "summarize" | "examine") {
-    for (let [after, count, hasMore] = ["", 0, open.length > 0]; hasMore && count < maxEntries;) {
-      const run = yield* readRun(map, open, after, maxEntries - count, pace)
+  const pass = Effect.fnUntraced(function* (unfinished: ReadonlyArray<Index>, visit: "summarize" | "examine") {
+    for (let [after, count, hasMore] = ["", 0, unfinished.length > 0]; hasMore && count < maxEntries;) {
+      const run = yield* readRun(map, unfinished, after, maxEntries - count, pace)
       for (const { failed, index, postings } of run.expected) {
         const findings = found.get(index)!
         for (const some of Iterable.chunksOf(postings, postingsPerStep))
           yield* pace(Effect.sync(() => some.forEach((posting) => findings[visit](posting))))
-        yield* confirm(index, failed)
+        yield* confirmSuspects(index, failed)
       }
       after = run.last
       count += run.count
@@ -111,11 +111,11 @@ export const dryBuild = Effect.fnUntraced(function* (
     }
   })
   yield* pass(indexes, "summarize")
-  const suspect = indexes.filter((index) => found.get(index)!.findSuspects())
-  yield* pass(suspect, "examine")
+  const suspectIndexes = indexes.filter((index) => found.get(index)!.findSuspects())
+  yield* pass(suspectIndexes, "examine")
   for (const [index, findings] of found) {
     findings.findOverflows()
-    for (const entries of findings.sharers.values()) yield* confirm(index, entries)
+    for (const entries of findings.sharers.values()) yield* confirmSuspects(index, entries)
   }
   return found
 })

@@ -36,11 +36,11 @@ export type FieldName<V, Depth extends ReadonlyArray<unknown> = []> = Depth["len
       }[keyof V & string]
 
 /** The type of the index keys that the field `Name` of `V` gives. */
-type At<V, Name> = V extends unknown
+type FieldKeyType<V, Name> = V extends unknown
   ? Name extends keyof V
     ? Elements<Present<V[Name]>>
     : Name extends `${infer N extends keyof V & string}.${infer Rest}`
-      ? At<Present<V[N]>, Rest>
+      ? FieldKeyType<Present<V[N]>, Rest>
       : never
   : never
 
@@ -63,8 +63,8 @@ type NullAt<V, Name> = V extends unknown
 export type IndexKey<D, V> = D extends Schema.Constraint
   ? D["Type"]
   : D extends readonly [infer Name]
-    ? At<V, Name>
-    : { readonly [I in keyof D]: At<V, D[I]> | (I extends "0" ? never : NullAt<V, D[I]>) }
+    ? FieldKeyType<V, Name>
+    : { readonly [I in keyof D]: FieldKeyType<V, D[I]> | (I extends "0" ? never : NullAt<V, D[I]>) }
 
 const isNullish = (ast: AST): boolean => ast._tag === "Null" || ast._tag === "Undefined"
 
@@ -74,15 +74,15 @@ const fieldTypeOf = (ast: AST, field: string): AST | undefined =>
   ast._tag === "Objects" ? ast.propertySignatures.find(({ name }) => name === field)?.type : undefined
 
 /** Returns the types that a field can have if it has a value. */
-const presentOf = (ast: AST): ReadonlyArray<AST> =>
+const presentTypesOf = (ast: AST): ReadonlyArray<AST> =>
   membersOf(ast).flatMap((member) => {
     if (isNullish(member)) return []
     const isWrapper = member._tag === "Declaration" && (isClass(member) || isOption(member))
-    return isWrapper ? presentOf(member.typeParameters[0]!) : [member]
+    return isWrapper ? presentTypesOf(member.typeParameters[0]!) : [member]
   })
 
 const typesAt = (ast: AST, path: ReadonlyArray<string>): ReadonlyArray<AST> =>
-  presentOf(ast).flatMap((member) => {
+  presentTypesOf(ast).flatMap((member) => {
     if (path.length === 0) return [member]
     const type = fieldTypeOf(member, path[0]!)
     return type === undefined ? [] : typesAt(type, path.slice(1))
@@ -130,9 +130,9 @@ const fieldOf = (value: AST, name: string, isFirst: boolean, label: string): Fie
   const types = typesAt(value, path)
   if (types.length === 0)
     throw new RangeError(`The ${label} names ${JSON.stringify(name)}, which is not a field of the values`)
-  const single = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentOf) : [type]))
+  const elementTypes = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentTypesOf) : [type]))
   // Several members of a union may have a field of the same type.
-  const distinct = new Map(single.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))
+  const distinct = new Map(elementTypes.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))
   const isNullable = !isFirst && mayLack(value, path)
   const members = [...distinct.values(), ...(isNullable ? [Schema.Null] : [])]
   return {

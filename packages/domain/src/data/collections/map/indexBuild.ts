@@ -15,7 +15,7 @@ import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
-import { type Indexes, inSteps, type Pace, readRun, thenYield } from "./indexPass.ts"
+import { type Indexes, inBatches, type Pace, readRun, thenYield } from "./indexPass.ts"
 import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRegistry.ts"
 
 type Index = IndexCells<any, any>
@@ -45,7 +45,7 @@ const endOfOtherLease = (tx: TxView, progress: BuildProgress | undefined): numbe
  * Takes or renews the leases that no other process has. To save writes, it renews a lease only when a third of it has
  * passed.
  */
-const keepLeases = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>): void => {
+const renewLeases = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>): void => {
   const lease = { clientId: engineIn(tx).clientId, untilMillis: tx.nowMillis() + leaseMillis }
   for (const index of indexes) {
     const progress = registry.progressOf(tx, index)
@@ -56,7 +56,7 @@ const keepLeases = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<In
 }
 
 /** Returns those indexes that are `building`, each with its stored progress. */
-const unfinished = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>) => {
+const unfinishedBuilds = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<Index>) => {
   const building = indexes.filter(({ id }) => registry.stateOf(tx, id) === "building")
   tx.prefetch(
     building.map(({ progress }) => progress),
@@ -66,7 +66,7 @@ const unfinished = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<In
 }
 
 /** Begins the build of an index, or continues it. */
-const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
+const resumeBuild = (tx: TxView, { registry }: Indexes, index: Index) => {
   // Unless the fingerprint of this process's code is recorded, other code has begun this build. The generation then
   // gets cells from both, and may match neither. So no fingerprint counts as verified any more.
   if (index.verified !== "all") registry.amend(tx, index.id, { verifiedCode: [] })
@@ -84,7 +84,7 @@ const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
 /** Indexes about `maxEntries` further entries, and records the progress. */
 const buildRun = Effect.fnUntraced(function* (
   map: Indexes,
-  builds: ReadonlyArray<ReturnType<typeof resume>>,
+  builds: ReadonlyArray<ReturnType<typeof resumeBuild>>,
   maxEntries: number,
   pace: Pace
 ): Effect.fn.Return<Overflows, StoreError, any> {
@@ -94,7 +94,7 @@ const buildRun = Effect.fnUntraced(function* (
   const overflows = new Map<number, StoreError>()
   for (const [i, { failed, index, postings }] of run.expected.entries()) {
     const write = (all: Iterable<Key>, add: (tx: TxView, some: ReadonlyArray<Key>) => void) =>
-      inSteps(map, all, pace, (tx, some) => {
+      inBatches(map, all, pace, (tx, some) => {
         const isValid = builds[i]!.isValid(tx)
         if (isValid) add(tx, some)
         return isValid
@@ -131,26 +131,26 @@ const buildRun = Effect.fnUntraced(function* (
  * has ended would keep all processes that start in the next second from making progress.
  */
 export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>) {
-  const builds = yield* map.operation((tx) => unfinished(tx, map, indexes).map(({ index }) => resume(tx, map, index)))
+  const builds = yield* map.operation((tx) => unfinishedBuilds(tx, map, indexes).map(({ index }) => resumeBuild(tx, map, index)))
   if (builds.length === 0) return false
   yield* buildRun(map, builds, maxBuildItems, thenYield)
-  return yield* map.operation((tx) => unfinished(tx, map, indexes).length > 0)
+  return yield* map.operation((tx) => unfinishedBuilds(tx, map, indexes).length > 0)
 })
 
 /**
  * Acquires the leases of the builds that no other process runs. If other processes run all builds, waits until a lease
  * ends, or their progress differs from `lastCounts`. Also returns the number of indexed entries of each build.
  */
-const takeBuilds = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, known: ReadonlyMap<Index, number>) => {
-  const all = unfinished(tx, map, indexes)
+const acquireBuilds = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, lastCounts: ReadonlyMap<Index, number>) => {
+  const all = unfinishedBuilds(tx, map, indexes)
   const counts = new Map(all.map(({ index, stored }) => [index, stored?.count ?? 0]))
   const free = all.filter(({ stored }) => endOfOtherLease(tx, stored) === undefined).map(({ index }) => index)
-  if (all.length > 0 && free.length === 0 && all.every(({ index }) => counts.get(index) === known.get(index))) {
+  if (all.length > 0 && free.length === 0 && all.every(({ index }) => counts.get(index) === lastCounts.get(index))) {
     for (const { stored } of all) tx.wakeAt(endOfOtherLease(tx, stored)!)
     throw retry
   }
-  const builds = free.map((index) => resume(tx, map, index))
-  keepLeases(tx, map, free)
+  const builds = free.map((index) => resumeBuild(tx, map, index))
+  renewLeases(tx, map, free)
   return { builds, counts }
 }
 
@@ -160,18 +160,18 @@ export const build = Effect.fnUntraced(function* (
   indexes: ReadonlyArray<Index>
 ): Effect.fn.Return<Overflows, StoreError, any> {
   const overflows = new Map<number, StoreError>()
-  let known: ReadonlyMap<Index, number> = new Map()
+  let lastCounts: ReadonlyMap<Index, number> = new Map()
   for (let length = maxBuildItems; ;) {
     const open = indexes.filter(({ id }) => !overflows.has(id))
-    const { builds, counts } = yield* map.operation((tx) => takeBuilds(tx, map, open, known))
+    const { builds, counts } = yield* map.operation((tx) => acquireBuilds(tx, map, open, lastCounts))
     if (counts.size === 0) return overflows
-    known = counts
+    lastCounts = counts
     const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
     for (const [{ label }, count] of counts)
       if (count > maxBuildItems) yield* Effect.logInfo(`Building the ${label}: ${count} of about ${size} entries`)
     if (builds.length === 0) continue
     const own = builds.map(({ index }) => index)
-    const renew = map.operation((tx) => keepLeases(tx, map, own))
+    const renew = map.operation((tx) => renewLeases(tx, map, own))
     const failed = yield* buildRun(map, builds, length, (step) => thenYield(Effect.tap(step, renew)))
     for (const [id, error] of failed) overflows.set(id, error)
     length = Math.min(2 * length, maxRunEntries)

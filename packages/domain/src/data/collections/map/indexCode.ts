@@ -16,7 +16,7 @@ import type { Codec } from "../../schema/Codec.ts"
 import { type Default, defaultsIn, hasDefault } from "../../schema/defaults.ts"
 import { waitPast, wallMillis } from "../../schema/laterMillisecond.ts"
 import type { Collection } from "../base/Collection.ts"
-import { areKept, type DefaultHashes, type Fingerprint, rootsOf } from "./IndexRegistry.ts"
+import { areFieldsKept, type DefaultHashes, type Fingerprint, topLevelFieldsOf } from "./IndexRegistry.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import type { SchemaContext } from "../../schema/synchronous.ts"
@@ -25,7 +25,7 @@ import type { SchemaContext } from "../../schema/synchronous.ts"
  * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
  * not cover the functions that they call.
  */
-export const codeOf = (functions: ReadonlyArray<unknown>): number =>
+export const hashOfCode = (functions: ReadonlyArray<unknown>): number =>
   murmur3(
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
@@ -58,16 +58,16 @@ const defaultsByStore = memoize((context: SchemaContext) =>
 
 const defaultsOf = (codec: Codec<any>, context: SchemaContext) => defaultsByStore(context)(codec)
 
-const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
+const hashesByField = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
   Object.fromEntries(
     Array.from(
       Map.groupBy(defaults, ({ name }) => name),
-      ([name, named]) => [name, codeOf(named.map(({ isConstant, text }) => (isConstant ? text : "varies")))]
+      ([name, named]) => [name, hashOfCode(named.map(({ isConstant, text }) => (isConstant ? text : "varies")))]
     )
   )
 
 export const defaultHashesOf = (codec: Codec<any>, context: SchemaContext): DefaultHashes =>
-  hashesOf(defaultsOf(codec, context))
+  hashesByField(defaultsOf(codec, context))
 
 /**
  * Returns the defaults that stored entries may need. `own` has those of the map's Schema, and `old` those of the
@@ -89,27 +89,27 @@ const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) =>
 export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<any, any>) => {
   const { shape } = base.codec!
   const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
-  const roots = functions.length === 0 ? rootsOf(fields!) : undefined
+  const roots = functions.length === 0 ? topLevelFieldsOf(fields!) : undefined
   const { migrations } = base.registration
-  const conversions = migrations.filter((each) => !areKept(roots, each.shape, shape)).map(({ up }) => up)
+  const conversions = migrations.filter((each) => !areFieldsKept(roots, each.shape, shape)).map(({ up }) => up)
   const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
   const hasOwnCode = roots === undefined || roots.some(isTransformed)
   const hasCode = hasOwnCode || conversions.length > 0
   const withoutDefaults: Fingerprint = {
-    code: codeOf([...functions, ...conversions]),
-    codeWithoutMigrations: codeOf(functions),
+    code: hashOfCode([...functions, ...conversions]),
+    codeWithoutMigrations: hashOfCode(functions),
     defaults: {},
     neededDefaults: []
   }
   const fingerprintIn = (tx: TxView): Fingerprint => {
     if (!hasCode || ![base, ...migrations].some(({ codec }) => hasDefault(codec!.schema.ast))) return withoutDefaults
     const { old, own } = neededDefaults(tx, base)
-    const lasting = hasOwnCode ? own : []
-    const needed = [...lasting, ...old]
+    const ownDefaults = hasOwnCode ? own : []
+    const needed = [...ownDefaults, ...old]
     return {
-      code: codeOf([...functions, ...needed.map(({ text }) => text), ...conversions]),
-      codeWithoutMigrations: codeOf([...functions, ...lasting.map(({ text }) => text)]),
-      defaults: { ...defaultHashesOf(base.codec!, schemaContextOf(tx)), ...hashesOf(needed) },
+      code: hashOfCode([...functions, ...needed.map(({ text }) => text), ...conversions]),
+      codeWithoutMigrations: hashOfCode([...functions, ...ownDefaults.map(({ text }) => text)]),
+      defaults: { ...defaultHashesOf(base.codec!, schemaContextOf(tx)), ...hashesByField(needed) },
       neededDefaults: needed.map(({ name }) => name)
     }
   }

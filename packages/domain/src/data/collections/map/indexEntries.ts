@@ -25,7 +25,7 @@ import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
-import { formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
+import { formatEntry, holderRangeOf, type IndexCells } from "./IndexCells.ts"
 import type { IndexedEntry } from "./IndexedEntry.ts"
 import { rangeWithin, type Witness } from "./IndexRegistry.ts"
 
@@ -43,7 +43,7 @@ export const maxIndexWrites = 5_000
  * How many pending entries an operation fetches at first. Their size is not known yet, and too many large entries would
  * not fit into one response. Later fetches double.
  */
-const firstChangedItems = 16
+const firstPendingItems = 16
 
 /**
  * The maximum number of pending entries that one step of a background catch-up indexes. The number is small because the
@@ -66,10 +66,10 @@ export type OnUnreadable = (entry: UnreadableEntry) => void
 
 /** Whether an operation would need more than one fetch for the pending entries. */
 export const hasBacklog = (index: Index, tx: TxView): boolean =>
-  tx.peek(firstPending(index)).length >= firstChangedItems
+  tx.peek(firstPending(index)).length >= firstPendingItems
 
 /** The error for an operation that needs the index keys of an entry that this process can't index. */
-export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
+export const notIndexedError = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
   const { reason } = error
   return undecodable(
     `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${messageWithAdvice(error)}`,
@@ -129,13 +129,13 @@ const readEntries = (
   maxWrites: number,
   onUnreadable?: OnUnreadable
 ) => {
-  const isStep = onUnreadable === undefined
+  const isBackgroundStep = onUnreadable === undefined
   const itemKeys = entrySuffixes.map((entrySuffix) => index.base.items + entrySuffix)
-  const bytesPerWrite = isStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
+  const bytesPerWrite = isBackgroundStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
   const entries: Array<IndexedEntry> = []
   let writes = 0
   let fetched = 0
-  let next = isStep ? itemKeys.length : firstChangedItems
+  let next = isBackgroundStep ? itemKeys.length : firstPendingItems
   for (const [i, entrySuffix] of entrySuffixes.entries()) {
     if (i === fetched) {
       // Fetches in growing chunks. An import may have left all entries of the map pending, far more than this call
@@ -182,7 +182,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
   const uniqueCells = live.flatMap(({ cells, entrySuffix }) =>
     index.uniqueAmong(cells).map((cell) => ({ cell, entrySuffix }))
   )
-  const ranges = uniqueCells.map(({ cell }) => holdersOf(cell))
+  const ranges = uniqueCells.map(({ cell }) => holderRangeOf(cell))
   tx.prefetch(
     uniqueCells.map(({ cell }) => cell),
     [index.firstFlaw, ...ranges]
@@ -210,7 +210,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
  * Indexes pending entries, records their flaws, and removes their `todo` cells. An entry that this process
  * can't index stays pending.
  */
-const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
+const indexPendingEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
   const flaws = flawsOf(index, tx, entries)
   index.store(tx, entries)
   for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
@@ -246,7 +246,7 @@ const suffixesIn = (
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
   const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
   const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
-  addChangedEntries(index, tx, entries)
+  indexPendingEntries(index, tx, entries)
   return entrySuffixes.length === limit || entries.length < entrySuffixes.length
     ? entries.at(-1)!.entrySuffix
     : undefined
@@ -270,7 +270,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
   const read = (limit: number | undefined): ReadonlyArray<IndexedEntry> => {
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
-    if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
+    if (entrySuffixes.length > firstPendingItems) index.onBacklog(tx)
     // Stay well below the store's limit of writes, because the operation also has writes of its own. Otherwise a store
     // with a low limit would refuse the commit at each try.
     const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
@@ -280,7 +280,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
     return entries.length === limit ? read(undefined) : entries
   }
   const entries = read(firstPending(index).limit)
-  if (entries.length > 0) tx.asMaintenance(() => addChangedEntries(index, tx, entries))
+  if (entries.length > 0) tx.asMaintenance(() => indexPendingEntries(index, tx, entries))
 }
 
 /**
@@ -296,10 +296,10 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   // the cells that it has as a duplicate.
   const isFixed = ({ entrySuffix, found, isLive }: IndexedEntry) =>
     Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
-  const mended = prune ? entries.filter(isFixed) : []
+  const fixed = prune ? entries.filter(isFixed) : []
   // Delete the flaw cells first, because `index.store` writes one again if the entry can't become the owner of a key.
-  for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
-  index.store(tx, mended)
+  for (const { entrySuffix } of fixed) tx.delete(index.flawedEntries + entrySuffix)
+  index.store(tx, fixed)
   return { flaws: [...flaws.values()], next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined }
 }
 
@@ -311,7 +311,7 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
 /**
  * Describes the flaws of the first `limit` pending entries. After a catch-up, only flawed entries are still pending.
  */
-export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
+export const flawsOfPending = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
   flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
 
 /**

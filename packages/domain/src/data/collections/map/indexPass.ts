@@ -94,11 +94,11 @@ export const readRun = Effect.fnUntraced(function* (
 /**
  * Passes the strings of `all` to `use` in batches, each in a transaction of its own. Stops if `use` returns `false`.
  */
-export const inSteps = Effect.fnUntraced(function* (
+export const inBatches = Effect.fnUntraced(function* (
   map: Indexes,
   all: Iterable<Key>,
   pace: Pace,
-  use: (tx: TxView, some: ReadonlyArray<Key>) => boolean
+  use: (tx: TxView, batch: ReadonlyArray<Key>) => boolean
 ) {
   const limits = new StepLimit(postingsPerStep)
   for (const chunk of Iterable.chunksOf(all, postingsPerStep)) {

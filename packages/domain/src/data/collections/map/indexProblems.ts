@@ -11,8 +11,8 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { dryBuild, maxListedFlaws } from "./dryBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
-import { type Declared, isDeclaredAlike, rangeWithin } from "./IndexRegistry.ts"
+import { checkFlaws, flawsOfPending, maxBuildItems } from "./indexEntries.ts"
+import { type Declared, hasSameDeclaration, rangeWithin } from "./IndexRegistry.ts"
 import { findDifferences, type Verification } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import { openCells } from "./TotalCells.ts"
@@ -39,8 +39,8 @@ export interface IndexProblem {
 
 /** Lists the first flaws that the store knows of: among the pending entries, and the recorded duplicates. */
 const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
-  const ofChanged = (limit: number) => map.operation((tx) => flawsOfChanged(index, tx, limit))
-  const all = new Set(yield* inSmallSteps(maxBuildItems, ofChanged))
+  const pendingFlaws = (limit: number) => map.operation((tx) => flawsOfPending(index, tx, limit))
+  const all = new Set(yield* inSmallSteps(maxBuildItems, pendingFlaws))
   let after: Key | undefined
   const step = inSmallSteps(maxBuildItems, (limit) => map.operation((tx) => checkFlaws(index, tx, after, limit, false)))
   do {
@@ -59,7 +59,7 @@ const hasServedIn = ({ registry }: Indexes, tx: TxView, { id }: Index): boolean 
  * Returns the generation that a declared index has or would get, and its state. `isDoubted` says that it needs a
  * verification.
  */
-const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
+const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
   const { base, key, registry } = map
   const stored = yield* map.find(declared)
   return yield* map.operation((tx) => {
@@ -72,7 +72,7 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
   })
 })
 
-const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
+const unbuiltProblem = ({ label }: Index, size: number): IndexProblem => ({
   kind: "unbuilt",
   message: `The ${label} is new or has changed, or follows a migration. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
 })
@@ -95,7 +95,7 @@ const isLeftBehind = (
   return registry.migrationsAfter(tx, id).some(({ codec, isBack }) => {
     if (isBack === true) return false
     if (stored.fields !== undefined && stored.isTotal !== true) return true
-    if (declared === undefined || !isDeclaredAlike(stored, declared.definition)) return true
+    if (declared === undefined || !hasSameDeclaration(stored, declared.definition)) return true
     if (stored.verifiedCode?.includes(declared.fingerprintIn(tx).codeWithoutMigrations) !== true) return true
     const sample = tx.peek({ ...rangeWithin(base.items), limit })
     return (
@@ -105,7 +105,7 @@ const isLeftBehind = (
   })
 }
 
-const leftBehind = ({ base }: Indexes, generation: Generation): IndexProblem => ({
+const leftBehindProblem = ({ base }: Indexes, generation: Generation): IndexProblem => ({
   kind: "leftBehind",
   message:
     `An earlier release has the ${labelOf(base.name, generation)}, which may need a field that this release changes. ` +
@@ -123,30 +123,30 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
 ): Effect.fn.Return<ReadonlyArray<IndexProblem>, StoreError | E, any> {
   const { base, declared, registry } = map
   if (declared.length === 0 && base.registration.migrations.length === 0) return []
-  const all = yield* Effect.forEach(declared, (each) => inspect(map, each))
-  const matching = (isWanted: (each: (typeof all)[number]) => boolean) =>
+  const all = yield* Effect.forEach(declared, (each) => stateOfIndex(map, each))
+  const indexesWhere = (isWanted: (each: (typeof all)[number]) => boolean) =>
     all.filter((each) => each.index.mismatch === undefined && isWanted(each)).map(({ index }) => index)
-  const doubted = matching(({ isDoubted }) => isDoubted)
+  const doubted = indexesWhere(({ isDoubted }) => isDoubted)
   const differences = yield* findDifferences(map, doubted, verification)
-  const incomplete = matching(({ isComplete }) => !isComplete)
-  const dry = yield* dryBuild(map, incomplete, verification)
+  const incomplete = indexesWhere(({ isComplete }) => !isComplete)
+  const dryRun = yield* dryBuild(map, incomplete, verification)
   const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
   const problems: Array<IndexProblem> = []
   for (const { index, isReady, hasServed } of all) {
-    if (!isReady && size > 0) problems.push(unbuilt(index, size))
+    if (!isReady && size > 0) problems.push(unbuiltProblem(index, size))
     const [missing] = differences.get(index) ?? []
     const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
     if (mismatch !== undefined) {
       problems.push({ kind: "changed", message: mismatch.reason.message })
       continue
     }
-    const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
+    const flaws = new Set([...(dryRun.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
     for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, hasServed })
   }
   const left = yield* inSmallSteps(maxBuildItems, (limit) =>
     map.operation((tx) => registry.list(tx).filter((each) => isLeftBehind(map, tx, each, all, limit)))
   )
-  return [...problems, ...left.map((generation) => leftBehind(map, generation))]
+  return [...problems, ...left.map((generation) => leftBehindProblem(map, generation))]
 })
 
 /**

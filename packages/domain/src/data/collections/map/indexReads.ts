@@ -22,8 +22,8 @@ import { inPages, type RangeSlice } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { decodeEntries, decodeKey, type EntrySource } from "./EntrySource.ts"
 import { followIndex, type Row } from "./followIndex.ts"
-import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
-import { catchUp, firstPending, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
+import { holderRangeOf, type IndexCells, type Match } from "./IndexCells.ts"
+import { catchUp, firstPending, maxIndexWrites, notIndexedError, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { Placement } from "../base/Placement.ts"
@@ -51,7 +51,7 @@ type Plan =
 const readsOf = (plan: Plan): Reads =>
   "cells" in plan ? { keys: [], ranges: [plan.cells, ...(plan.further ?? [])] } : { keys: plan.keys, ranges: [] }
 
-interface Planned<K, V, P extends Plan> {
+interface CachedPlan<K, V, P extends Plan> {
   readonly index: IndexCells<K, V>
   /**
    * If planning a page fails, the error is thrown only after the snapshot has confirmed `index`. After a rebuild, this
@@ -77,7 +77,7 @@ interface PagePlan {
 }
 
 /** What a read works with. */
-interface Reading<K, V, P extends Plan = PagePlan> {
+interface ReadContext<K, V, P extends Plan = PagePlan> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly plan: P
@@ -104,10 +104,10 @@ export const read = <K, V, P extends Plan, A>(
   name: string,
   label: string,
   planOf: (index: IndexCells<K, V>, context: SchemaContext) => P,
-  run: (reading: Reading<K, V, P>) => A
+  run: (reading: ReadContext<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
   // The operation may run again after a fetch, and needs the same plan each time.
-  let planned: Planned<K, V, P> | undefined
+  let planned: CachedPlan<K, V, P> | undefined
   const plannedIn = (tx: TxView) => {
     const index = indexes.usedIn(tx, name)
     if (index === undefined) throw outdatedIndex
@@ -129,7 +129,7 @@ export const read = <K, V, P extends Plan, A>(
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
         if (entry.cells?.some((cell) => mayRead(plan, cell)) === false) return
-        if (label !== "results" && label !== "follow") throw mayBelongTo(index, entry)
+        if (label !== "results" && label !== "follow") throw notIndexedError(index, entry)
         unreadable.push(entry)
       })
       const result = run({ tx, index, plan, unreadable })
@@ -157,7 +157,7 @@ const readPage = <K, V, A>(
   name: string,
   label: string,
   cellsOf: (index: IndexCells<K, V>, context: SchemaContext) => SelectedRange,
-  run: (reading: Reading<K, V>) => A,
+  run: (reading: ReadContext<K, V>) => A,
   page: RangeSlice
 ): Effect.Effect<A, StoreError, any> => {
   const planOf = (index: IndexCells<K, V>, context: SchemaContext): PagePlan => {
@@ -174,19 +174,19 @@ export const readRange = <K, V, A>(
   name: string,
   label: string,
   cellsOf: (index: IndexCells<K, V>, context: SchemaContext) => SelectedRange,
-  run: (reading: Reading<K, V>) => ReadonlyArray<A>
+  run: (reading: ReadContext<K, V>) => ReadonlyArray<A>
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
   inPages(indexes.base, `${name}.${label}`, (page) => readPage(indexes, name, label, cellsOf, run, page))
 
 /** Returns the cells of a page after the offset, without their entries. */
-const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
+const rowsOf = ({ index, plan: { page, range }, tx }: ReadContext<any, any>) =>
   page.read(range, (cells) => index.rows(tx, cells))
 
 /**
  * Returns the cells of a page after the offset, with their entries. Leaves out the entries whose keys are in
  * `skipped`.
  */
-const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {
+const matchesOf = (reading: ReadContext<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {
   const { index, plan, tx } = reading
   if (plan.range.offset === undefined || (skipped?.size ?? 0) > 0)
     return plan.page.read(plan.range, (cells) => index.matches(tx, cells, skipped))
@@ -214,7 +214,7 @@ const uniqueCellOf = (index: IndexCells<any, any>, key: unknown, context: Schema
 
 const itemsOf = (matches: ReadonlyArray<Match>) => matches.map(({ item }) => item)
 
-const builtAnew = ({ label }: IndexCells<any, any>): StoreError =>
+const rebuiltError = ({ label }: IndexCells<any, any>): StoreError =>
   unavailable(
     `The ${label} was replaced by another build, so this stream can't continue. Nothing was written. Start it again`,
     {
@@ -229,13 +229,13 @@ const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource
   labelOf: (operation) => `${name}.${operation}`,
   readItems: (label, range, slice, use) => {
     const cellsOf = (index: IndexCells<K, V>, context: SchemaContext) => {
-      if (label === "stream" && slice.after?.startsWith(index.cells) === false) throw builtAnew(index)
+      if (label === "stream" && slice.after?.startsWith(index.cells) === false) throw rebuiltError(index)
       return selectCells(index, range, context)
     }
     return readPage(indexes, name, label, cellsOf, (reading) => use(reading.tx, itemsOf(matchesOf(reading))), slice)
   },
   readKeys: (label, range, slice, use) => {
-    const run = (reading: Reading<K, V>) =>
+    const run = (reading: ReadContext<K, V>) =>
       use(
         reading.tx,
         rowsOf(reading).map(({ cellKey }) => cellKey)
@@ -270,19 +270,19 @@ export const indexHandle = <K, V>(
   const { base } = indexes
   const source = indexSource(indexes, name)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) => decodeEntries(source, tx, itemsOf(matches))
-  const entries = (reading: Reading<K, V>) => entriesOf(reading.tx, matchesOf(reading))
+  const entries = (reading: ReadContext<K, V>) => entriesOf(reading.tx, matchesOf(reading))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
    */
-  const rows = (reading: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+  const rows = (reading: ReadContext<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
     const { plan, tx, unreadable } = reading
-    const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
+    const unindexed = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
       [cellKey, { stored, key: decodeKey(source, tx, cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
-    const placed = matchesOf(reading, unplaced).map(({ item }) =>
+    const indexed = matchesOf(reading, unindexed).map(({ item }) =>
       row(
         item.key,
         item.value,
@@ -290,11 +290,11 @@ export const indexHandle = <K, V>(
       )
     )
     // The entries without a position in the index come at the end of the last page.
-    if (plan.page.lastKey !== undefined) return placed
-    return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
+    if (plan.page.lastKey !== undefined) return indexed
+    return [...indexed, ...[...unindexed].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
-  const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
-  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>, context: SchemaContext) =>
+  const results = (reading: ReadContext<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
+  const cellsWithin = (range: Range<any> | undefined) => (index: IndexCells<K, V>, context: SchemaContext) =>
     selectCells(index, range, context)
   const handle: MapIndex<any, K, V, any> = {
     ...rangeReads(source),
@@ -315,21 +315,21 @@ export const indexHandle = <K, V>(
         Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? steps : atomically(steps)))
       )
     },
-    results: (range) => readRange(indexes, name, "results", within(range), results),
+    results: (range) => readRange(indexes, name, "results", cellsWithin(range), results),
     follow: (range) => {
-      const readRows = Effect.map(readRange(indexes, name, "follow", within(range), rows), (all) => new Map(all))
+      const readRows = Effect.map(readRange(indexes, name, "follow", cellsWithin(range), rows), (all) => new Map(all))
       return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
     }
   }
   if (!isUnique) return handle
-  const onlyEntry = (reading: Reading<K, V>) => {
+  const onlyEntry = (reading: ReadContext<K, V>) => {
     placement.checkDeclared(reading.tx)
     const found = matchesOf(reading)
     if (found.length > 1) throw reading.index.sharedBy(found.map(({ item }) => item.key))
     return entriesOf(reading.tx, found)
   }
-  const holders = (at: unknown) => (index: IndexCells<K, V>, context: SchemaContext) =>
-    holdersOf(uniqueCellOf(index, at, context))
-  const get = (at: unknown) => readRange(indexes, name, "get", holders(at), onlyEntry)
+  const holderRange = (at: unknown) => (index: IndexCells<K, V>, context: SchemaContext) =>
+    holderRangeOf(uniqueCellOf(index, at, context))
+  const get = (at: unknown) => readRange(indexes, name, "get", holderRange(at), onlyEntry)
   return { ...handle, get: (at) => Effect.map(get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
 }

@@ -28,7 +28,7 @@ import { mismatchOf } from "../../schema/Comparison.ts"
 import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
-import { type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
+import { type Indexes, inBatches, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
 import { type Declared, jsonOf, jsonValue } from "./IndexRegistry.ts"
 import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
@@ -84,7 +84,7 @@ const maxWitnesses = 8
  * through the index, to find surplus cells. A position in the second phase begins with this byte, which no
  * entry's suffix begins with.
  */
-const inIndex = "\xff"
+const secondPhasePrefix = "\xff"
 
 /**
  * Returns the furthest position that `cursors` have for an index, or `""` for the start. A cursor is the prefix of the
@@ -108,14 +108,14 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
 ): Effect.fn.Return<ReadonlyMap<Index, ReadonlyArray<Key>>, StoreError | E, any> {
   const found = new Map<Index, ReadonlyArray<Key>>()
   const isReady = (tx: TxView, { id }: Index) => map.registry.stateOf(tx, id) === "ready"
-  const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
-  let open = yield* stillOpen
+  const readUnfinished = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
+  let unfinished = yield* readUnfinished
   // The checksums serve to find surplus cells. A total needs none: it has one share per entry, so it can't have too
   // many.
-  const sums = new Map(open.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
+  const checksums = new Map(unfinished.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
   // If an index is known to differ, ignore its cursor. The cursor may be past the entries that show the difference.
   const startOf = (index: Index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")
-  let [after = ""] = open.map(startOf).sort()
+  let [after = ""] = unfinished.map(startOf).sort()
   let compared = 0
   const report = Effect.fnUntraced(function* ({ cells, name }: Index, position: Key) {
     if (onIndexProgress === undefined) return
@@ -124,35 +124,35 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
     yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
   })
   const surplusOf = (index: Index, expected: Checksums) => {
-    const from = startOf(index).startsWith(inIndex) ? startOf(index).slice(inIndex.length) : undefined
+    const from = startOf(index).startsWith(secondPhasePrefix) ? startOf(index).slice(secondPhasePrefix.length) : undefined
     return surplusPages(map, index, expected, pace, from).pipe(
       Stream.takeUntil(({ result }) => result.length > 0),
-      Stream.tap(({ next, result }) => (next && result.length === 0 ? report(index, inIndex + next) : Effect.void)),
+      Stream.tap(({ next, result }) => (next && result.length === 0 ? report(index, secondPhasePrefix + next) : Effect.void)),
       Stream.flatMap(({ result }) => Stream.fromArray(result)),
       Stream.runCollect
     )
   }
   let length = onIndexProgress === undefined ? Infinity : maxBuildItems
-  for (; open.length > 0 && compared < maxEntries; length *= runGrowth) {
-    const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
+  for (; unfinished.length > 0 && compared < maxEntries; length *= runGrowth) {
+    const run = yield* readRun(map, unfinished, after, Math.min(length, maxEntries - compared), pace)
     for (const { failed, index, postings } of run.expected) {
-      const summed = sums.get(index)?.adding(postings) ?? postings
+      const summed = checksums.get(index)?.adding(postings) ?? postings
       const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
         if (!isReady(tx, index)) return false
         const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
         if (missing.length > 0) found.set(index, missing)
         return missing.length === 0
       }
-      yield* inSteps(map, failed, pace, compareAgain)
-      yield* inSteps(map, summed, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
+      yield* inBatches(map, failed, pace, compareAgain)
+      yield* inBatches(map, summed, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
     }
     compared += run.count
     after = run.last
-    open = yield* stillOpen
-    if (run.count > 0) for (const index of open) yield* report(index, after)
+    unfinished = yield* readUnfinished
+    if (run.count > 0) for (const index of unfinished) yield* report(index, after)
     if (run.hasMore) continue
-    for (const index of open.splice(0))
-      found.set(index, sums.has(index) ? yield* surplusOf(index, sums.get(index)!) : [])
+    for (const index of unfinished.splice(0))
+      found.set(index, checksums.has(index) ? yield* surplusOf(index, checksums.get(index)!) : [])
   }
   return found
 })
@@ -184,7 +184,7 @@ export const markVerified = (
  * Returns the `ready` indexes whose field `verified` has the given value, and for which the store records no
  * verification of this process's code. If it records one by now, sets `verified` of that index to `"all"`.
  */
-const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
+const unverifiedIndexes = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
   const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
   if (wanted.length === 0) return []
   const found = yield* map.operation((tx) =>
@@ -201,10 +201,10 @@ const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, v
  * those with a changed default, and returns them.
  */
 export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
-  const unknown = yield* withNewCode(map, chosen, "none")
-  if (unknown.length === 0) return []
+  const unverified = yield* unverifiedIndexes(map, chosen, "none")
+  if (unverified.length === 0) return []
   const indexes = yield* map.operation((tx) =>
-    unknown.filter((index) => map.registry.changedDefaults(tx, index.id, chosen.get(index)!).length === 0)
+    unverified.filter((index) => map.registry.changedDefaults(tx, index.id, chosen.get(index)!).length === 0)
   )
   const found = yield* findDifferences<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
   for (const index of indexes) {
@@ -221,7 +221,7 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
     } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
     else yield* markVerified(map, index, chosen.get(index)!)
   }
-  return unknown.filter((index) => !indexes.includes(index))
+  return unverified.filter((index) => !indexes.includes(index))
 })
 
 /** The progress of the verification for a fingerprint. */
@@ -232,7 +232,7 @@ type Progress = readonly [code: number, cursor: string]
  * differ. The progress is kept in the store, so the verification ends even if each process lives only for a short time.
  */
 export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: "none" | "sample") {
-  const indexes = yield* withNewCode(map, chosen, verified)
+  const indexes = yield* unverifiedIndexes(map, chosen, verified)
   const isInUse = verified === "sample"
   const resumeAt = yield* map.operation((tx) =>
     indexes.flatMap((index) => {
@@ -256,7 +256,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
   })
   for (const [index, [differing]] of found) {
     if (differing === undefined) yield* markVerified(map, index, chosen.get(index)!)
-    else if (isInUse) yield* stop(map, index, chosen.get(index)!, differing)
+    else if (isInUse) yield* disableIndex(map, index, chosen.get(index)!, differing)
     else index.mismatch = index.differsAt(differing)
   }
 })
@@ -265,7 +265,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
  * Stops using an index that differs from this process's code. This process has already written to it, so it records in
  * the store that the index may not match any other code either.
  */
-const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
+const disableIndex = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
   yield* tryToRecord(map, (tx) => map.registry.setRefuted(tx, index.id, declared.fingerprintIn(tx).code, entrySuffix))
   const { engine }: StoreShape = yield* map.base.store
@@ -279,7 +279,7 @@ const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: 
  * Returns the error for an index that differs, if `migrate` must not rebuild it. Two releases with different defaults
  * would otherwise keep rebuilding it for each other.
  */
-export const needsNewVersion = (
+export const newVersionError = (
   tx: TxView,
   { base, registry }: Indexes,
   index: Index,

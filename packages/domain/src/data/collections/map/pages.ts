@@ -85,18 +85,18 @@ export const planPage = (
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
   const until = untilCursor === undefined || untilCursor === "end" ? undefined : decodeCursor(untilCursor, source)
   const isDown = from?.isDown ?? reverse
-  const most = Math.min(untilCursor === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
-  const after = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
+  const maxEntries = Math.min(untilCursor === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
+  const cursorAfter = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
   return {
-    cells: { ...remainingRange(remainingRange(range, from, isDown), until, !isDown), limit: most + 1, reverse: isDown },
+    cells: { ...remainingRange(remainingRange(range, from, isDown), until, !isDown), limit: maxEntries + 1, reverse: isDown },
     pageOf: (found) => {
-      const entries = found.slice(0, most)
-      const onward = found.length > most ? after(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })
-      const back = from && encodeCursor({ key: from.key, isDown: !isDown })
-      const split = entries.length > splitFactor * limit && { splitAt: after(entries[(entries.length >> 1) - 1]!) }
+      const entries = found.slice(0, maxEntries)
+      const forwardCursor = found.length > maxEntries ? cursorAfter(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })
+      const backwardCursor = from && encodeCursor({ key: from.key, isDown: !isDown })
+      const split = entries.length > splitFactor * limit && { splitAt: cursorAfter(entries[(entries.length >> 1) - 1]!) }
       return isDown === reverse
-        ? { entries, next: onward, previous: back, ...split }
-        : { entries: entries.toReversed(), next: back, previous: onward, ...split }
+        ? { entries, next: forwardCursor, previous: backwardCursor, ...split }
+        : { entries: entries.toReversed(), next: backwardCursor, previous: forwardCursor, ...split }
     }
   }
 }

@@ -18,7 +18,7 @@ import { StepLimit } from "../../../stm/store/StepLimit.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
-import { type Indexes, inSteps, type Pace } from "./indexPass.ts"
+import { type Indexes, inBatches, type Pace } from "./indexPass.ts"
 
 /**
  * Calls `use` in a transaction for each page of the cells with a prefix, beginning at `prefix + from`. Emits its
@@ -43,7 +43,7 @@ const pagesOf = <A>(
   })
 
 /** Calls `keep` once with each result of `pagesOf`. `use` can't do that, because a transaction may run again. */
-const forPages = <A>(
+const forEachPage = <A>(
   map: Indexes,
   prefix: Key,
   pace: Pace,
@@ -66,13 +66,13 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
     tx.prefetch(keys, [])
     return keys.map((key) => [key.slice(index.staleFlags.length), tx.versionOf(key)] as const)
   }
-  yield* forPages(map, index.staleFlags, pace, versionsOf, (found) => found.forEach((each) => staleFlags.set(...each)))
+  yield* forEachPage(map, index.staleFlags, pace, versionsOf, (found) => found.forEach((each) => staleFlags.set(...each)))
   if (staleFlags.size === 0) return
-  const done = new Set(staleFlags.keys())
+  const removableFlags = new Set(staleFlags.keys())
   const remove = (tx: TxView, cells: ReadonlyArray<Item>) =>
     isReady(tx) ? index.removeFlagged(tx, cells, staleFlags) : []
-  yield* forPages(map, index.cells, pace, remove, (kept) => kept.forEach((staleFlag) => done.delete(staleFlag)))
-  yield* inSteps(map, [...done], pace, (tx, some) => {
+  yield* forEachPage(map, index.cells, pace, remove, (kept) => kept.forEach((staleFlag) => removableFlags.delete(staleFlag)))
+  yield* inBatches(map, [...removableFlags], pace, (tx, some) => {
     if (!isReady(tx) || tx.epoch !== epoch) return false
     tx.prefetch(
       some.map((staleFlag) => index.staleFlags + staleFlag),
@@ -156,6 +156,6 @@ export const surplusPages = (
   const compared = pagesOf(map, index.cells, pace, compare, from)
   if (from !== undefined) return compared
   const subtract = (postings: ReadonlyArray<Key>) => postings.forEach((posting) => expected.add(posting, -1))
-  const subtracted = forPages(map, index.cells, pace, (_, cells) => cells.map(postingOf), subtract)
+  const subtracted = forEachPage(map, index.cells, pace, (_, cells) => cells.map(postingOf), subtract)
   return Stream.unwrap(Effect.map(subtracted, () => (expected.differ ? compared : Stream.empty)))
 }

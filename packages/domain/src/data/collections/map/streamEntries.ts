@@ -29,7 +29,7 @@ type Entries<K, V> = Stream.Stream<readonly [K, V], StoreError, any>
 type Runner = <A>(read: Effect.Effect<A, StoreError, any>) => Effect.Effect<A, StoreError, any>
 
 /** How a stream keeps the state that its first page has seen. */
-interface Keeper<State> {
+interface SnapshotKeeper<State> {
   /** Runs the read of the first page. */
   readonly runFirst: Runner
   /** Called by the operation of the first page. That operation may run again, so this must have no side effect. */
@@ -50,15 +50,15 @@ interface Position {
 export const streamEntries = <I, K, V>(source: EntrySource<I, K, V>, range: Range<I> | undefined): Entries<K, V> =>
   Stream.unwrap(
     Effect.withFiber((fiber) => {
-      if (attemptOf(fiber) !== undefined) return Effect.succeed(pages(source, range, inside(source, range)))
-      return Effect.succeed(source.scan?.(range) ?? pages(source, range, outside(source, range)))
+      if (attemptOf(fiber) !== undefined) return Effect.succeed(streamPages(source, range, keeperInTransaction(source, range)))
+      return Effect.succeed(source.scan?.(range) ?? streamPages(source, range, keeperOutsideTransaction(source, range)))
     })
   )
 
-const pages = <I, K, V, State>(
+const streamPages = <I, K, V, State>(
   source: EntrySource<I, K, V>,
   range: Range<I> | undefined,
-  { keep, runFirst, stateOf }: Keeper<State>
+  { keep, runFirst, stateOf }: SnapshotKeeper<State>
 ): Entries<K, V> => {
   const steps = new StepLimit(pageItems)
   const read = ({ after, rows }: Position, length: number) => {
@@ -69,7 +69,7 @@ const pages = <I, K, V, State>(
       return { entries, next, state: rows === 0 && next !== undefined ? stateOf(tx) : undefined }
     })
   }
-  const rest = (start: Position, run: Runner) =>
+  const laterPages = (start: Position, run: Runner) =>
     Stream.paginate(start, (position) =>
       Effect.map(
         steps.run((length) => run(read(position, length))),
@@ -79,13 +79,13 @@ const pages = <I, K, V, State>(
   const begin = Effect.fnUntraced(function* (length: number) {
     const { entries, next, state } = yield* read({ after: undefined, rows: 0 }, length)
     const first: Entries<K, V> = Stream.fromArray(entries)
-    return next === undefined ? first : Stream.concat(first, rest(next, yield* keep(state!)))
+    return next === undefined ? first : Stream.concat(first, laterPages(next, yield* keep(state!)))
   })
   return Stream.unwrap(steps.run((length) => runFirst(begin(length))))
 }
 
 /** For a stream inside a transaction. Later pages must not see what the transaction writes while the stream runs. */
-const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): Keeper<FrozenRanges> => ({
+const keeperInTransaction = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): SnapshotKeeper<FrozenRanges> => ({
   runFirst: (read) => read,
   stateOf: (tx) => new FrozenRanges(tx, source.cellsOf(tx, range)),
   keep: (frozen) =>
@@ -103,7 +103,7 @@ const isOutage = (error: StoreError, held: HeldVersion): boolean =>
  * For a stream outside a transaction. Each page is a transaction of its own, at the version of the first page. So the
  * stream can wait for the end of an outage, and continue where it was.
  */
-const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
+const keeperOutsideTransaction = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
   const { name, store } = source.base
   const options = { label: `${name}.${source.labelOf("stream")}`, readOnly: true }
   const stateOf = (tx: TxView) => ({
@@ -111,7 +111,7 @@ const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefine
     version: tx.version,
     channels: channelsOfReads({ keys: [], ranges: source.cellsOf(tx, range) })
   })
-  const keeper: Keeper<ReturnType<typeof stateOf>> = {
+  const keeper: SnapshotKeeper<ReturnType<typeof stateOf>> = {
     runFirst: (read) => despiteOutages(store, transact(read, store, options)),
     stateOf,
     keep: Effect.fnUntraced(function* ({ channels, nowMillis, version }) {

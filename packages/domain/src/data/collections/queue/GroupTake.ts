@@ -66,7 +66,7 @@ export interface Source<A> {
 type TakeResult<A> = ReadonlyArray<A> | "first"
 
 export class GroupTake<A> {
-  private readonly shape: StoreShape
+  private readonly storeService: StoreShape
   private readonly store: StoreKey<any>
   private readonly waiting = new WaitList<(result: TakeResult<A>) => void>()
   private isTaking = false
@@ -84,8 +84,8 @@ export class GroupTake<A> {
   /** Callbacks of fibers that were interrupted while an item was being taken for them. */
   private interrupted: Array<() => void> = []
 
-  constructor(shape: StoreShape, store: StoreKey<any>) {
-    this.shape = shape
+  constructor(storeService: StoreShape, store: StoreKey<any>) {
+    this.storeService = storeService
     this.store = store
   }
 
@@ -102,7 +102,7 @@ export class GroupTake<A> {
       if (this.isTaking) {
         if (isTraced(fiber)) {
           spanEnd = Latch.makeUnsafe()
-          forkSpan(fiber.context, tracedCall(spanEnd.await, this.shape.engine.backend, "take"))
+          forkSpan(fiber.context, tracedCall(spanEnd.await, this.storeService.engine.backend, "take"))
         }
         const queued = this.waitInQueue(source, () => void (this.isTaking = isFirst = true))
         return Effect.flatMap(source.restore?.(queued) ?? queued, (result) => {
@@ -132,20 +132,20 @@ export class GroupTake<A> {
         becomeFirst()
         return resume(Exit.succeed("first"))
       }
-      let given: TakeResult<A> | undefined
-      const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
+      let wokenWith: TakeResult<A> | undefined
+      const position = this.waiting.push((result) => resume(Exit.succeed((wokenWith = result))))
       return Effect.suspend(() => {
         // The fiber was interrupted. It may have been woken already, because a handler's fiber can be made to wait for
         // its time slice after that (`TimeSlices.ts`). Then it must pass on what it was given.
-        if (given === "first") return Effect.sync(() => this.startNext())
-        if (given !== undefined) return this.requeue(given, source)
+        if (wokenWith === "first") return Effect.sync(() => this.startNext())
+        if (wokenWith !== undefined) return this.requeue(wokenWith, source)
         // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached
         // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
         this.waiting.remove(position)
         // `grace.wait` ends this wait at the deadline of the interruption. Without that limit it could take very long,
         // because the first fiber keeps retrying during an outage.
-        return isTakenFor ? this.shape.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
+        return isTakenFor ? this.storeService.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
       })
     })
   }
@@ -156,12 +156,12 @@ export class GroupTake<A> {
   })
 
   private takeForAll(source: Source<A>): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    const present = () => Math.min(this.maxFibers, 1 + this.waiting.length)
+    const presentFibers = () => Math.min(this.maxFibers, 1 + this.waiting.length)
     // An attempt that has found fewer items than it wanted has read to the end of the collection, and so conflicts with
     // each new item. To avoid another such conflict, the retry asks only for as many items as that attempt has found.
-    const atStart = oncePerAttempt(() => (this.taken > 0 ? this.taken : present()))
+    const wantedAtStart = oncePerAttempt(() => (this.taken > 0 ? this.taken : presentFibers()))
     const wanted = (tx?: TxView): number => {
-      this.fibers = tx === undefined ? present() : Math.min(atStart(tx), present())
+      this.fibers = tx === undefined ? presentFibers() : Math.min(wantedAtStart(tx), presentFibers())
       // A new attempt begins, so the previous attempt has taken nothing. Interrupted fibers need not wait for its
       // items.
       this.taken = 0
@@ -198,7 +198,7 @@ export class GroupTake<A> {
     let next = 1
     while (next < items.length && this.waiting.length > 0) this.waiting.shift()!([items[next++]!])
     if (next >= items.length) return this.startNext()
-    this.shape.engine.fork(
+    this.storeService.engine.fork(
       Effect.ensuring(
         this.requeue(items.slice(next), source),
         Effect.sync(() => this.startNext())
@@ -207,9 +207,9 @@ export class GroupTake<A> {
   }
 
   private requeue(items: ReadonlyArray<A>, { requeue }: Source<A>): Effect.Effect<void> {
-    const requeueItems = Effect.provideService(requeue(items), this.store, this.shape)
+    const requeueItems = Effect.provideService(requeue(items), this.store, this.storeService)
     // The cast is right: a requeue needs nothing but the store.
-    return eventually(this.shape.engine, requeueItems as Effect.Effect<unknown, StoreError>, Context.empty())
+    return eventually(this.storeService.engine, requeueItems as Effect.Effect<unknown, StoreError>, Context.empty())
   }
 
   /** Makes the next waiting fiber the first, if there is one. */
@@ -252,10 +252,10 @@ export class GroupTakes<A> {
   })
 
   private groupOf(fiber: Fiber.Fiber<any, any>): GroupTake<A> | undefined {
-    const shape = shapeOf(fiber, this.base)
-    if (shape === undefined) return undefined
-    let group = this.byEngine.get(shape.engine)
-    if (group === undefined) this.byEngine.set(shape.engine, (group = new GroupTake(shape, this.base.store)))
+    const storeService = shapeOf(fiber, this.base)
+    if (storeService === undefined) return undefined
+    let group = this.byEngine.get(storeService.engine)
+    if (group === undefined) this.byEngine.set(storeService.engine, (group = new GroupTake(storeService, this.base.store)))
     return group
   }
 }
@@ -275,14 +275,14 @@ export const shapeOf = (
   { context }: Fiber.Fiber<any, any>,
   { hasCodecWaited, store }: Omit<Base, "waitsForCodec">
 ): StoreShape | undefined => {
-  const shape: StoreShape = Context.getUnsafe(context, store)
-  const { engine } = shape
+  const storeService: StoreShape = Context.getUnsafe(context, store)
+  const { engine } = storeService
   if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || hasCodecWaited || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
   if (Context.get(context, InWorkflow) !== undefined || engine.audit?.names(context) === true) return undefined
   if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined
-  return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
+  return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? storeService : undefined
 }
 
 const oneItem = () => 1

@@ -9,7 +9,7 @@ import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key, Stamp } from "../../../core/keys/Key.ts"
 import type { RequeueItem } from "../../../core/sessions/SessionCells.ts"
-import { deliveriesOf, hasReader, withDeliveries } from "../../../core/values/ValueMetadata.ts"
+import { deliveriesOf, isUnreadableFor, withDeliveries } from "../../../core/values/ValueMetadata.ts"
 import { reporterOf } from "../../../stm/operations/counted.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
@@ -69,10 +69,10 @@ export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseT
     label: `Queue ${JSON.stringify(base.name)}`,
     take: (tx, count, session, reader) => {
       const items = find(tx, count, reader)
-      const left = reader === undefined ? undefined : items.find(({ value }) => hasReader(value, reader))
-      if (left !== undefined) unreadable.leave(tx, left, reader)
+      const knownUnreadable = reader === undefined ? undefined : items.find(({ value }) => isUnreadableFor(value, reader))
+      if (knownUnreadable !== undefined) unreadable.leave(tx, knownUnreadable, reader)
       // `isPrepared` says that there is no item to deliver yet. The caller commits, and takes again.
-      return items.length > 0 && left === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
+      return items.length > 0 && knownUnreadable === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
     },
     awaitItem: (tx, _, reader) => void find(tx, 1, reader),
     twoPhase: { twoPhaseTakes, collect: deliver },
@@ -108,7 +108,7 @@ const startDelivery = <A>(
 }
 
 /** Returns the item in flight that a session's cleanup action of this name requeues. */
-export const heldAt = (
+export const findHeldItem = (
   cells: QueueCells,
   tx: TxView,
   cleanupKey: Key,

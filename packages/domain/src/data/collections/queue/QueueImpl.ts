@@ -78,10 +78,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.cells = cells
     this.#strategy = strategy
     this.#twoPhaseTakes = new QueueTwoPhaseTakes(base, cells)
-    const one = this.#takeRequest("take", 1, true)
+    const takeOneRequest = this.#takeRequest("take", 1, true)
     const takes = new GroupTakes<TakenItem<A>>(base, {
-      take: (wanted, found) => this.#twoPhaseTakes.take({ ...one, wanted, found }),
-      requeue: one.requeue
+      take: (wanted, found) => this.#twoPhaseTakes.take({ ...takeOneRequest, wanted, found }),
+      requeue: takeOneRequest.requeue
     })
     this.take = Effect.map(retryingInOutages(base.store, takes.takeOne), ({ value }) => value)
     const provider = Deliveries.itemProviderOf(this, this.#twoPhaseTakes)
@@ -424,7 +424,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       provider: Deliveries.itemProviderOf(this, this.#twoPhaseTakes),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
-      heldAt: (tx, actionName, session) => Deliveries.heldAt(this.cells, tx, actionName, session),
+      heldAt: (tx, actionName, session) => Deliveries.findHeldItem(this.cells, tx, actionName, session),
       withValue: (tx, held) => Deliveries.withValue(this, tx, held),
       cancel: Deliveries.cancel,
       leave: (tx, { cleanup }, reader) => noteReader(tx, cleanup.inFlight, reader),

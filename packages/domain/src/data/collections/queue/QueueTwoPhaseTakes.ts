@@ -47,7 +47,7 @@ const twoPhaseTakesPerConflict = 64
 /** Longest time that a woken take backs off, in milliseconds. */
 const maxBackoffMillis = 50
 
-type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
+type TakeEffect<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 
 /** One take of a queue. `R` is what it returns for an item. */
 export interface TakeRequest<R> {
@@ -72,7 +72,7 @@ export interface TakeRequest<R> {
    * Wraps the transaction of `collect`. That transaction runs in the background, where the caller's own error handling
    * does not reach it.
    */
-  readonly guard?: (collect: Taking<R>) => Taking<R>
+  readonly guard?: (collect: TakeEffect<R>) => TakeEffect<R>
   /** Requeues items that were taken for a fiber that is gone. */
   readonly requeue: (taken: ReadonlyArray<R>) => Effect.Effect<unknown, StoreError, any>
 }
@@ -96,7 +96,7 @@ export class QueueTwoPhaseTakes {
    * Takes items. On a store across a network, it uses two phases after a recent conflict with another process.
    * Inside a transaction or under a lock, it always reads.
    */
-  take<R>(request: TakeRequest<R>): Taking<R> {
+  take<R>(request: TakeRequest<R>): TakeEffect<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.base)?.engine
       // Two-phase takes help only across a network. Processes that share a file write one at a time and rarely
@@ -111,7 +111,7 @@ export class QueueTwoPhaseTakes {
     return (this.twoPhaseTakesLeft.get(engine) ?? 0) > 0
   }
 
-  private byRead<R>(engine: Engine, request: TakeRequest<R>, mayReserve: boolean): Taking<R> {
+  private byRead<R>(engine: Engine, request: TakeRequest<R>, mayReserve: boolean): TakeEffect<R> {
     let wokenMillis: number | undefined
     const read = this.base.operation(request.label, (tx) => {
       const max = request.wanted(tx)
@@ -153,7 +153,7 @@ export class QueueTwoPhaseTakes {
     })
   }
 
-  private inTwoPhases<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
+  private inTwoPhases<R>(engine: Engine, request: TakeRequest<R>): TakeEffect<R> {
     const max = request.wanted()
     request.found?.(max)
     this.twoPhaseTakesLeft.set(engine, this.twoPhaseTakesLeft.get(engine)! - 1)
@@ -175,7 +175,7 @@ export class QueueTwoPhaseTakes {
    * the reservation's prefix until the session ends. So the take always runs to its end. If the caller was interrupted
    * meanwhile, the items are then requeued.
    */
-  private reserveInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
+  private reserveInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): TakeEffect<R> {
     return Effect.withFiber(({ context }) => {
       let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
       const start = Effect.suspend(() => {
@@ -198,7 +198,7 @@ export class QueueTwoPhaseTakes {
     })
   }
 
-  private reserveAndCollect<R>(request: TakeRequest<R>, max: number): Taking<R> {
+  private reserveAndCollect<R>(request: TakeRequest<R>, max: number): TakeEffect<R> {
     const { guard = identity, label } = request
     const base = this.base
     const cells = this.cells

@@ -11,7 +11,7 @@
 import * as Result from "effect/Result"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
-import { hasReader } from "../../../core/values/ValueMetadata.ts"
+import { isUnreadableFor } from "../../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { forReader } from "../../leases/readers.ts"
@@ -36,7 +36,7 @@ interface SkipCursor {
 export class UnreadableItems {
   private readonly base: Collection<any>
   private readonly cells: QueueCells
-  private readonly cursor = new WeakMap<object, SkipCursor>()
+  private readonly skipCursor = new WeakMap<object, SkipCursor>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
     this.base = base
@@ -47,7 +47,7 @@ export class UnreadableItems {
   leave(tx: TxView, item: Item, reader: number | undefined): void {
     this.cells.setAside(tx, item)
     const cacheKey = forReader(tx.store, reader)
-    if (!this.cursor.has(cacheKey)) this.cursor.set(cacheKey, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
+    if (!this.skipCursor.has(cacheKey)) this.skipCursor.set(cacheKey, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
   /** Like `QueueCells.nextAvailable`, without the skipped items. `hasMore` says that it has not read all due items. */
@@ -57,21 +57,21 @@ export class UnreadableItems {
     reader: number | undefined
   ): { readonly items: ReadonlyArray<Item>; readonly hasMore: boolean } {
     const cells = this.cells
-    const cursor = this.skipCursorOf(tx, forReader(tx.store, reader))
-    if (cursor === undefined) return { items: cells.nextAvailable(tx, max), hasMore: false }
-    tx.wakeAt(cursor.sinceMillis + skipTtlMillis)
+    const skipCursor = this.skipCursorOf(tx, forReader(tx.store, reader))
+    if (skipCursor === undefined) return { items: cells.nextAvailable(tx, max), hasMore: false }
+    tx.wakeAt(skipCursor.sinceMillis + skipTtlMillis)
     // The operation runs again after each fetch. If `skipCursor.end` advanced in each of these runs, one transaction
     // would read all due items. So it advances only below, after all reads have succeeded.
-    let [end, hasMore] = [cursor.end, false]
+    let [end, hasMore] = [skipCursor.end, false]
     const read = (range: Range) => {
       if (range.start !== cells.delayed) return tx.range(range)
       const [dueEnd, limit] = [cells.dueEnd(tx), Math.max(range.limit!, minPageItems)]
-      const found = cursor.end < range.end ? tx.range({ start: cursor.end, end: range.end, limit }) : []
+      const found = skipCursor.end < range.end ? tx.range({ start: skipCursor.end, end: range.end, limit }) : []
       const due = found.filter(({ key }) => key < dueEnd)
       const { values } = this.base
       const isReadable = values.convertAll(
         due,
-        ({ key, value }) => !hasReader(value, reader) && Result.isSuccess(values.decodeOrError(tx, value, key))
+        ({ key, value }) => !isUnreadableFor(value, reader) && Result.isSuccess(values.decodeOrError(tx, value, key))
       )
       const last = due[(isReadable.includes(true) ? isReadable.indexOf(true) : due.length) - 1]
       if (last !== undefined) end = successor(last.key)
@@ -79,13 +79,13 @@ export class UnreadableItems {
       return due.filter((_, i) => isReadable[i]).slice(0, range.limit)
     }
     const items = cells.nextAvailable(tx, max, read)
-    cursor.end = end
+    skipCursor.end = end
     return { items, hasMore }
   }
 
   private skipCursorOf(tx: TxView, cacheKey: object): SkipCursor | undefined {
-    const cursor = this.cursor.get(cacheKey)
-    if (cursor === undefined || Math.abs(tx.nowMillis() - cursor.sinceMillis) < skipTtlMillis) return cursor
-    return void this.cursor.delete(cacheKey)
+    const skipCursor = this.skipCursor.get(cacheKey)
+    if (skipCursor === undefined || Math.abs(tx.nowMillis() - skipCursor.sinceMillis) < skipTtlMillis) return skipCursor
+    return void this.skipCursor.delete(cacheKey)
   }
 }

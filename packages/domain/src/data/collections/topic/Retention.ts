@@ -29,7 +29,7 @@ export const maxPageMessages = 256
 const restartMillisPerMessage = 1
 
 /** The progress of a scan for expired messages behind long-lived ones. */
-interface Sweep {
+interface Scan {
   readonly from: Key
   readonly startedMillis: number
   /** The number of long-lived messages that the scan has skipped, and when the first of them expires. */
@@ -41,16 +41,16 @@ interface Sweep {
  * What a step of an eviction returns. `nextMillis`: when the next step is due. `sweep`: the progress of its scan, if it
  * has one.
  */
-interface Step {
+interface EvictionStep {
   readonly nextMillis: number
-  readonly sweep?: Sweep | undefined
+  readonly sweep?: Scan | undefined
 }
 
-const never = Number.POSITIVE_INFINITY
+const neverMillis = Number.POSITIVE_INFINITY
 
-const expiresAt = ({ value }: Item): number => expiryOf(value) ?? never
+const expiresAt = ({ value }: Item): number => expiryOf(value) ?? neverMillis
 
-const restartMillisOf = ({ skipped, skippedExpiryMillis, startedMillis }: Sweep): number =>
+const restartMillisOf = ({ skipped, skippedExpiryMillis, startedMillis }: Scan): number =>
   Math.max(skippedExpiryMillis, startedMillis + skipped * restartMillisPerMessage)
 
 export class Retention {
@@ -60,7 +60,7 @@ export class Retention {
   /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
   private readonly removedKey: Key
   /** The scan of each engine. */
-  private readonly sweeps = new WeakMap<object, Sweep | undefined>()
+  private readonly scans = new WeakMap<object, Scan | undefined>()
 
   constructor(base: Collection<any>) {
     this.base = base
@@ -69,8 +69,8 @@ export class Retention {
       base.operation("evict", (tx) => ({ store: tx.store, ...this.evictStep(tx, limit) }))
     )
     this.evict = Effect.map(step, ({ nextMillis, store, sweep }) => {
-      this.sweeps.set(store, sweep)
-      return nextMillis === never ? undefined : nextMillis
+      this.scans.set(store, sweep)
+      return nextMillis === neverMillis ? undefined : nextMillis
     })
   }
 
@@ -91,7 +91,7 @@ export class Retention {
 
   /** Whether a message expires later than a message that this process would publish now. */
   private isLongLived(tx: TxView, message: Item): boolean {
-    return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.base.timeToLiveMillis
+    return expiresAt(message) === neverMillis || expiresAt(message) > tx.nowMillis() + this.base.timeToLiveMillis
   }
 
   /** Removes expired messages from the front. Returns when to continue. */
@@ -109,25 +109,25 @@ export class Retention {
     this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
     const front = found[firstLive]
     if (front !== undefined) return { nextMillis: expiresAt(front), front }
-    return { nextMillis: found.length < limit ? never : now }
+    return { nextMillis: found.length < limit ? neverMillis : now }
   }
 
-  private evictStep(tx: TxView, limit: number): Step {
+  private evictStep(tx: TxView, limit: number): EvictionStep {
     const now = tx.nowMillis()
     const { front, nextMillis } = this.trimFront(tx, limit)
     if (front === undefined || !this.isLongLived(tx, front)) return { nextMillis }
-    const last = this.sweeps.get(tx.store)
+    const last = this.scans.get(tx.store)
     const continues = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
-    const fresh: Sweep = { from: front.key, startedMillis: now, skipped: 0, skippedExpiryMillis: never }
+    const fresh: Scan = { from: front.key, startedMillis: now, skipped: 0, skippedExpiryMillis: neverMillis }
     return this.sweep(tx, continues ? last : fresh, Math.max(2, limit))
   }
 
   /** Advances a scan by a page, up to the first message that is neither expired nor long-lived. */
-  private sweep(tx: TxView, before: Sweep, limit: number): Step {
+  private sweep(tx: TxView, before: Scan, limit: number): EvictionStep {
     const now = tx.nowMillis()
     const found = this.page(tx, before.from, limit)
     let { from, skipped, skippedExpiryMillis } = before
-    let nextMillis = found.length < limit ? never : now
+    let nextMillis = found.length < limit ? neverMillis : now
     for (const [i, message] of found.entries()) {
       if (expiresAt(message) <= now) {
         // Delete an expired message only when the next one has expired too, so that the last one in a row stays.

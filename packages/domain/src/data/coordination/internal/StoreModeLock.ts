@@ -23,13 +23,13 @@ import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
 import { requestOptionNames } from "../../locks/internal/optionNames.ts"
 import {
-  type Asking,
+  type AcquireOptions,
   enqueue,
   limitWait,
   checkingOnce,
   type Requester,
   requestUnderSession,
-  waitingOf
+  waitOptionsOf
 } from "../../locks/internal/requestUnderSession.ts"
 import type * as Lock from "../../locks/LockTree.ts"
 import { outsideLocks } from "../../../stm/run/eventually.ts"
@@ -45,7 +45,7 @@ import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../Coordina
 import { HeldCustomMode, HeldModeRequest, HeldPermits } from "./HeldModeRequest.ts"
 import * as modeOps from "./modeOps.ts"
 
-type LockRequest = Asking & ModeOptions
+type LockRequest = AcquireOptions & ModeOptions
 
 type Failure = Lock.LockError | StoreError
 
@@ -80,7 +80,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
    * The stores in which this process's last request for permits has found other requests ahead of it. See
    * `enqueueStepOf`.
    */
-  private readonly shared = new WeakSet<Engine>()
+  private readonly contended = new WeakSet<Engine>()
 
   /** The names of the modes must be the same in all processes. Only a semaphore has `permits`, which may differ. */
   constructor(
@@ -139,15 +139,15 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
 
   private acquire(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id>, Failure, Id> {
     const { queue, store, maxWaiters } = this
-    return this.request(mode, options, (requester, wanted) =>
+    return this.request(mode, options, (requester, fields) =>
       Effect.flatMap(
-        enqueue(store, `${queue.label}.request`, requester, this.appendOf(requester, wanted), [modeOps.frontOf(queue)]),
+        enqueue(store, `${queue.label}.request`, requester, this.enqueueStepOf(requester, fields), [modeOps.frontOf(queue)]),
         (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
-          const held = this.toHeld(requester, queued.stamp, wanted)
+          const held = this.toHeld(requester, queued.stamp, fields)
           held.recordGrant(queued.version)
           if (queued.isGranted) return Effect.succeed(held)
-          const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
+          const deadlockCheck = fields.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
           const granted = retryingInOutages(store, held.awaitGrant(maxWaiters))
           return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
         }
@@ -158,14 +158,14 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private acquireIfFree(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> {
     const { queue, store } = this
     let holders: ReadonlyArray<string> = []
-    const requested = this.request(mode, options, (requester, wanted) =>
+    const requested = this.request(mode, options, (requester, fields) =>
       Effect.flatMap(
         enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) => {
-          const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
+          const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, fields)
           if (result === "taken") holders = modeOps.list(tx, queue).map(({ sid }) => sid)
           return result
         }),
-        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted))
+        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, fields))
       )
     )
     return despiteDeadHolders(store, options, requested, () => holders)
@@ -178,29 +178,29 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
    * A wrong guess costs another round trip. So if the last request has found others ahead, this one does not guess. It
    * only queues, and reads the queue afterwards.
    */
-  private appendOf({ client, engine, nonce, session }: Requester, wanted: modeOps.RequestFields) {
+  private enqueueStepOf({ client, engine, nonce, session }: Requester, fields: modeOps.RequestFields) {
     const { queue } = this
-    if (queue.permits === undefined) return (tx: TxView) => modeOps.request(tx, queue, session, nonce, wanted)
+    if (queue.permits === undefined) return (tx: TxView) => modeOps.request(tx, queue, session, nonce, fields)
     const front = modeOps.frontOf(queue)
     // For a client's request, the server has already fetched the session's cell and the front of the queue. A guess
     // would save nothing.
-    const guesses = client === undefined
+    const mayGuess = client === undefined
     return checkingOnce((tx, checks) => {
-      if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
-      const isEmpty = checks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
-      return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
-    }, !this.shared.has(engine))
+      if (mayGuess && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
+      const isEmpty = checks && ((mayGuess && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
+      return modeOps.requestPermits(tx, queue, session, nonce, fields, isEmpty)
+    }, !this.contended.has(engine))
   }
 
   private toHeld(requester: Requester, stamp: Key, { owner, weight }: modeOps.RequestFields): HeldModeRequest<Id> {
-    const { queue, shared, store } = this
+    const { queue, contended, store } = this
     const { client, engine, nonce, session } = requester
     const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
     // A grant may also grant the requests behind it, for which it calls their compatibility functions. A server does
     // not have the functions of a client, only that client's results for its own request. These must not decide for
     // other requests, so a client's grant grants no others.
     if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
-    const onCheck = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
+    const onCheck = (isAlone: boolean) => void (isAlone ? contended.delete(engine) : contended.add(engine))
     return new HeldPermits(held, { weight, permits: queue.permits }, onCheck)
   }
 
@@ -208,7 +208,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private request<A>(
     mode: M,
     options: LockRequest,
-    ask: (requester: Requester, wanted: modeOps.RequestFields) => Effect.Effect<A | undefined, Failure, Id>
+    ask: (requester: Requester, fields: modeOps.RequestFields) => Effect.Effect<A | undefined, Failure, Id>
   ): Effect.Effect<A, Failure, Id> {
     const { queue, store } = this
     const { owner, weight = 1 } = options
@@ -217,7 +217,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     return requestUnderSession(
       store,
       queue.label,
-      waitingOf(options),
+      waitOptionsOf(options),
       (requester, fiber) => {
         const holding =
           requester.client?.holding ??
@@ -226,9 +226,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
               ? [held.stamp]
               : []
           )
-        const named = owner ?? ownerOf(requester.session, fiber)
+        const ownerName = owner ?? ownerOf(requester.session, fiber)
         const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
-        return ask(requester, { mode, weight, owner: named, since, holding })
+        return ask(requester, { mode, weight, owner: ownerName, since, holding })
       },
       (tx, { nonce, session, stamp }) => {
         const actionPrefix = Cells.modesActionPrefix(session.id)

@@ -162,12 +162,12 @@ export class StoreBarrier<Id> implements Barrier<Id> {
     if (stored === undefined) remind(tx, this.store, this.prefix, tx.nowMillis() + Cells.keepUnusedMillis)
     for (const [index, { key, value }] of others.entries()) {
       const stamp = stampOf(key)
-      const { nonce: theirs, sid } = Cells.fromValue<Cells.ArrivalValue>(value)
+      const { nonce: partyNonce, sid } = Cells.fromValue<Cells.ArrivalValue>(value)
       const passed = Cells.releasePrefix(this.prefix) + stamp
       tx.delete(key)
       tx.set(passed, Cells.toValue({ generation, index }))
       // The party's cleanup action now deletes its release cell, in case the party dies before it has read that cell.
-      const cleanup: Remove = { kind: "remove", keys: [passed], nonce: theirs }
+      const cleanup: Remove = { kind: "remove", keys: [passed], nonce: partyNonce }
       tx.set(Cells.barrierActionPrefix(sid) + stamp, cleanupValue(cleanup))
     }
     const passage = { generation, index: this.parties - 1 }
@@ -228,11 +228,11 @@ export class StoreElection<Id> implements Election<Id> {
     checkOptions("`lead`", options, requestOptionNames)
     return Effect.withFiber((fiber) => {
       /** The session of the lock, from its grant until the term has begun. */
-      let electedIn: Sessions.Session | undefined
+      let electedSession: Sessions.Session | undefined
       const elected = Effect.withFiber((inside): Effect.Effect<A, E | Failure, R | Id> => {
         // The lock of the election is the innermost lock of this caller.
         const held = Context.get(inside.context, Lock.Holding).at(-1) as HeldRequest<Id>
-        electedIn = held.session
+        electedSession = held.session
         const leader = options.owner ?? ownerOf(held.session, fiber)
         const key = Cells.termKey(this.name)
         const begin = Operation.make(this.store, `election.${this.name}.begin`, (tx) => {
@@ -251,7 +251,7 @@ export class StoreElection<Id> implements Election<Id> {
           return term
         })
         return Effect.flatMap(retryingInOutages(this.store, begin), (term) => {
-          electedIn = undefined
+          electedSession = undefined
           return self(term)
         })
       })
@@ -259,7 +259,7 @@ export class StoreElection<Id> implements Election<Id> {
       // started. The candidate then simply asks again. It does not if it has a timeout, or if it is a client of a
       // server, which asks again by itself.
       const runsAgain = () =>
-        electedIn?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
+        electedSession?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
       const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)
       return Effect.catchIf(led, runsAgain, () => this.lead(self, options))
     })

@@ -232,7 +232,7 @@ export const grant = (
  * Adds to a request the compatibility function of its mode. If its process has defined the lock with other modes, we
  * don't have that function, and the request counts as incompatible.
  */
-const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
+const withCompatibility = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
   const { definition, mode } = request
   const modes = queue.permits === undefined ? queue.modes : permitModes(Cells.permitsOf(definition))
   const isKnown = queue.permits !== undefined || definition === queue.definition
@@ -253,7 +253,7 @@ const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<Sto
   const last = holders.at(-1)!
   // Decide how many requests to read, by guessing that they are like the last holder. So nothing more is read if the
   // lock has no capacity left.
-  const limit = countGrantable(holders, new Array(maxFollowers).fill(withRule(queue, last)))
+  const limit = countGrantable(holders, new Array(maxFollowers).fill(withCompatibility(queue, last)))
   const cells = tx.range({
     start: successor(queue.prefix + last.stamp),
     end: queue.prefix + stampBytes(versionOfAttempt(tx) + 1, 0),
@@ -262,7 +262,7 @@ const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<Sto
   const next = cells.map(({ value }) => Cells.fromValue<Cells.StoredModeRequest>(value))
   const count = countGrantable(
     holders,
-    next.map((request) => withRule(queue, request))
+    next.map((request) => withCompatibility(queue, request))
   )
   for (let i = 0; i < count; i++) tx.set(cells[i]!.key, Cells.toValue({ ...next[i]!, granted: true }))
 }
@@ -273,7 +273,7 @@ export const waits = (tx: TxView, queue: LockQueue, key: Key): boolean => readRe
 /** Returns why a nested request can never be granted, or `undefined` if it can. */
 export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): ReturnType<typeof reasonNeverGranted> =>
   reasonNeverGranted(
-    readRequests(tx, queue).map((request) => ({ ...withRule(queue, request), id: request.stamp })),
+    readRequests(tx, queue).map((request) => ({ ...withCompatibility(queue, request), id: request.stamp })),
     stamp
   )
 

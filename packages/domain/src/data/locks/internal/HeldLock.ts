@@ -57,9 +57,9 @@ export class HeldLock<Id> extends HeldRequest<Id> {
    * This request's position among the write requests of its session, if they wait for each other in memory
    * (`localWaiters.ts`).
    */
-  private readonly local: LocalWaiter | undefined
+  private readonly localWaiter: LocalWaiter | undefined
 
-  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock, local?: LocalWaiter) {
+  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock, localWaiter?: LocalWaiter) {
     const label = `lock tree "${target.tree}"`
     super(
       { label, store: target.store, engine: target.engine, session, stamp, owner: cleanup.owner },
@@ -68,7 +68,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     this.target = target
     this.requested = cleanup
     this.nodes = cleanup.nodes
-    this.local = local
+    this.localWaiter = localWaiter
   }
 
   protected override get heldNodes(): ReadonlyArray<Key> {
@@ -78,7 +78,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
   /** [7 to 9] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { prefix } = this.target
-    const untilNear = this.local?.untilNear(this.session)
+    const untilNear = this.localWaiter?.untilNear(this.session)
     let isProbablyNext = untilNear !== undefined
     const read = (tx: TxView) => {
       if (!isProbablyNext) return this.readAhead(tx)
@@ -97,7 +97,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
   }
 
   override markLost(): void {
-    this.local?.leave()
+    this.localWaiter?.leave()
     super.markLost()
   }
 
@@ -106,8 +106,8 @@ export class HeldLock<Id> extends HeldRequest<Id> {
    * that commit may have taken effect.
    */
   private thenWakeNext<A, E>(commit: Effect.Effect<A, E, Id>): Effect.Effect<A, E, Id> {
-    const { local } = this
-    return local === undefined ? commit : Effect.onExitPrimitive(commit, () => void local.leave())
+    const { localWaiter } = this
+    return localWaiter === undefined ? commit : Effect.onExitPrimitive(commit, () => void localWaiter.leave())
   }
 
   /** [7, 8] Checks once whether the request is granted. */
@@ -150,13 +150,13 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     // a later upgrade must not assume that more is held.
     this.nodes = nodes
     const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.actionKey, nodes))
-    const reduced = Effect.tapError(this.thenWakeNext(outsideLocks(run)), ({ reason }) =>
+    const downgraded = Effect.tapError(this.thenWakeNext(outsideLocks(run)), ({ reason }) =>
       Effect.sync(() => {
         // Nothing was written, so the caller still relies on the whole lock.
         if (reason._tag !== "CommitUnknown") this.nodes = before
       })
     )
-    return Effect.flatMap(reduced, (isThere) => (isThere ? Effect.void : this.failAsLost()))
+    return Effect.flatMap(downgraded, (isThere) => (isThere ? Effect.void : this.failAsLost()))
   }
 
   /** Extends the lock. [14 to 17] */

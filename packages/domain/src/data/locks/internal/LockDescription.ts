@@ -17,18 +17,18 @@ export type Tool = { readonly name: string } & (
   | { readonly kind: "election" }
 )
 
-interface InStore {
+interface StoreOptions {
   readonly store: StoreKey<any>
   readonly maxWaiters?: number | undefined
 }
 
-export interface TreeDescription extends InStore {
+export interface TreeDescription extends StoreOptions {
   readonly kind: "tree"
   readonly name: string
   readonly path?: PathSchema<any> | undefined
 }
 
-export interface CoordinationDescription extends InStore {
+export interface CoordinationDescription extends StoreOptions {
   readonly kind: "coordination"
   /** The primitive. Absent for the result of `Coordination.make`, which has the functions that make primitives. */
   readonly tool?: Tool | undefined

@@ -62,14 +62,14 @@ export const withinQuota = <A, E, Id>(
 ): Effect.Effect<A, E | StoreError, Id> =>
   Effect.withFiber((fiber) =>
     fiber.getRef(OfClient) === undefined
-      ? counted(queue, process, wait)
+      ? runCounted(queue, process, wait)
       : // A server reserves for all its clients under its own session. With a block per client, only 256 could wait.
         Effect.flatMap(Effect.provideService(Sessions.current(queue.store), OfClient, undefined), (session) =>
-          counted(queue, { engine: process.engine, session }, wait)
+          runCounted(queue, { engine: process.engine, session }, wait)
         )
   )
 
-const counted = <A, E, Id>(
+const runCounted = <A, E, Id>(
   queue: LimitedQueue<Id>,
   { engine, session }: WaitingProcess,
   wait: (admission: Admission<Id>) => Effect.Effect<A, E, Id>
@@ -112,13 +112,13 @@ class WaiterQuota<Id> {
   queue: LimitedQueue<Id>
   /** The number of waits in progress, including the waits that still need a reservation. */
   users = 0
-  private count = 0
+  private waiters = 0
   /** The highest number of waiters since the last check for unused reservations. */
   private peak = 0
   /** The number of waiters for which this process has a reservation, as far as it knows. */
   private size = 0
   /** Set if the response to a commit was lost. The reservation in the store may then be larger than `size`. */
-  private isUnsure = false
+  private isSizeUnknown = false
   private isTrimming = false
   /** Only one change of the cell at a time. */
   private readonly changePermit = Semaphore.makeUnsafe(1)
@@ -131,8 +131,8 @@ class WaiterQuota<Id> {
 
   /** Counts a waiter, if the reservation has capacity for it. */
   tryAddWaiter(): boolean {
-    if (this.count >= this.size) return false
-    this.peak = Math.max(this.peak, ++this.count)
+    if (this.waiters >= this.size) return false
+    this.peak = Math.max(this.peak, ++this.waiters)
     return true
   }
 
@@ -146,12 +146,12 @@ class WaiterQuota<Id> {
    * interruption. Never fails: reservations are returned later, in the store's scope.
    */
   leave(engine: Engine, isCounted: boolean): Effect.Effect<void, never, Id> {
-    if (isCounted) this.count--
+    if (isCounted) this.waiters--
     if (this.isTrimming || !this.hasUnused) return Effect.void
     this.isTrimming = true
     return Effect.map(this.queue.store, (shape: StoreShape) => {
       // The cast is right, because the store is the only service that `trimLoop` requires.
-      engine.fork(outsideLocks(Effect.provideService(this.trimming, this.queue.store, shape) as Effect.Effect<void>))
+      engine.fork(outsideLocks(Effect.provideService(this.trimLoop, this.queue.store, shape) as Effect.Effect<void>))
     })
   }
 
@@ -160,35 +160,35 @@ class WaiterQuota<Id> {
    * and their quotas would otherwise stay in memory for the whole session.
    */
   forgetIfUnused(): void {
-    if (this.users > 0 || this.size > 0 || this.isUnsure || this.isTrimming) return
+    if (this.users > 0 || this.size > 0 || this.isSizeUnknown || this.isTrimming) return
     quotas.get(this.session)?.delete(this.queue.prefix)
   }
 
   private get hasUnused(): boolean {
-    return !this.session.isLost() && (this.isUnsure || this.size - this.count >= Cells.blockSize(this.queue.max))
+    return !this.session.isLost() && (this.isSizeUnknown || this.size - this.waiters >= Cells.blockSize(this.queue.max))
   }
 
   /** Reserves one more block in the store, if none is free. Fails with `Overloaded` if the limit allows no more. */
   private readonly grow: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
-    if (this.count < this.size) return Effect.void
+    if (this.waiters < this.size) return Effect.void
     const { max, prefix, store, label } = this.queue
-    this.isUnsure = true
+    this.isSizeUnknown = true
     const run = Operation.make(store, `${label}.waiters`, (tx) => grow(tx, prefix, this.session, max))
     return Effect.flatMap(run, (size) => {
-      this.isUnsure = false
+      this.isSizeUnknown = false
       this.size = size
-      return this.count < size ? Effect.void : Effect.fail(tooManyWaitersInStore(label, max))
+      return this.waiters < size ? Effect.void : Effect.fail(tooManyWaitersInStore(label, max))
     })
   })
 
   /** Calls `trim` after each `unusedMillis`, for as long as a block is unused. */
-  private readonly trimming: Effect.Effect<void, never, Id> = Effect.suspend(() => {
-    this.peak = this.count
+  private readonly trimLoop: Effect.Effect<void, never, Id> = Effect.suspend(() => {
+    this.peak = this.waiters
     const trim = Effect.ignore(this.changePermit.withPermit(this.trim))
     return Effect.andThen(
       Effect.andThen(Effect.sleep(unusedMillis), trim),
       Effect.suspend(() => {
-        if (this.hasUnused) return this.trimming
+        if (this.hasUnused) return this.trimLoop
         this.isTrimming = false
         this.forgetIfUnused()
         return Effect.void
@@ -200,12 +200,12 @@ class WaiterQuota<Id> {
   private readonly trim: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     const { max, prefix, store, label } = this.queue
     const kept = Cells.trimQuota(this.size, this.peak, max)
-    if (kept === this.size && !this.isUnsure) return Effect.void
+    if (kept === this.size && !this.isSizeUnknown) return Effect.void
     this.size = kept
-    this.isUnsure = true
+    this.isSizeUnknown = true
     return Effect.map(
       Operation.makeRelaxed(store, `${label}.waitersIdle`, (tx) => shrink(tx, prefix, this.session, kept)),
-      () => void (this.isUnsure = false)
+      () => void (this.isSizeUnknown = false)
     )
   })
 }

@@ -12,7 +12,7 @@ import { OfClient } from "../../sessions/sessionContext.ts"
 import { watchOf } from "../../sessions/SessionWatch.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { LockError } from "../LockTree.ts"
-import type { Asking } from "./requestUnderSession.ts"
+import type { AcquireOptions } from "./requestUnderSession.ts"
 
 /**
  * Runs `request`, and runs it once more if a holder turns out to be dead. `holders` returns the ids of the sessions
@@ -20,7 +20,7 @@ import type { Asking } from "./requestUnderSession.ts"
  */
 export const despiteDeadHolders = <A, E, Id>(
   store: StoreKey<Id>,
-  { deadline, restore }: Asking,
+  { deadline, restore }: AcquireOptions,
   request: Effect.Effect<{ readonly held: A | undefined }, E, Id>,
   holders: () => ReadonlyArray<string>
 ): Effect.Effect<A | undefined, E | LockError | StoreError, Id> =>

@@ -47,14 +47,14 @@ const waitQueuesOf = (owner: Engine | Session): WaitQueues => {
 }
 
 /** Adds a request, and returns the earlier one that it may wait for. */
-const add = (waitQueue: WaitQueue, waiter: LocalWaiter, readingAhead: number): LocalWaiter | undefined => {
+const addToQueue = (waitQueue: WaitQueue, waiter: LocalWaiter, readingAhead: number): LocalWaiter | undefined => {
   const { latest } = waitQueue
   latest.push(waiter)
   waitQueue.count++
   waitQueue.weight += waiter.demand.weight
   const ahead = latest.slice(Math.max(0, latest.length - readingAhead))
-  const enough = ahead.reduce((sum, { demand }) => sum + demand.weight, waiter.demand.permits)
-  while (latest.length > readingAhead && waitQueue.weight - latest[0]!.demand.weight >= enough) {
+  const weightToKeep = ahead.reduce((sum, { demand }) => sum + demand.weight, waiter.demand.permits)
+  while (latest.length > readingAhead && waitQueue.weight - latest[0]!.demand.weight >= weightToKeep) {
     waitQueue.watched = latest.shift()!
     waitQueue.weight -= waitQueue.watched.demand.weight
   }
@@ -79,7 +79,7 @@ export class LocalWaiter {
     this.demand = demand
     for (const queue of queues) {
       const waitQueue = (waitQueues[queue] ??= { count: 0, latest: [], weight: 0, watched: undefined })
-      const other = add(waitQueue, this, readingAhead)
+      const other = addToQueue(waitQueue, this, readingAhead)
       // Requests may join in another order than that of their queue.
       if (other === undefined || other.hasLeft || other.stamp >= stamp) continue
       if (this.watched === undefined || other.stamp > this.watched.stamp) this.watched = other

@@ -104,14 +104,14 @@ export const enqueue = <Id, Other extends string | undefined>(
  * requests from starving each other.
  */
 export const checkingOnce = (
-  request: (tx: TxView, checks: boolean) => Appended | undefined,
+  request: (tx: TxView, checksIfFree: boolean) => Appended | undefined,
   mayBeFree = true
 ): ((tx: TxView) => Appended | undefined) => {
   let first: TxView | undefined
   return (tx) => {
-    const checks = mayBeFree && tx === (first ??= tx)
-    const appended = request(tx, checks)
-    if (!checks || appended?.isGranted !== false) return appended
+    const checksIfFree = mayBeFree && tx === (first ??= tx)
+    const appended = request(tx, checksIfFree)
+    if (!checksIfFree || appended?.isGranted !== false) return appended
     // The lock is taken. The request starts over, and queues without reading the tickets. With that read in its read
     // set, a release of the lock in the meantime would make the commit conflict.
     mayBeFree = false
@@ -162,14 +162,14 @@ export interface Waiting {
 }
 
 /** How the caller asks for a lock. */
-export interface Asking {
+export interface AcquireOptions {
   readonly restore: Restore
   readonly deadline: RequestDeadline | undefined
   readonly ifFree?: true
 }
 
 /** Returns how a request for a lock waits. */
-export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
+export const waitOptionsOf = ({ deadline, ifFree, restore }: AcquireOptions): Waiting => ({
   restore,
   deadline,
   outagePolicy: ifFree === true || deadline !== undefined ? "bounded" : "always"

@@ -18,7 +18,7 @@
  */
 import type * as SchemaAST from "effect/SchemaAST"
 import { deepFreeze, isShareable } from "../../../core/values/Sharing.ts"
-import { type LateEncoder, maxLateBytes, Value } from "../../../core/values/Value.ts"
+import { type LazyEncoder, maxLazyBytes, Value } from "../../../core/values/Value.ts"
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import { codecByteOf, contentEnd, hasMetadata } from "../../../core/values/ValueMetadata.ts"
 import { rewriteAll } from "../astCopies.ts"
@@ -38,15 +38,15 @@ import { maxLoopBytes, Writer } from "./Writer.ts"
  * A small value is serialized lazily ("late"), when a store needs its bytes. That is cheaper only if the value has at
  * most this many length-prefixed parts, such as strings and structs.
  */
-const maxLateSizeCount = 12
+const maxLazySizeCount = 12
 
 let sharedWriter: Writer | undefined
 
-export class FastCodec implements LateEncoder {
+export class FastCodec implements LazyEncoder {
   /** Returns `undefined` if the Schema is not supported. `owner` is the `Codec` of the Schema. */
-  static of(ast: SchemaAST.AST, owner: LateEncoder): FastCodec | undefined {
+  static of(ast: SchemaAST.AST, owner: LazyEncoder): FastCodec | undefined {
     try {
-      if (mayLose(ast)) rewriteAll(ast, (node) => (dependsOnWhole(node) ? decline() : node))
+      if (mayLose(ast)) rewriteAll(ast, (node) => (dependsOnRoot(node) ? decline() : node))
       return new FastCodec(ast, owner)
     } catch {
       return undefined
@@ -54,7 +54,7 @@ export class FastCodec implements LateEncoder {
   }
 
   private readonly root: NodeCodec
-  private readonly owner: LateEncoder
+  private readonly owner: LazyEncoder
   /** The Schema, if some of its values would not read back (`readBack.ts`). */
   private readonly lossy: SchemaAST.AST | undefined
   private readonly mayFailOnRead: boolean
@@ -67,9 +67,9 @@ export class FastCodec implements LateEncoder {
    * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes
    * the cached form without a copy. So this is the owner only if readers can share that form, and else this object.
    */
-  private readonly cachedBy: LateEncoder
+  private readonly cachedBy: LazyEncoder
 
-  private constructor(ast: SchemaAST.AST, owner: LateEncoder) {
+  private constructor(ast: SchemaAST.AST, owner: LazyEncoder) {
     this.root = codecOf(ast, "alone")
     this.owner = owner
     this.lossy = mayLose(ast) ? ast : undefined
@@ -91,7 +91,7 @@ export class FastCodec implements LateEncoder {
         if (this.lossy !== undefined && findRoundTripDiff(this.lossy, input, read)) return undefined
       }
       const { at: size, bytes, sizeCount } = this.write(cached, schemaNumber)
-      const isSmall = size <= maxLateBytes && sizeCount <= maxLateSizeCount
+      const isSmall = size <= maxLazyBytes && sizeCount <= maxLazySizeCount
       // If the first read replaces the cached form, it would have to write the bytes again.
       return typeof cached === "object" && cached !== null && isSmall && !this.sharesFirstRead
         ? new Value(undefined, this.cachedBy, cached, schemaNumber, size)
@@ -182,7 +182,7 @@ export class FastCodec implements LateEncoder {
  * counts the depth of a recursive value from the root. And its choice among overlapping union members depends on
  * whether any other node has a check or a transformation.
  */
-const dependsOnWhole = (ast: SchemaAST.AST): boolean => {
+const dependsOnRoot = (ast: SchemaAST.AST): boolean => {
   if (ast._tag !== "Union") return ast._tag === "Suspend"
   return ast.types.filter(({ _tag }) => _tag !== "Null" && _tag !== "Undefined").length > 1 && hasOverlap(ast)
 }

@@ -30,10 +30,10 @@ type AST = SchemaAST.AST
 type Options = Pick<SchemaAST.ParseOptions, "onExcessProperty">
 
 /** Like `Schema.encodeUnknownOption`, but `None` only means that the caller must ask Effect. */
-export const encodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionOf(SchemaAST.flip(ast), options)
+export const encodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionParserOf(SchemaAST.flip(ast), options)
 
 /** Like `Schema.decodeUnknownOption`, but `None` only means that the caller must ask Effect. */
-export const decodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionOf(ast, options)
+export const decodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionParserOf(ast, options)
 
 /** Returns and throws what `Schema.encodeUnknownSync` does. */
 export const encodeSync = <E>(schema: Schema.Codec<unknown, E>, options?: Options): ((value: unknown) => E) =>
@@ -50,7 +50,7 @@ const orElse =
     return Option.isSome(parsed) ? parsed.value : slow(input)
   }
 
-const optionOf = (ast: AST, options: Options | undefined): ((input: unknown) => Option.Option<any>) => {
+const optionParserOf = (ast: AST, options: Options | undefined): ((input: unknown) => Option.Option<any>) => {
   const parse = lazy(() => (options?.onExcessProperty === "error" ? strict : lenient).parserOf(ast))
   return (input) => {
     try {
@@ -82,7 +82,7 @@ const andThen = (first: Parser, second: Parser): Parser =>
       }
 
 /** Returns a node without its own transformations and checks. */
-const bare = (ast: AST): AST =>
+const withoutOwnChecks = (ast: AST): AST =>
   copy(ast, { checks: undefined, encoding: undefined, encodingChecks: undefined } as object)
 
 /** Adds the checks of a node: `encodingChecks` test its input, and `checks` its output. */
@@ -154,7 +154,7 @@ class Compiler {
       case "Literal": {
         const { literal } = ast
         // 0 and -0 are equal, so Effect decides which of them results.
-        return literal === 0 ? this.byEffect(ast) : (input) => (input === literal ? input : mismatch)
+        return literal === 0 ? this.effectParser(ast) : (input) => (input === literal ? input : mismatch)
       }
       case "Objects":
         return this.container(ast, () => (ast.indexSignatures.length === 0 ? this.struct(ast) : this.record(ast)))
@@ -167,13 +167,13 @@ class Compiler {
       case "Declaration":
         return this.declaration(ast)
       default:
-        return this.byEffect(ast)
+        return this.effectParser(ast)
     }
   }
 
   /** Declines a value whose parser needs a fiber, because it may read a `Context.Reference` of the caller. */
-  private byEffect(ast: AST): Parser {
-    const parse = SchemaParser.decodeUnknownEffect(Schema.make<Schema.Codec<unknown>>(bare(ast)), this.options)
+  private effectParser(ast: AST): Parser {
+    const parse = SchemaParser.decodeUnknownEffect(Schema.make<Schema.Codec<unknown>>(withoutOwnChecks(ast)), this.options)
     return (input) => {
       const exit = parse(input)
       if (!Exit.isExit(exit)) return decline()
@@ -183,7 +183,7 @@ class Compiler {
 
   /** Makes the parser at its first use, because a recursive Schema contains itself. */
   private container(ast: AST, make: () => Parser): Parser {
-    return lazy(() => Option.getOrElse(Option.liftThrowable(make)(), () => this.byEffect(ast)))
+    return lazy(() => Option.getOrElse(Option.liftThrowable(make)(), () => this.effectParser(ast)))
   }
 
   private declaration(ast: SchemaAST.Declaration): Parser {
@@ -196,14 +196,14 @@ class Compiler {
           return (input) => (!Option.isOption(input) ? mismatch : Option.isSome(input) ? some(input.value) : input)
         })
       default:
-        return this.byEffect(ast)
+        return this.effectParser(ast)
     }
   }
 
   private union(ast: SchemaAST.Union): Parser {
     const members = ast.types.map(this.parserOf)
     // Effect looks at the tag of a tuple first. Trying each member of a recursive union could take exponential time.
-    if (ast.options?.mode === "oneOf" || ast.types.some(isTaggedTuple)) return this.byEffect(ast)
+    if (ast.options?.mode === "oneOf" || ast.types.some(isTaggedTuple)) return this.effectParser(ast)
     return (input) => {
       for (let i = 0; i < members.length; i++) {
         const parsed = members[i]!(input)
@@ -237,7 +237,7 @@ class Compiler {
       isOptional: SchemaAST.isOptional(type),
       parse: this.parserOf(type)
     }))
-    const tags = Array.from(tagsOf(bare(ast)), ([name, literal]) => ({ name: String(name), literal }))
+    const tags = Array.from(tagsOf(withoutOwnChecks(ast)), ([name, literal]) => ({ name: String(name), literal }))
     const names = new Set(fields.map(({ name }) => name))
     const isStrict = this.options.onExcessProperty === "error"
     return (input) => {

@@ -14,7 +14,7 @@ import type { Writer } from "./Writer.ts"
 const maxWithoutRepeat = 64
 
 /** Up to this many values, a linear search is faster than a `Map`. */
-const maxSearched = 16
+const maxLinearSearch = 16
 
 export class RowTable {
   readonly values: Array<unknown> = []
@@ -32,7 +32,7 @@ export class RowTable {
     const found = numbers === undefined ? values.indexOf(value) : (numbers.get(value) ?? -1)
     if (found >= 0) return found
     numbers?.set(value, values.length)
-    if (values.push(value) === maxSearched) this.numbers = new Map(values.map((each, i) => [each, i]))
+    if (values.push(value) === maxLinearSearch) this.numbers = new Map(values.map((each, i) => [each, i]))
     return -1
   }
 

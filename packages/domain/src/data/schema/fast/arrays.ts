@@ -23,11 +23,11 @@ export const arrayCodec = (ast: SchemaAST.Arrays, position: Position, codecOf: C
   if (!isTuple && (rest.length > 1 || elements.some((each) => each !== rest[0]))) decline()
   const codecs = isTuple ? elements.map((each) => codecOf(each, "alone")) : [codecOf(rest[0]!, "element")]
   const codecAt = (i: number) => codecs[isTuple ? i : 0]!
-  const isShared =
+  const isImmutable =
     !ast.isMutable &&
     codecs.every(({ handOut }) => handOut === undefined) &&
     elements.every(({ context }) => !context?.isMutable)
-  const finish = (items: ReadonlyArray<unknown>) => (isShared ? Object.freeze(items) : items)
+  const finish = (items: ReadonlyArray<unknown>) => (isImmutable ? Object.freeze(items) : items)
   const checkCount = (count: number) =>
     count === elements.length || (count > elements.length && !isTuple) ? count : decline()
   const { read, write } = elementsOf(ast, position, codecAt)
@@ -50,7 +50,7 @@ export const arrayCodec = (ast: SchemaAST.Arrays, position: Position, codecOf: C
       // A corrupt count must not allocate more than the bytes can fill.
       return isTuple || count <= end - reader.at ? finish(read(reader, count, table)) : decline()
     },
-    handOut: isShared ? undefined : handOut
+    handOut: isImmutable ? undefined : handOut
   })
 }
 
@@ -69,12 +69,12 @@ const elementsOf = (
   if (rest.length === 0) return oneByOne(codecAt, false)
   const codec = codecAt(0)
   if (elements.length === 0 && codec.layout === "number" && !codec.isLiteral) return packedNumbers(codec)
-  if (elements.length === 0 && position === "rowField" && isSharedByRows(codec)) return sharedStrings(codec)
+  if (elements.length === 0 && position === "rowField" && isSharedByRows(codec)) return internedStrings(codec)
   return oneByOne(codecAt, codec.layout === "struct")
 }
 
 /** The elements of these layouts have no size before them, because their bytes tell where they end. */
-const isUnsized = ({ layout }: NodeCodec): boolean =>
+const isSelfDelimiting = ({ layout }: NodeCodec): boolean =>
   layout === "int" || layout === "boolean" || layout === "date" || layout === "null" || layout === "undefined"
 
 const oneByOne = (codecAt: (i: number) => NodeCodec, areRows: boolean): Elements => ({
@@ -82,7 +82,7 @@ const oneByOne = (codecAt: (i: number) => NodeCodec, areRows: boolean): Elements
     const table = areRows ? new RowTable() : undefined
     for (let i = 0; i < items.length; i++) {
       const codec = codecAt(i)
-      const sizeAt = isUnsized(codec) ? undefined : writer.beginSized()
+      const sizeAt = isSelfDelimiting(codec) ? undefined : writer.beginSized()
       codec.write(writer, items[i], table)
       if (sizeAt !== undefined) writer.endSized(sizeAt)
     }
@@ -91,12 +91,12 @@ const oneByOne = (codecAt: (i: number) => NodeCodec, areRows: boolean): Elements
     const table = areRows ? new RowTable() : undefined
     return arrayOf(count, (i) => {
       const codec = codecAt(i)
-      return isUnsized(codec) ? codec.validate(codec.read(reader, reader.at)) : readSized(reader, codec, table)
+      return isSelfDelimiting(codec) ? codec.validate(codec.read(reader, reader.at)) : readSized(reader, codec, table)
     })
   }
 })
 
-const sharedStrings = (codec: NodeCodec): Elements => ({
+const internedStrings = (codec: NodeCodec): Elements => ({
   write: (writer, items, table) => items.forEach((text) => table!.writeString(writer, text)),
   read: (reader, count, table) => arrayOf(count, () => codec.validate(table!.readString(reader)))
 })

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import * as SchemaAST from "effect/SchemaAST"
 import type * as SchemaGetter from "effect/SchemaGetter"
 import { isClass } from "../../../core/values/Shape.ts"
-import { maxLateBytes } from "../../../core/values/Value.ts"
+import { maxLazyBytes } from "../../../core/values/Value.ts"
 import { typeIdOf } from "../keyParts.ts"
 import { strictSchemaOf } from "../strictRecords.ts"
 import { decline, resultOf } from "./decline.ts"
@@ -90,7 +90,7 @@ const decimalCodec = (): NodeCodec =>
 const bytesCodec = (): NodeCodec =>
   makeCodec("bytes", {
     // A larger array would be kept twice, in the cached form and in the value's bytes, and would be read no faster.
-    copy: (input) => (input instanceof Uint8Array && input.length <= maxLateBytes ? new Uint8Array(input) : decline()),
+    copy: (input) => (input instanceof Uint8Array && input.length <= maxLazyBytes ? new Uint8Array(input) : decline()),
     write: (writer, bytes: Uint8Array) => writer.copy(bytes),
     read: (reader, end) => {
       const start = reader.at

@@ -9,7 +9,7 @@ import { makeCodec, type NodeCodec } from "./NodeCodec.ts"
 import type { Reader } from "./Reader.ts"
 import type { Writer } from "./Writer.ts"
 
-const onlyValue = (layout: "null" | "undefined", value: null | undefined): NodeCodec =>
+const constantCodec = (layout: "null" | "undefined", value: null | undefined): NodeCodec =>
   makeCodec(layout, { copy: (input) => (input === value ? input : decline()), write: () => {}, read: () => value })
 
 /** Zigzag, in a varint of any length. */
@@ -28,7 +28,7 @@ export const readBigint = (reader: Reader): bigint => {
 const copyNumber: NodeCodec["copy"] = (input) => (typeof input === "number" ? input : decline())
 
 /** The codecs of all values of a type, by the name of the type. */
-const ofType: Readonly<Record<string, NodeCodec | undefined>> = {
+const codecByType: Readonly<Record<string, NodeCodec | undefined>> = {
   string: makeCodec("string", {
     copy: (input) => (typeof input === "string" ? input : decline()),
     write: (writer, text) => writer.string(text),
@@ -54,8 +54,8 @@ const ofType: Readonly<Record<string, NodeCodec | undefined>> = {
     write: writeBigint,
     read: readBigint
   }),
-  null: onlyValue("null", null),
-  undefined: onlyValue("undefined", undefined)
+  null: constantCodec("null", null),
+  undefined: constantCodec("undefined", undefined)
 }
 
 /** `SchemaBinary` has a separate layout for numbers that a check guarantees to be integers. */
@@ -70,12 +70,12 @@ const isInteger = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): boolean =>
 export const primitiveCodec = (ast: SchemaAST.AST): NodeCodec => {
   if (fixedWidthOf(ast) !== undefined) return decline()
   if (ast._tag === "Literal") return literalsCodec([ast.literal])
-  return ofType[ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase()] ?? decline()
+  return codecByType[ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase()] ?? decline()
 }
 
 /** Returns the codec of some literals of one type. */
 export const literalsCodec = (literals: ReadonlyArray<SchemaAST.LiteralValue>): NodeCodec => {
-  const codec = ofType[typeof literals[0]]!
+  const codec = codecByType[typeof literals[0]]!
   // The cached form is the Schema's own string, so that a million values don't hold a million copies.
   const known = new Map<unknown, unknown>(literals.map((literal) => [literal, literal]))
   const copy = (input: unknown) => {

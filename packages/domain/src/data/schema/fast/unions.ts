@@ -82,17 +82,17 @@ export const unionCodec = (ast: SchemaAST.Union | SchemaAST.Enum, position: Posi
   if (members.length === 0 && others.length === 1 && tagsOf(others[0]!).size === 0 && !isTaggedTuple(others[0]!))
     return codecOf(others[0]!, position)
   for (const node of others) members.push(memberOf(codecOf(node, "member"), node))
-  const [ofInput, ofCached] = [chooserOf(members, "inputSelector"), chooserOf(members, "selector")]
+  const [memberForInput, memberForCached] = [chooserOf(members, "inputSelector"), chooserOf(members, "selector")]
   const bySelector = new Map(members.filter(({ tags }) => tags.size === 0).map((each) => [each.selector, each]))
   const byHash = new Map(members.filter(({ tags }) => tags.size > 0).map((each) => [each.tagsHash, each]))
   const handOut = (cached: unknown) => {
-    const own = ofCached(cached).codec.handOut
+    const own = memberForCached(cached).codec.handOut
     return own === undefined ? cached : own(cached)
   }
   return makeCodec("union", {
-    copy: (input) => ofInput(input).codec.copy(input),
+    copy: (input) => memberForInput(input).codec.copy(input),
     write: (writer, cached) => {
-      const { codec, selector, tags, tagsHash } = ofCached(cached)
+      const { codec, selector, tags, tagsHash } = memberForCached(cached)
       writer.byte(tags.size === 0 ? selector : taggedSelector)
       if (tags.size > 0) writer.int32(tagsHash)
       codec.write(writer, cached)

@@ -83,7 +83,7 @@ class Rewriter {
   }
 
   private node(ast: AST): AST {
-    const date = this.purpose === "sql" && idOf(ast) === "Date" ? dateInUtc(ast) : undefined
+    const date = this.purpose === "sql" && effectTypeOf(ast) === "Date" ? dateInUtc(ast) : undefined
     if (date !== undefined) return date
     if (ast.encoding !== undefined) {
       const last = ast.encoding.at(-1)!
@@ -131,7 +131,7 @@ class Rewriter {
   }
 
   private declaration(ast: SchemaAST.Declaration): AST {
-    if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
+    if (ast.typeParameters.length > 0 || effectTypeOf(ast) !== undefined) {
       return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
     }
     // A declared type of the user's own may encode to a union, which may need type tags. So its encoded side is
@@ -150,7 +150,7 @@ class Rewriter {
     const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isStringified(member))
     // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a type
     // tag. A *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
-    const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
+    const greedy = new Set(members.filter((member, i) => mayShadow(member, members.slice(i + 1))))
     if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
     const names: Array<string> = []
     const unambiguous = (member: AST): AST => {
@@ -203,9 +203,9 @@ const dateInUtc = (ast: AST): AST | undefined => {
  */
 const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) => boolean): ReadonlySet<AST> => {
   const ambiguous = new Set(members.filter(isAlwaysTagged))
-  const plain = members.filter(isNative).flatMap((member) => (isNumber(member) ? [] : formsOf(member)))
+  const plain = members.filter(isOwnJson).flatMap((member) => (isNumber(member) ? [] : formsOf(member)))
   if (members.some(isNumber)) plain.push({ type: "number" })
-  const others = members.filter((member) => !isNative(member) && !ambiguous.has(member))
+  const others = members.filter((member) => !isOwnJson(member) && !ambiguous.has(member))
   for (const member of others) {
     const forms = formsOf(member)
     const isAmbiguous = member.encoding?.[0].transformation === numberFromJson || overlap(forms, plain)
@@ -222,7 +222,7 @@ const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) 
  * Whether a member of a union may accept a value that is meant for a later member. A struct would then silently drop
  * the fields that it does not know.
  */
-const maySwallow = (member: AST, later: ReadonlyArray<AST>): boolean => {
+const mayShadow = (member: AST, later: ReadonlyArray<AST>): boolean => {
   if (!["Objects", "Arrays", "Suspend", "Declaration"].includes(member._tag) || isUntyped(member)) return false
   const forms = formsOf(member).filter(({ type }) => type === "object" || type === "array" || type === "any")
   const acceptsAnyObject = member._tag !== "Declaration" && overlap([{ type: "object" }], forms)
@@ -279,17 +279,17 @@ const hasParameters = (ast: AST): boolean => ast._tag === "Declaration" && ast.t
 const isNumber = (ast: AST): boolean => ast._tag === "Number" && ast.encoding === undefined
 const isString = ({ type }: Form): boolean => type === "string" || type === "any"
 
-const idOf = (ast: AST): string | undefined =>
+const effectTypeOf = (ast: AST): string | undefined =>
   (ast.annotations?.["representation"] as { readonly id?: string } | undefined)?.id?.replace("effect/schema/", "")
 
 /** Whether the Schema does not say what is inside a value. */
 const isUntyped = (ast: AST): boolean =>
   ast.encoding === undefined &&
   (["Unknown", "Any", "ObjectKeyword"].includes(ast._tag) ||
-    (ast._tag === "Declaration" && ["Json", "MutableJson"].includes(idOf(ast) ?? "")))
+    (ast._tag === "Declaration" && ["Json", "MutableJson"].includes(effectTypeOf(ast) ?? "")))
 
 /** Whether a value is its own JSON. */
-const isNative = (ast: AST): boolean =>
+const isOwnJson = (ast: AST): boolean =>
   isUntyped(ast) ||
   (ast.encoding === undefined &&
     (["String", "TemplateLiteral", "Number", "Boolean", "Null", "Enum", "Never"].includes(ast._tag) ||
@@ -298,7 +298,7 @@ const isNative = (ast: AST): boolean =>
 /** Whether a value is written as a string or `null` although it is neither. */
 const isStringified = (ast: AST): boolean =>
   ast.encoding === undefined &&
-  !isNative(ast) &&
+  !isOwnJson(ast) &&
   !hasParameters(ast) &&
   !["Union", "Suspend"].includes(ast._tag) &&
   formsOf(ast).every(({ type }) => type === "string" || type === "null")
@@ -310,7 +310,7 @@ const isStringified = (ast: AST): boolean =>
 const nameOf = (ast: AST): string => {
   switch (ast._tag) {
     case "Declaration":
-      return idOf(ast) ?? String(ast.annotations?.["identifier"] ?? "instance")
+      return effectTypeOf(ast) ?? String(ast.annotations?.["identifier"] ?? "instance")
     case "Suspend":
       return nameOf(ast.thunk())
     case "Literal":
@@ -342,7 +342,7 @@ const withTypeTag = (ast: AST, name: string): AST => {
 }
 
 const withExactZone = <A extends AST>(ast: A): A =>
-  idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
+  effectTypeOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
 /**

@@ -34,7 +34,7 @@ const maxFurtherRelays = 3
 const waitingProbeMillis = 5000
 
 /** What a transaction knows of the inbox of one queue. */
-interface Known {
+interface InboxState {
   readonly probe: InboxProbe
   /**
    * - `unknown`: rows may wait, so the next call probes.
@@ -62,7 +62,7 @@ interface Relays {
 export class CatchUp implements CatchesUp {
   readonly inbox: Inbox
   isEnabled = true
-  private readonly known = new WeakMap<object, Map<string, Known>>()
+  private readonly known = new WeakMap<object, Map<string, InboxState>>()
   private readonly relays = new WeakMap<object, Relays>()
 
   constructor(inbox: Inbox) {
@@ -76,7 +76,7 @@ export class CatchUp implements CatchesUp {
   before<A>(tx: TxView, read: () => A, subject?: Subject): A {
     if (!this.isEnabled || !hasInbox(tx)) return read()
     const { id, queue = this.inbox.name } = subject ?? {}
-    const known = this.knownTo(tx, queue)
+    const known = this.stateIn(tx, queue)
     if (known.state !== "unknown") return read()
     const waiting = InboxCells.rangeOf(queue, "waiting")
     known.probe.begin(tx, waiting)
@@ -102,7 +102,7 @@ export class CatchUp implements CatchesUp {
    * The transaction must then also see the jobs that the SQL of that commit has added.
    */
   private probeAgain(root: TxView, subject: Subject | undefined): void {
-    const known = this.knownTo(root, subject?.queue ?? this.inbox.name)
+    const known = this.stateIn(root, subject?.queue ?? this.inbox.name)
     if (known.checkedIn !== root && known.state !== "forbidden") {
       known.checkedIn = root
       known.probe.forgetOld(root)
@@ -123,9 +123,9 @@ export class CatchUp implements CatchesUp {
     return this.known.get(transactionOf(tx))?.get(this.inbox.name)?.state === "forbidden"
   }
 
-  private knownTo(tx: TxView, queue: string): Known {
+  private stateIn(tx: TxView, queue: string): InboxState {
     const transaction = transactionOf(tx)
-    const byQueue = this.known.get(transaction) ?? new Map<string, Known>()
+    const byQueue = this.known.get(transaction) ?? new Map<string, InboxState>()
     const known = byQueue.get(queue) ?? {
       probe: new InboxProbe(),
       furtherRelays: 0,
@@ -136,9 +136,9 @@ export class CatchUp implements CatchesUp {
   }
 
   /** Relays the inbox of `queue`, and notes in `known` whether that was possible. */
-  private relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
+  private relay({ store }: TxView, queue: string, known: InboxState): Effect.Effect<void, StoreError, any> {
     const relay = queue === this.inbox.name ? this.nextRelay(store) : this.inbox.untyped(queue).catchUp()
-    const end = (state: Known["state"]) => Effect.sync(() => void (known.state = state))
+    const end = (state: InboxState["state"]) => Effect.sync(() => void (known.state = state))
     return Effect.matchEffect(relay, {
       onSuccess: () => end("relayed"),
       onFailure: (error) => {

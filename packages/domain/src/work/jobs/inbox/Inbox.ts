@@ -66,7 +66,7 @@ interface Typed {
  * Whether an error may be the fault of one row. Any other error would hit all rows alike, and is no reason to refuse
  * them.
  */
-const isOfRow = (error: StoreError): boolean => error.reason._tag === "InvalidInput" || isTooLarge(error)
+const mayBeRowsFault = (error: StoreError): boolean => error.reason._tag === "InvalidInput" || isTooLarge(error)
 
 const jobsOf = (rows: ReadonlyArray<Row>) => rows.flatMap(({ job }) => (Result.isSuccess(job) ? [job.success] : []))
 
@@ -74,7 +74,7 @@ const jobsOf = (rows: ReadonlyArray<Row>) => rows.flatMap(({ job }) => (Result.i
  * Returns a string for the id of a row, and one for its group. Two rows that share such a string must be relayed in
  * order.
  */
-const ordersOf = ({ cell }: Entry): ReadonlyArray<string> => {
+const orderingKeysOf = ({ cell }: Entry): ReadonlyArray<string> => {
   const { id, options } = rowOf(cell.value)
   const { group } = Object(options)
   return group === undefined ? [`id ${id}`] : [`id ${id}`, `group ${JSON.stringify(Object(group).key ?? group)}`]
@@ -140,16 +140,16 @@ export class Inbox {
    */
   catchUp(state: InboxCells.State = "waiting"): Effect.Effect<void, StoreError, any> {
     return Effect.suspend(() => {
-      const held = new Set<string>()
-      const mayGo = (row: Row): boolean => {
+      const blockedKeys = new Set<string>()
+      const mayRelay = (row: Row): boolean => {
         const isValid = Result.isSuccess(row.job)
-        if (state === "refused" || (isValid && held.size === 0)) return isValid
-        const orders = ordersOf(row)
-        if (isValid && !orders.some((order) => held.has(order))) return true
-        for (const order of orders) held.add(order)
+        if (state === "refused" || (isValid && blockedKeys.size === 0)) return isValid
+        const orders = orderingKeysOf(row)
+        if (isValid && !orders.some((order) => blockedKeys.has(order))) return true
+        for (const order of orders) blockedKeys.add(order)
         return false
       }
-      return this.forEachPage(InboxCells.rangeOf(this.name, state), (rows) => this.relay(rows.filter(mayGo)))
+      return this.forEachPage(InboxCells.rangeOf(this.name, state), (rows) => this.relay(rows.filter(mayRelay)))
     })
   }
 
@@ -209,7 +209,7 @@ export class Inbox {
       Effect.catchDefect((defect) => Effect.fail(invalidInput(`The job can't be stored: ${String(defect)}`))),
       Effect.tap((error) => (error === undefined || listener === undefined ? Effect.void : listener.onRefused(error))),
       Effect.as(jobsOf(rows).length),
-      Effect.catchIf(isOfRow, inParts)
+      Effect.catchIf(mayBeRowsFault, inParts)
     )
   }
 

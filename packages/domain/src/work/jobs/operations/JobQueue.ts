@@ -74,9 +74,9 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
  * block its id, so this marks it as dead first. The job that waits to run after it, with the same id, may have expired,
  * too.
  */
-export const findRival = (queue: JobIds, tx: TxView, id: string): StoredJob | undefined => {
+export const findJobForReuse = (queue: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   const job = findJob(queue, tx, id)
-  return job !== undefined && queue.cells.endIfExpired(tx, job) ? findRival(queue, tx, id) : job
+  return job !== undefined && queue.cells.endIfExpired(tx, job) ? findJobForReuse(queue, tx, id) : job
 }
 
 /** Like `findJob`, for an id whose job may still be in the inbox. */

@@ -47,7 +47,7 @@ const newestOutcome = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.O
  * Waits for the outcome of the job with this serial, or of the job that replaces it. Returns `"late"` if so many newer
  * jobs have ended that the outcome is no longer kept.
  */
-const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome | "late" => {
+const waitForOutcome = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome | "late" => {
   const { cells } = queue
   cells.prefetchId(tx, id, [Outcomes.rangeFrom(cells, id, serial)])
   const kept = Outcomes.get(tx, cells, id, serial)
@@ -112,7 +112,7 @@ export const awaitResult = <A, B>(
   const findThenWait = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {
     const found = newestOutcome(queue, tx, id)
     return typeof found === "number"
-      ? Effect.flatten(step((tx) => resultOf(tx, wait(queue, tx, id, found))))
+      ? Effect.flatten(step((tx) => resultOf(tx, waitForOutcome(queue, tx, id, found))))
       : resultOf(tx, found)
   }
   const afterRelay = (tx: TxView, position: Key) => {

@@ -141,7 +141,7 @@ class Bulk<A> {
   }
 
   /** Returns what is left of the list that the cursor is in. */
-  private rest({ after, ends, list }: Cursor, state: State) {
+  private remainingRange({ after, ends, list }: Cursor, state: State) {
     const { cells } = this.queue
     const prefix = cells.lists[state]
     const { end, start } = rangeOf(cells, state, this.search.criteria)
@@ -165,7 +165,7 @@ class Bulk<A> {
    * An entry that the current transaction has written has no version yet. Such a job counts only if its timestamp lies
    * between the start of the call and now, as do the timestamps that this call sets.
    */
-  private isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
+  private arrivedAfterStart(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
     if (!this.hasArrived(job, since, Infinity)) return false
     if (!tx.hasWritten(key)) return this.isCommittedAfter(tx, key, version)
     return this.hasArrived(job, since, Math.max(startMillis(tx), since))
@@ -218,15 +218,15 @@ class Bulk<A> {
     tx.prefetch([...keys, ...(where === undefined ? [] : cells.valueKeys(some.map(({ job }) => job)))], [])
     const present = keys.flatMap((key) => {
       const job = foundAt(tx, cells, criteria, key)
-      return job === undefined || !this.applies(job) || this.isLate(tx, cursor, key, job) ? [] : [{ key, job }]
+      return job === undefined || !this.applies(job) || this.arrivedAfterStart(tx, cursor, key, job) ? [] : [{ key, job }]
     })
     const jobs = present.map(({ job }) => job)
-    const verdicts = testValues(queue, tx, jobs, where)
-    const matches = present.filter((_, i) => verdicts[i] === true)
-    const chosen = this.fitting(tx, matches, max)
+    const testResults = testValues(queue, tx, jobs, where)
+    const matches = present.filter((_, i) => testResults[i] === true)
+    const chosen = this.takeForOneCommit(tx, matches, max)
     const last = chosen.length < matches.length ? chosen.at(-1)!.key : keys.at(-1)!
     const handled = chosen.length < matches.length ? present.indexOf(chosen.at(-1)!) : present.length
-    const unreadable = jobs.filter((_, i) => i < handled && typeof verdicts[i] !== "boolean")
+    const unreadable = jobs.filter((_, i) => i < handled && typeof testResults[i] !== "boolean")
     const changing = chosen.map(({ job }) => job)
     const children = new Map(chosen.map(({ job, key }) => [key, this.childrenToRetry(tx, cursor, job)]))
     if (this.action === "retry") cells.prefetchStarts(tx, changing)
@@ -281,19 +281,19 @@ class Bulk<A> {
       // no version yet, so its times decide.
       const isMatch =
         isChild &&
-        (tx.hasWritten(key) ? !this.isLate(tx, cursor, key, job) : !this.isCommittedAfter(tx, key, cursor.version))
+        (tx.hasWritten(key) ? !this.arrivedAfterStart(tx, cursor, key, job) : !this.isCommittedAfter(tx, key, cursor.version))
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
     })
     const jobs = matches.map(({ job }) => job)
-    const verdicts = testValues(this.queue, tx, jobs, where)
-    return matches.filter((_, i) => verdicts[i] === true).map(({ key }) => key)
+    const testResults = testValues(this.queue, tx, jobs, where)
+    return matches.filter((_, i) => testResults[i] === true).map(({ key }) => key)
   }
 
   /**
    * Returns the first jobs, as many as one commit can write. Their values may fill only a quarter of a request, because
    * a job that ends also rewrites other jobs.
    */
-  private fitting<J extends { readonly job: StoredJob }>(
+  private takeForOneCommit<J extends { readonly job: StoredJob }>(
     tx: TxView,
     jobs: ReadonlyArray<J>,
     max: number
@@ -314,7 +314,7 @@ class Bulk<A> {
       if (state === undefined) return cursor
       const { cells } = this.queue
       const read = (limit: number) =>
-        this.operation((tx) => readStretch(tx, cells, this.search.criteria, { ...this.rest(cursor, state), limit }))
+        this.operation((tx) => readStretch(tx, cells, this.search.criteria, { ...this.remainingRange(cursor, state), limit }))
       const stretch = yield* inSmallSteps(cursor.limit, read)
       const found = stretch.found.filter(({ job }) => this.applies(job))
       const { changed, last, putOff, unreadable } =

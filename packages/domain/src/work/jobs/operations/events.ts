@@ -38,36 +38,36 @@ interface IdChange {
 }
 
 /** An event without the fields that `events` adds at the end. */
-type Described<E = JobEvent> = E extends unknown ? Omit<E, "id" | "version" | "index" | "origin" | "atMillis"> : never
+type BareEvent<E = JobEvent> = E extends unknown ? Omit<E, "id" | "version" | "index" | "origin" | "atMillis"> : never
 
 /** Collects what a commit has changed, for each job id. */
 const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdChange> => {
   const byId = new Map<string, IdChange>()
-  const ofId = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map(), outcomes: new Map() }).get(id)!
+  const idChange = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map(), outcomes: new Map() }).get(id)!
   const idAfter = (prefix: Key, key: Key) => String(decodePart(key, prefix.length).part)
   for (const { after, before, key } of changes) {
     if (key.startsWith(cells.entries)) {
       for (const [side, cell, other] of [["before", before, after] as const, ["after", after, before] as const]) {
         if (cell === undefined || key.startsWith(cells.lists.used)) continue
         const { id, metadata } = cells.jobAt({ key, value: cell.value })
-        const { jobs } = ofId(id)
+        const { jobs } = idChange(id)
         // The key of an active entry names its run. So an active entry that appears begins a run, and one that vanishes
         // ends a run.
-        const run = metadata.state === "active" && other === undefined && { [runs[side]]: true }
+        const run = metadata.state === "active" && other === undefined && { [runFlagBySide[side]]: true }
         jobs.set(metadata.serial ?? 0, { ...jobs.get(metadata.serial ?? 0), [side]: metadata, ...run })
       }
     } else if (after !== undefined && key.startsWith(cells.failures.prefix))
       // The cast is right, because only `FailureLog` writes these cells.
-      ofId(idAfter(cells.failures.prefix, key)).failure = jsonOf(after.value) as StoredFailure
+      idChange(idAfter(cells.failures.prefix, key)).failure = jsonOf(after.value) as StoredFailure
     else if (after !== undefined && key.startsWith(cells.outcomes)) {
       const outcome = Outcomes.decode(after.value)
-      ofId(idAfter(cells.outcomes, key)).outcomes.set(outcome.serial, outcome)
+      idChange(idAfter(cells.outcomes, key)).outcomes.set(outcome.serial, outcome)
     }
   }
   return byId
 }
 
-const runs = { before: "endsRun", after: "beginsRun" } as const
+const runFlagBySide = { before: "endsRun", after: "beginsRun" } as const
 
 /**
  * Returns the last event of a job that this commit has deleted. The job's metadata does not show how it ended, so that
@@ -77,7 +77,7 @@ const lastEvent = (
   before: JobMetadata,
   { endsRun }: JobChange,
   { jobs, outcomes }: IdChange
-): ReadonlyArray<Described> => {
+): ReadonlyArray<BareEvent> => {
   const outcome = outcomes.get(Outcomes.lastSerialOf(before))
   // A job may also die without a run, if an `add` of its id finds that it has expired.
   if (outcome?.state === "dead" && !isDone(before)) return [{ _tag: "Dead", message: outcome.failure ?? "" }]
@@ -96,7 +96,7 @@ const lastEvent = (
 }
 
 /** Returns the event for a job that has entered the state in its metadata, if that state has one. */
-const entered = ({ failure = "", ready, state }: JobMetadata): ReadonlyArray<Described> => {
+const eventForState = ({ failure = "", ready, state }: JobMetadata): ReadonlyArray<BareEvent> => {
   if (state === "dead") return [{ _tag: "Dead", message: failure }]
   if (state === "delayed") return [{ _tag: "Delayed", readyMillis: ready }]
   if (state === "active" || state === "used") return []
@@ -105,19 +105,19 @@ const entered = ({ failure = "", ready, state }: JobMetadata): ReadonlyArray<Des
 }
 
 /** Returns the events that follow from comparing a job's metadata before and after the commit. */
-const ofMetadata = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray<Described> => {
+const eventsFromMetadata = (id: string, change: JobChange, idChange: IdChange): ReadonlyArray<BareEvent> => {
   const { after: stored, before, beginsRun, endsRun } = change
-  if (stored === undefined) return lastEvent(before!, change, ofId)
+  if (stored === undefined) return lastEvent(before!, change, idChange)
   // A job that became ready may have been taken in the same commit. It is treated as waiting here, and `eventsOf` adds
   // the event `Started` after that.
   const after: JobMetadata = beginsRun === true ? { ...stored, state: "waiting" } : stored
   // The cast is right, because `changesOf` leaves out `used` entries, which only reserve the id of a job that is gone.
-  const added: Described = { _tag: "Added", state: after.state as Exclude<JobMetadata["state"], "used"> }
+  const added: BareEvent = { _tag: "Added", state: after.state as Exclude<JobMetadata["state"], "used"> }
   if (before === undefined) return [added]
   // An import has replaced the job by another one.
   if (after.added !== before.added && before.follows === undefined && endsRun !== true) return [added]
   const isPostponed = after.state === "delayed" && after.ready !== before.ready
-  if (endsRun === true || isPostponed || after.state !== before.state) return entered(after)
+  if (endsRun === true || isPostponed || after.state !== before.state) return eventForState(after)
   if (isDone(after) || after.progress === undefined) return []
   const isSame = JSON.stringify(after.progress) === JSON.stringify(before.progress)
   return isSame ? [] : [{ _tag: "Progress", progress: decodeProgress(id, after.progress) }]
@@ -130,10 +130,10 @@ const ofMetadata = (id: string, change: JobChange, ofId: IdChange): ReadonlyArra
 const byAge = ([a, one]: readonly [number, JobChange], [b]: readonly [number, JobChange]): number =>
   Outcomes.isSameLine(a, b) ? a - b : one.before === undefined ? 1 : -1
 
-const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
-  [...ofId.jobs].toSorted(byAge).flatMap(([, change]) => {
-    const { failure } = ofId
-    const events = [...ofMetadata(id, change, ofId)]
+const eventsOf = (id: string, idChange: IdChange): ReadonlyArray<BareEvent> =>
+  [...idChange.jobs].toSorted(byAge).flatMap(([, change]) => {
+    const { failure } = idChange
+    const events = [...eventsFromMetadata(id, change, idChange)]
     // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
     if (failure !== undefined && change.endsRun === true)
       events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })

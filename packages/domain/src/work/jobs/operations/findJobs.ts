@@ -34,7 +34,7 @@ const isWithin = (period: Criteria["added"], millis: number | undefined): boolea
 const hasError = ({ failure }: JobMetadata, error: string | boolean): boolean =>
   typeof error === "boolean" ? error === (failure !== undefined) : failure?.includes(error) === true
 
-const meets = ({ added, error, finished, group, name, ready }: Criteria, metadata: JobMetadata): boolean =>
+const matchesCriteria = ({ added, error, finished, group, name, ready }: Criteria, metadata: JobMetadata): boolean =>
   (name === undefined || metadata.name === name) &&
   (group === undefined || metadata.group?.key === group) &&
   (error === undefined || hasError(metadata, error)) &&
@@ -63,7 +63,7 @@ export interface Found {
 /** Returns the job of an entry, if its metadata matches. */
 export const foundAt = (tx: TxView, cells: JobCells, criteria: Criteria, key: Key): StoredJob | undefined => {
   const job = cells.jobWithKey(tx, key)
-  return job !== undefined && meets(criteria, job.metadata) ? job : undefined
+  return job !== undefined && matchesCriteria(criteria, job.metadata) ? job : undefined
 }
 
 /**
@@ -76,7 +76,7 @@ export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, ran
   const found = entries.flatMap((entry): ReadonlyArray<Found> => {
     const job = cells.jobAt(entry)
     const bytes = entry.key.length + entry.value.size + (job.metadata.valueBytes ?? 0)
-    return meets(criteria, job.metadata) ? [{ key: entry.key, job, bytes }] : []
+    return matchesCriteria(criteria, job.metadata) ? [{ key: entry.key, job, bytes }] : []
   })
   return {
     found,
@@ -133,8 +133,8 @@ export const findJobs = Effect.fnUntraced(function* <A, J>(
           const job = foundAt(tx, cells, criteria, each.key)
           return job === undefined ? [] : [{ ...each, job }]
         })
-        const verdicts = testValues(queue, tx, jobsOf(present), where)
-        const matches = present.filter((_, i) => verdicts[i] !== false).slice(0, limit - page.length)
+        const testResults = testValues(queue, tx, jobsOf(present), where)
+        const matches = present.filter((_, i) => testResults[i] !== false).slice(0, limit - page.length)
         return { shown: show(tx, jobsOf(matches)), size: matches.reduce((sum, each) => sum + each.bytes, 0) }
       })
       const { shown, size } = some.length === 0 ? { shown: [], size: 0 } : yield* open

@@ -20,7 +20,7 @@ import * as StoredSchedule from "../stored/times/StoredSchedule.ts"
 import { Overlap } from "../types/JobSchemas.ts"
 import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { scheduleOptionNames } from "../types/optionNames.ts"
-import { findAddedJob, findRival, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
+import { findAddedJob, findJobForReuse, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 
 /** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
 const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
@@ -83,7 +83,7 @@ export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedS
   const { id, next, metadata, schedule, value } = planned
   const { cells } = queue
   const now = tx.nowMillis()
-  const before = findAddedJob(queue, tx, id) && findRival(queue, tx, id)
+  const before = findAddedJob(queue, tx, id) && findJobForReuse(queue, tx, id)
   const old = before?.metadata.schedule
   if (before !== undefined && old === undefined && !isDone(before.metadata)) {
     throw invalidJobInput(

@@ -123,7 +123,7 @@ export interface WorkerName {
 }
 
 /** Whether a job has the same locator before and after a change, under the same key. */
-const isLocatedAlike = (before: JobMetadata, after: JobMetadata): boolean => {
+const hasSameLocator = (before: JobMetadata, after: JobMetadata): boolean => {
   const sortKey = sortKeyOf(after)
   const isSameKey = (before.follows === undefined) === (after.follows === undefined)
   return isSameKey && sortKeyOf(before).every((part, i) => part === sortKey[i])
@@ -349,7 +349,7 @@ export class JobCells extends JobKeys {
     const { state } = after.metadata
     if (from !== undefined && from !== to) tx.delete(from)
     tx.set(to, entryOf(after))
-    if (before === undefined || !isLocatedAlike(before.metadata, after.metadata)) {
+    if (before === undefined || !hasSameLocator(before.metadata, after.metadata)) {
       if (before !== undefined && this.needsLocator(before)) tx.delete(this.locatorKey(before))
       if (this.needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(sortKeyOf(after.metadata)))
     }
@@ -414,8 +414,8 @@ export class JobCells extends JobKeys {
     moveMarker(tx, before && this.indexKey(before), after && this.indexKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
     if (growth !== 0) tx.add(this.failingCounter, growth)
-    const aside = moveMarker(tx, before && this.setAsideKey(before), after && this.setAsideKey(after))
-    if (aside !== 0) tx.add(this.setAsideCounter, aside)
+    const setAsideGrowth = moveMarker(tx, before && this.setAsideKey(before), after && this.setAsideKey(after))
+    if (setAsideGrowth !== 0) tx.add(this.setAsideCounter, setAsideGrowth)
   }
 
   private indexKey(job: StoredJob): Key | undefined {

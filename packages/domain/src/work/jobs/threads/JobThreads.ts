@@ -79,8 +79,8 @@ interface Thread {
 const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
   const thrown = Cause.die(error.reason.cause ?? error.message)
   const message = `The handler's thread crashed. ${messageOf(thrown)}`
-  const told = Context.make(RemoteFailure, { message, cause: describeCause(thrown) })
-  return Effect.failCause(Cause.annotate(Cause.fail(error), told))
+  const annotation = Context.make(RemoteFailure, { message, cause: describeCause(thrown) })
+  return Effect.failCause(Cause.annotate(Cause.fail(error), annotation))
 }
 
 /** Does what a thread has asked for. Returns the JSON of the response, if there is one. */
@@ -181,11 +181,11 @@ export const handler = <A, B, F, C>(
     const resultOf = (outcome: Outcome): Effect.Effect<B, F> => {
       if (outcome._tag === "Succeeded") return decode(codecs.result ?? Schema.Any, outcome.result)
       const { cause, error, message, name } = outcome
-      const told = Context.make(RemoteFailure, { message, cause })
+      const annotation = Context.make(RemoteFailure, { message, cause })
       const defect = Object.assign(new Error(message.replace(`${name}: `, "")), { name, stack: cause })
       return Effect.flatMap(
         error === undefined ? Effect.succeed(Cause.die(defect)) : Effect.map(decode(codecs.error, error), Cause.fail),
-        (own: Cause.Cause<F>) => Effect.failCause(Cause.annotate(own, told))
+        (own: Cause.Cause<F>) => Effect.failCause(Cause.annotate(own, annotation))
       )
     }
     return (value, run) =>

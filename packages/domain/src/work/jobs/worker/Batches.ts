@@ -49,7 +49,7 @@ const freshMillis = 20
 type Recheck = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
 
 /** A job in a batch. It is *gathered* while it waits for its call. */
-interface Member<A, B, Run> {
+interface BatchedJob<A, B, Run> {
   readonly value: A
   readonly run: Run
   readonly recheck: Recheck
@@ -100,7 +100,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   private readonly handler: BatchHandler<A, B, Run, unknown, any>
   private readonly fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
   /** The jobs that wait for a call, in their order. */
-  private readonly gathered = new Set<Member<A, B, Run>>()
+  private readonly gathered = new Set<BatchedJob<A, B, Run>>()
   private calls = 0
   /** The fiber that waits until the next call is due, and then runs that call. */
   private next: Fiber.Fiber<unknown, unknown> | undefined
@@ -155,7 +155,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
         this.gathered.add(member)
         this.permits.occupy(1)
         this.hasGrown.openUnsafe()
-        this.plan()
+        this.updateNextCall()
         return Effect.suspend(() => this.leave(member))
       })
     )
@@ -165,18 +165,18 @@ export class Batches<A, B, Run extends { readonly id: string }> {
    * Called when the fiber of a job is interrupted. A job that is in a call waits for the end of that call. The last job
    * to leave interrupts the call.
    */
-  private leave(member: Member<A, B, Run>): Effect.Effect<void> {
+  private leave(member: BatchedJob<A, B, Run>): Effect.Effect<void> {
     const { call } = member
     if (call === undefined) {
       if (this.gathered.delete(member)) this.permits.release(1)
-      this.plan()
+      this.updateNextCall()
       return Effect.void
     }
     return --call.wanted === 0 ? Fiber.interrupt(call.fiber) : Effect.asVoid(Fiber.await(call.fiber))
   }
 
   /** Starts or ends the wait for the next call, after the gathered jobs or the number of calls have changed. */
-  private plan(): void {
+  private updateNextCall(): void {
     const isWanted = this.gathered.size > 0 && this.calls < this.limits.calls
     const before = this.next
     if (isWanted === (before !== undefined)) return
@@ -206,7 +206,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   })
 
   /** Rechecks these jobs. The run of a job that must not start is interrupted, as by a cancel. */
-  private recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
+  private recheck(members: ReadonlyArray<BatchedJob<A, B, Run>>): Effect.Effect<void, never, any> {
     const began = monotonicMillis(this.clock)
     const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
       concurrency: "unbounded"
@@ -222,11 +222,11 @@ export class Batches<A, B, Run extends { readonly id: string }> {
           member.end(Exit.isFailure(result) ? Exit.failCause(result.cause) : Exit.interrupt())
         }
       }
-      this.plan()
+      this.updateNextCall()
     })
   }
 
-  private call(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
+  private call(members: ReadonlyArray<BatchedJob<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
     const { size } = this.limits
     const call = { fiber: this.next!, wanted: members.length }
     for (const member of members) {
@@ -235,7 +235,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     }
     this.next = undefined
     this.calls++
-    this.plan()
+    this.updateNextCall()
     this.permits.occupy(size - members.length)
     call.fiber.addObserver((exit) => {
       this.calls--
@@ -243,7 +243,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
       for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
       this.permits.release(size)
-      this.plan()
+      this.updateNextCall()
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
     const handled = this.handler(members.map(({ run, value }) => ({ value, run })))

@@ -38,14 +38,14 @@ interface WatchedRun {
 }
 
 /** Waits until the cancellations of a session have another version than `seen`. */
-type Next<S> = (session: S, seen: number) => Effect.Effect<Cancellations, unknown, any>
+type AwaitCancellations<S> = (session: S, seen: number) => Effect.Effect<Cancellations, unknown, any>
 
 type AnySession = Pick<Session, "isLost">
 
 /** The runs of one queue under one session. */
 class SessionWatch<S extends AnySession> {
   private readonly session: S
-  private readonly next: Next<S>
+  private readonly next: AwaitCancellations<S>
   /** The runs that have not ended, the oldest first. */
   private readonly runs = new Set<WatchedRun>()
   private cancelled: ReadonlySet<string> = new Set()
@@ -53,7 +53,7 @@ class SessionWatch<S extends AnySession> {
   private intervals = 0
   private isRunning = false
 
-  constructor(session: S, next: Next<S>) {
+  constructor(session: S, next: AwaitCancellations<S>) {
     this.session = session
     this.next = next
   }
@@ -67,7 +67,7 @@ class SessionWatch<S extends AnySession> {
     if (!this.isRunning) {
       this.isRunning = true
       // The cast is right, because the context of a handler has the store.
-      Effect.runForkWith(fiber.context)(outsideTimeSlices(untraced(this.whileRuns as Effect.Effect<void>)))
+      Effect.runForkWith(fiber.context)(outsideTimeSlices(untraced(this.watchLoop as Effect.Effect<void>)))
     }
     return true
   }
@@ -93,7 +93,7 @@ class SessionWatch<S extends AnySession> {
     } while (yield* this.hasLongRun())
   })
 
-  private readonly whileRuns: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+  private readonly watchLoop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
     while (this.runs.size > 0 && !this.session.isLost()) {
       if (yield* this.hasLongRun()) yield* Effect.raceFirst(Effect.forever(this.interruptNext), this.untilAllAreShort)
     }
@@ -131,11 +131,11 @@ export interface Cancellable<S> {
 /** Watches the runs of one queue. */
 export class CancelWatch<S extends AnySession> {
   private readonly label: string
-  private readonly next: Next<S>
+  private readonly next: AwaitCancellations<S>
   private readonly bySession = new WeakMap<S, SessionWatch<S>>()
 
   /** `label` is what the queue is called in messages. */
-  constructor(label: string, next: Next<S>) {
+  constructor(label: string, next: AwaitCancellations<S>) {
     this.label = label
     this.next = next
   }

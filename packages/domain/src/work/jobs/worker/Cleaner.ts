@@ -44,17 +44,17 @@ export interface CleanerSettings {
   readonly keepCounts: KeepCounts
 }
 
-const ofState = (stored: ReadonlyArray<Retention>, state: Retention["state"]) => stored.find((it) => it.state === state)
+const retentionFor = (stored: ReadonlyArray<Retention>, state: Retention["state"]) => stored.find((it) => it.state === state)
 
 /** Returns how long a worker keeps the jobs of a state: by its own option, or by the newest worker's if that is longer. */
 const keptUnder = (stored: ReadonlyArray<Retention>, [state, millis]: Kept): Kept => [
   state,
-  Math.max(millis, ofState(stored, state)?.keepMillis ?? 0)
+  Math.max(millis, retentionFor(stored, state)?.keepMillis ?? 0)
 ]
 
 /** Like `keptUnder`, for the number of jobs. */
-const maxUnder = (stored: ReadonlyArray<Retention>, [state, max]: KeepCounts[number]): number =>
-  Math.max(max, ofState(stored, state)?.maxCount ?? 0)
+const effectiveMaxCount = (stored: ReadonlyArray<Retention>, [state, max]: KeepCounts[number]): number =>
+  Math.max(max, retentionFor(stored, state)?.maxCount ?? 0)
 
 export class Cleaner {
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
@@ -127,7 +127,7 @@ export class Cleaner {
   /** Whether `removeExcess` has work. */
   hasExcess(tx: TxView): boolean {
     const stored = storedRetention(tx, this.base.name)
-    return this.keepCounts.some((own) => tx.counter(this.cells.counterKey(own[0])) > maxUnder(stored, own))
+    return this.keepCounts.some((own) => tx.counter(this.cells.counterKey(own[0])) > effectiveMaxCount(stored, own))
   }
 
   /**
@@ -184,7 +184,7 @@ const removeBeyond = Effect.fnUntraced(function* (
     Effect.map(
       engine.backend.read({ keys: [cells.counterKey(state), retentionKey(cells.name)], ranges: [{ ...list, limit }] }),
       ({ cells: [counter, stored], ranges: [oldest = []] }) => {
-        const allowed = maxUnder(retentionOf(stored?.value), [state, max])
+        const allowed = effectiveMaxCount(retentionOf(stored?.value), [state, max])
         const excess = Math.max(0, (counter === undefined ? 0 : toCounter(counter.value)!) - allowed)
         return { excess, oldest: oldest.slice(0, excess) }
       }

@@ -170,7 +170,7 @@ type DispatcherState = "unknown" | "busy" | "idle" | "woken"
  * Whether the store may have ended a take early, at `maxTakenBytes`, although more jobs wait. That can happen if jobs
  * have many parents, which makes their entries large.
  */
-const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
+const mayBeTruncated = (entries: ReadonlyArray<Item | Entry>): boolean =>
   entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
 
 export class Dispatcher<A, B> {
@@ -216,7 +216,7 @@ export class Dispatcher<A, B> {
    * Whether the last take was filled with jobs that are more urgent than `fairPriority`. To prevent starvation, the
    * next take then goes to that priority.
    */
-  private owesTurn = false
+  private isFairPriorityNext = false
   private isStopping = false
   private willPark = false
   private willNotify = false
@@ -383,7 +383,7 @@ export class Dispatcher<A, B> {
       const { session } = dispatch
       open = []
       for (const each of dispatch.succeeded) {
-        if (lost.includes(each)) this.endAlone(each.job, Exit.succeed(each.result))
+        if (lost.includes(each)) this.endInOwnTransaction(each.job, Exit.succeed(each.result))
         else each.job.session.countJobs?.(-1)
       }
       if (allowed === 0 && !("open" in session)) session.countJobs?.(-dispatch.count)
@@ -442,7 +442,7 @@ export class Dispatcher<A, B> {
     const waiting = dispatch.readsFirst ? countWaiting(tx, cells, dispatch.attempts) : undefined
     const exists = count > 0 && ("open" in session || Sessions.exists(tx, session))
     const allowed = exists && waiting !== 0 ? this.admit(tx, dispatch) : 0
-    const priority = allowed > 0 ? this.priorityInTurn(tx, dispatch) : undefined
+    const priority = allowed > 0 ? this.fairPriorityIfNext(tx, dispatch) : undefined
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
       if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started, priority)
@@ -490,9 +490,9 @@ export class Dispatcher<A, B> {
    * Returns `fairPriority` if this take is owed to that priority, and such a job waits. A take for recalled jobs is
    * never limited to one priority, because it must find them all.
    */
-  private priorityInTurn(tx: TxView, { recalls }: Dispatch<A, B>): number | undefined {
+  private fairPriorityIfNext(tx: TxView, { recalls }: Dispatch<A, B>): number | undefined {
     const { cells, fairPriority } = this.queue
-    if (!this.owesTurn || recalls.length > 0) return undefined
+    if (!this.isFairPriorityNext || recalls.length > 0) return undefined
     return tx.peek({ ...cells.waitingRange(fairPriority), limit: 1 }).length > 0 ? fairPriority : undefined
   }
 
@@ -556,10 +556,10 @@ export class Dispatcher<A, B> {
     return Effect.flatMap(opened, (jobs) => {
       dispatch.isHandedOver = true
       session.countJobs?.(jobs.filter((job) => !("unreadable" in job)).length - dispatch.count)
-      const isFull = entries.length === allowed || mayBeCut(entries)
+      const isFull = entries.length === allowed || mayBeTruncated(entries)
       // A take of one priority does not tell whether other jobs wait.
       this.state = isFull || priority !== undefined ? "busy" : joinsIdle || !hasTicks ? "idle" : "unknown"
-      this.owesTurn =
+      this.isFairPriorityNext =
         isFull && fairPriority !== undefined && entries.every((it) => cells.priorityAt(it.key) < fairPriority)
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
@@ -595,7 +595,7 @@ export class Dispatcher<A, B> {
         // like a stop of the worker, so it is reported as `interruptedByItself`.
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
         const isByItself = isInterrupted && !this.running.stopping.isOpen() && !job.session.isLost()
-        this.endAlone(job, isByItself ? interruptedByItself : exit)
+        this.endInOwnTransaction(job, isByItself ? interruptedByItself : exit)
       }
       this.notifySoon()
     })
@@ -616,7 +616,7 @@ export class Dispatcher<A, B> {
   }
 
   /** Ends a run in a transaction of its own, in the background. */
-  private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
+  private endInOwnTransaction(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
     const end = () => Effect.tap(this.queue.end(job, exit), () => Effect.sync(() => job.session.countJobs?.(-1)))
     const fiber = this.fork(this.queue.handlers.end(job, exit, end))
     this.finishing.add(fiber)
@@ -727,7 +727,7 @@ export class Dispatcher<A, B> {
       // The dispatch may have completed this job after all. If the job is gone, that must not be reported as a lost
       // lease.
       job.isCompleted = true
-      this.endAlone(job, Exit.succeed(result))
+      this.endInOwnTransaction(job, Exit.succeed(result))
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
     // The worker may have a cell among the idle workers from this dispatch or an earlier one. Both are removed below.
@@ -763,7 +763,7 @@ export class Dispatcher<A, B> {
     const { base, cells } = this.queue
     this.isStopping = true
     this.waiter?.interruptUnsafe()
-    for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
+    for (const { job, result } of this.succeeded.splice(0)) this.endInOwnTransaction(job, Exit.succeed(result))
     const key = this.idleKey
     // A worker that waits for a limit may have been woken for a job that it could not take. So it wakes another worker,
     // too. A worker that parks need not, because it sees such a job itself.

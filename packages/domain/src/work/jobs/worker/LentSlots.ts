@@ -50,7 +50,7 @@ export class LentSlots {
   private readonly lenders = new Set<Latch.Latch>()
   /** The lenders that want a slot, the first to ask first. */
   private readonly returning = new Set<Latch.Latch>()
-  private hasTurn = true
+  private areLendersNext = true
 
   constructor(worker: Worker) {
     this.worker = worker
@@ -95,8 +95,8 @@ export class LentSlots {
    */
   giveBack(free: number, wantsJobs: boolean): number {
     if (free <= 0) return 0
-    const slots = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []
-    this.hasTurn = slots.length < free
+    const slots = this.areLendersNext || !wantsJobs ? [...this.returning].slice(0, free) : []
+    this.areLendersNext = slots.length < free
     for (const slot of slots) this.forget(slot)
     for (const slot of slots) slot.openUnsafe()
     return free - slots.length

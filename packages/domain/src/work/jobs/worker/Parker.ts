@@ -38,7 +38,7 @@ import type { WakeReason } from "./runWorker.ts"
 const clientLeadMillis = 1_000
 
 /** What a parked worker needs of its queue. */
-interface Watched {
+interface ParkedQueue {
   readonly base: Collection<any>
   readonly cells: JobStates
   readonly cleaner: Cleaner
@@ -60,9 +60,9 @@ interface WaitOptions {
 const firstOf = (start: Key) => ({ start, end: prefixEnd(start), limit: 1 })
 
 export class Parker {
-  private readonly queue: Watched
+  private readonly queue: ParkedQueue
 
-  constructor(queue: Watched) {
+  constructor(queue: ParkedQueue) {
     this.queue = queue
   }
 
@@ -114,7 +114,7 @@ export class Parker {
     let { isNew = false } = options
     const { cells, cleaner, limits } = this.queue
     let isNotifiedOfJob = false
-    const look = this.operation((tx, clock): WakeReason | undefined => {
+    const checkOrWait = this.operation((tx, clock): WakeReason | undefined => {
       if (isNotifiedOfJob) return "job"
       this.prefetch(tx, isNew ? [cells.scheduler] : [])
       // While all workers are parked, any process removes old jobs by the stored retention times. A worker that has
@@ -125,15 +125,15 @@ export class Parker {
       }
       // The options of the newest worker apply, so it takes over from the current scheduler.
       if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
-      const dutyMillis = this.ticksNeededAt(tx, clock)
-      if (dutyMillis <= tx.nowMillis()) return "duty"
+      const ticksNeededMillis = this.ticksNeededAt(tx, clock)
+      if (ticksNeededMillis <= tx.nowMillis()) return "duty"
       const dueMillis = this.nextDue(tx, options.leadMillis)
       if (dueMillis <= tx.nowMillis()) return "due"
       const hasJob = !ignoresJobs && tx.range(firstOf(cells.lists.waiting)).length > 0
       const mayStart = !ignoresJobs && limits.countStartable(tx, 1) > 0
       if (hasJob && mayStart) return "job"
       isNew = false
-      tx.wakeAt(Math.min(dutyMillis, dueMillis))
+      tx.wakeAt(Math.min(ticksNeededMillis, dueMillis))
       // No cell has this key. Its read makes the wait follow the one channel of the whole queue, instead of eight
       // narrower channels.
       tx.get(encodePart(cells.name))
@@ -144,7 +144,7 @@ export class Parker {
         return true
       })
     })
-    return Effect.flatMap(look, (wake) =>
+    return Effect.flatMap(checkOrWait, (wake) =>
       wake === undefined ? this.wait({ ...options, isNew, hasStored: true }) : Effect.succeed(wake)
     )
   }

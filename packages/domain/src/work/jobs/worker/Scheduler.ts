@@ -83,7 +83,7 @@ const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boo
   one !== undefined && one.session === other?.session && one.id === other.id
 
 /** What the scheduler needs of its queue. */
-interface Scheduled {
+interface SchedulerQueue {
   readonly base: Collection<any>
   readonly cells: JobStates
   readonly cleaner: Cleaner
@@ -94,9 +94,9 @@ interface Scheduled {
 }
 
 export class Scheduler {
-  private readonly queue: Scheduled
+  private readonly queue: SchedulerQueue
 
-  constructor(queue: Scheduled) {
+  constructor(queue: SchedulerQueue) {
     this.queue = queue
   }
 
@@ -203,8 +203,8 @@ export class Scheduler {
       repair.notice(engine, yield* Clock.Clock, seen)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
       // scheduler doesn't count as late if the first delayed job has changed since the last tick.
-      const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
-      const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
+      const isProgressing = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
+      const lateMillis = (isProgressing ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const takesOver =
         !isSame(scheduler, name) && ((isNew && claimsRole) || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = takesOver || isSame(scheduler, name)
@@ -279,7 +279,7 @@ export class Scheduler {
     let name: WorkerName | undefined
     let next: NextTick | undefined
     const [isScheduler, standsBy] = [Latch.makeUnsafe(false), Latch.makeUnsafe(true)]
-    const note = (result: NextTick): void => {
+    const noteRole = (result: NextTick): void => {
       const [opened, closed] = result.isScheduler ? [isScheduler, standsBy] : [standsBy, isScheduler]
       next = result
       closed.closeUnsafe()
@@ -289,7 +289,7 @@ export class Scheduler {
       Effect.flatMap(Sessions.ofWorker(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, id: session.uniqueName() }
-        return Effect.map(this.tick(session, name!, isNew, last, { claimsRole, taker }), note)
+        return Effect.map(this.tick(session, name!, isNew, last, { claimsRole, taker }), noteRole)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next

@@ -11,7 +11,7 @@ import { retentionKey } from "../stored/states/retention.ts"
 import type { Cleaner } from "./Cleaner.ts"
 
 /** The parts of a queue that `promoteDueJobs` needs. */
-interface Promoted {
+interface PromotingQueue {
   readonly base: Collection<any>
   readonly cells: JobStates
   readonly cleaner: Cleaner
@@ -22,7 +22,7 @@ interface Promoted {
  * too large for one commit, uses a transaction for each step. Returns whether more may be due.
  */
 export const promoteDueJobs = (
-  { base, cells, cleaner }: Promoted,
+  { base, cells, cleaner }: PromotingQueue,
   first?: (tx: TxView) => void
 ): Effect.Effect<boolean, StoreError, any> => {
   const start = (tx: TxView, max: number) => {

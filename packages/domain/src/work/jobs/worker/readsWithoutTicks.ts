@@ -33,11 +33,11 @@ export const prefetchWithoutTicks = (
   { mayClose, session }: { readonly session: Sessions.Session | Sessions.Opening; readonly mayClose: boolean }
 ): void => {
   const waiting = firstWaiting(cells)
-  const ofFirstTake = [...keys, cells.onDeadQueue.wanted]
-  if ("open" in session) return sessionOps.prefetchOpening(tx, ofFirstTake, [waiting])
-  if (!mayClose) return tx.prefetch(ofFirstTake, [waiting])
+  const firstTakeKeys = [...keys, cells.onDeadQueue.wanted]
+  if ("open" in session) return sessionOps.prefetchOpening(tx, firstTakeKeys, [waiting])
+  if (!mayClose) return tx.prefetch(firstTakeKeys, [waiting])
   const idle = { start: cells.idleWorkers.list, end: prefixEnd(cells.idleWorkers.list) }
-  tx.prefetch([...ofFirstTake, cells.scheduler], [waiting, sessionOps.firstActionsOf(session.id), idle])
+  tx.prefetch([...firstTakeKeys, cells.scheduler], [waiting, sessionOps.firstActionsOf(session.id), idle])
 }
 
 /** Returns how many jobs wait, up to `backlogJobs`. */

@@ -30,7 +30,7 @@ type Signal = Schemas & { readonly name: string }
  * the same name, and each must get its own entry. So inside a compensation, the name also says which work is being
  * compensated.
  */
-const keyOf = ({ state }: WorkflowRun, name: string): string =>
+const storedNameOf = ({ state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
     ? `${name} (for ${state.undoes})`
     : name
@@ -41,7 +41,7 @@ const keyOf = ({ state }: WorkflowRun, name: string): string =>
  */
 const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const { history, journal } = run
-  const name = keyOf(run, race.name)
+  const name = storedNameOf(run, race.name)
   const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
   yield* run.patches.admit(label)
@@ -78,8 +78,8 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
   const { name } = signal
   const label = labelOf("signal", name)
   const isAwaited = (yield* WorkflowInstance).awaitedDeferreds.has(name)
-  const isJoining = isInTransaction(yield* Effect.context())
-  if (isAwaited && isJoining) {
+  const inTransaction = isInTransaction(yield* Effect.context())
+  if (isAwaited && inTransaction) {
     const text = `A transaction can't wait for ${describe(label)}, because nobody sees its writes until it commits. Nothing was written. Wait before or after the transactional step`
     return yield* Effect.die(new Error(text))
   }
@@ -89,9 +89,9 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
       yield* run.warnOnce(
         `can't stop or repeat ${describe(label)}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
       )
-    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name: keyOf(run, name) }, signal))
+    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name: storedNameOf(run, name) }, signal))
   }
-  if (name.startsWith(prefixes.race)) return yield* isJoining ? enterRaceInTransaction(label) : enterRace(run, signal)
+  if (name.startsWith(prefixes.race)) return yield* inTransaction ? enterRaceInTransaction(label) : enterRace(run, signal)
   const entry = run.journal.get("signal", name)
   return entry === undefined ? Option.none() : Option.some(yield* run.decode(label, signal, entry))
 })
@@ -103,7 +103,7 @@ export const signalItself = Effect.fnUntraced(function* (
   exit: AnyExit,
   value: Outcome
 ) {
-  const [name, at] = [keyOf(run, given), yield* run.guard(now)]
+  const [name, at] = [storedNameOf(run, given), yield* run.guard(now)]
   const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
   const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
@@ -147,7 +147,7 @@ const endOfTime = 8.64e15
 
 /** Records when a durable sleep ends, unless the journal has that time already. */
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
-  const name = keyOf(run, clock.deferred.name)
+  const name = storedNameOf(run, clock.deferred.name)
   // A transaction can't sleep durably. `deferredResult`, which Effect calls next, refuses that.
   if (isInTransaction(yield* Effect.context())) return
   yield* run.patches.admit(labelOf("signal", name))

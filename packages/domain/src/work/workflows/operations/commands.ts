@@ -17,7 +17,7 @@ import * as Resume from "../stored/resume.ts"
  * Commits a command together with its response, and returns that response. A replay only returns the stored response.
  * `what` names the command and its receiver. `prepare` makes the command, outside the transaction.
  */
-const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
+const commitOnce = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
   run: WorkflowRun | undefined,
   what: string,
   prepare: Effect.Effect<Effect.Effect<A, E, R>, E, Store>
@@ -39,7 +39,7 @@ const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
 })
 
 export const sendOnce = <E, R>(run: WorkflowRun | undefined, what: string, command: Effect.Effect<unknown, E, R>) =>
-  Effect.asVoid(once(run, what, Effect.succeed(Effect.as(command, null))))
+  Effect.asVoid(commitOnce(run, what, Effect.succeed(Effect.as(command, null))))
 
 /**
  * The stored response to a resume. A refusal is stored, too, so that each replay gets it. `idle` says why nothing was
@@ -56,5 +56,5 @@ export const resumeOnce = (run: WorkflowRun, ref: Ref, request?: Resume.Request)
         Effect.succeed<Response>({ isResumed: false, refusal: message })
       )
     )
-  return once(run, `resume to ${ref.join("/")}`, Effect.map(Resume.readFailureId(executions, ref), command))
+  return commitOnce(run, `resume to ${ref.join("/")}`, Effect.map(Resume.readFailureId(executions, ref), command))
 }

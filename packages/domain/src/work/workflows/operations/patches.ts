@@ -32,7 +32,7 @@ const namesOf = (names: Next["step"]): ReadonlyArray<string> => [names ?? []].fl
  * Returns an error message if `before` can never match. `patched` would then be `true` for each past iteration of a
  * loop.
  */
-const faultOf = (before: Next): string | undefined => {
+const validateBefore = (before: Next): string | undefined => {
   const unknown = Object.keys(before).find((key) => !waitKinds.some((kind) => kind === key))
   if (unknown !== undefined) return `names a ${JSON.stringify(unknown)}. Use one of ${waitKinds.join(", ")}`
   const all = waitKinds.flatMap((kind) => namesOf(before[kind]))
@@ -85,7 +85,7 @@ const recordPatch = Effect.fnUntraced(function* (run: WorkflowRun, name: string,
 
 export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: string, before: Next) {
   const { journal, patches } = run
-  const fault = faultOf(before)
+  const fault = validateBefore(before)
   if (fault !== undefined) return yield* refuse(run, name, fault)
   const next = waitKinds.flatMap((kind) => namesOf(before[kind]).map((each) => `${kind} ${each}`))
   const isNew = !journal.has("patch", name)

@@ -129,7 +129,7 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
  * Handles a plain step that has succeeded, but whose result can't be stored. The step has taken effect. Storing a
  * failure instead would keep its compensation from running, so the execution waits for an operator.
  */
-const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
+const pauseUnstorable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
   // If the step has no compensation, nothing needs its result after an interrupt of the execution, so it need not run
   // again then.
   if (wait.compensations.length === 0) run.giveUp(wait)
@@ -176,7 +176,7 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
     if (Exit.isFailure(exit)) return yield* storeOutcome(step, coroutine, exit)
     if (transactor) return idle
     const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, coroutine, exit))
-    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
+    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(pauseUnstorable(step, defect)))
   }
   run.giveUp(wait, Exit.isFailure(ran) && Cause.hasDies(ran.cause) ? "failed" : "cutOff")
   // The step has died, and the workflow does not turn defects into results (`CaptureDefects`). So the execution stalls.
@@ -189,7 +189,7 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
  * Returns the workflow as its steps see it, without the annotation `SuspendOnFailure`. With it, Effect would suspend at
  * each step that fails, before the workflow's function could handle the error.
  */
-const forSteps = (workflow: Workflow.Any): Workflow.Any => {
+const workflowForSteps = (workflow: Workflow.Any): Workflow.Any => {
   if (!Context.get(workflow.annotations, Workflow.SuspendOnFailure)) return workflow
   const annotations = Context.omit(Workflow.SuspendOnFailure, Workflow.CaptureDefects)(workflow.annotations)
   return Object.create(workflow, { annotations: { value: annotations } })
@@ -226,7 +226,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
       wait.state = Exit.isSuccess(exit) ? exit.value : idle
       return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
     })
-    const own = WorkflowInstance.initial(forSteps(instance.workflow), instance.executionId)
+    const own = WorkflowInstance.initial(workflowForSteps(instance.workflow), instance.executionId)
     const inside = context.pipe(
       Context.add(WorkflowInstance, own),
       Context.add(CurrentStep, wait),
@@ -242,7 +242,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
  * Returns the name under which a step is stored. The compensations of two steps may use activities with the same name,
  * and both must run. So the second one gets a name that also says which work it compensates.
  */
-const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
+const storedNameOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`
   if (state._tag !== "finalizing") return key
   const own = `${name} (for ${state.undoes})/${attempt}`
@@ -255,7 +255,7 @@ export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: 
     return new Workflow.Complete({
       exit: yield* Effect.exit(runInsideTransaction(run, activity, attempt, transactorOf(activity)))
     })
-  const name = keyOf(run, activity.name, attempt)
+  const name = storedNameOf(run, activity.name, attempt)
   // Effect makes an activity of a short sleep. Inside a step it needs no entry, and so no name of its own.
   if (isTimer(activity.name) && Context.get(context, CurrentStep) !== undefined) {
     yield* run.patches.admit(labelOf("step", name))

@@ -29,7 +29,7 @@ interface Listener {
  * Whether the run must wait until a coroutine is blocked before it takes its next action (`drive.ts`). That is not
  * needed for the code inside a step, unless that code has waits of its own.
  */
-const matters = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
+const mustAwaitBlock = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
 
 export class Coroutines implements Supervisor.Supervisor {
   private readonly listener: Listener
@@ -76,7 +76,7 @@ export class Coroutines implements Supervisor.Supervisor {
 
   /** Whether all coroutines that the run must wait for are blocked. */
   get isQuiet(): boolean {
-    for (const coroutine of this.running) if (matters(coroutine)) return false
+    for (const coroutine of this.running) if (mustAwaitBlock(coroutine)) return false
     return true
   }
 
@@ -130,7 +130,7 @@ export class Coroutines implements Supervisor.Supervisor {
     const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
     if (joined.length > 0) this.listener.joins(coroutine, joined)
     else if (on !== Effect.never) this.allAbsent.add(coroutine)
-    if (matters(coroutine)) this.listener.changed()
+    if (mustAwaitBlock(coroutine)) this.listener.changed()
   }
 
   onUnblock(fiber: AnyFiber): void {
@@ -151,6 +151,6 @@ export class Coroutines implements Supervisor.Supervisor {
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
     if (isInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
-    if (matters(coroutine) || coroutine.parent === undefined) this.listener.changed()
+    if (mustAwaitBlock(coroutine) || coroutine.parent === undefined) this.listener.changed()
   }
 }

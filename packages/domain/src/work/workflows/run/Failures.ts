@@ -117,8 +117,8 @@ export class Failures {
     for (const [name] of inside) this.all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
     // An error identifies a failure only if no other step has failed with the same value, such as an equal string.
-    const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
-    const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
+    const isUniqueError = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
+    const inCause = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isUniqueError(error)))
     const isLast = ({ isFollowed }: Failed) => !isFollowed
     // A race that fails has one error for each of its sides. A set of failures explains the cause only if it has as
     // many errors, or is all failures. Otherwise a failure outside the set may be behind one of the errors.
@@ -127,7 +127,7 @@ export class Failures {
       some.length === all.length || some.reduce((sum, { errors }) => sum + (errors.length || 1), 0) >= count
     // Prefer failures whose error is in the cause and after which nothing else was asked for. Then try each of the two
     // conditions alone.
-    const causes = [named.filter(isLast), named, all.filter(isLast)].find(explainsAll) ?? []
+    const causes = [inCause.filter(isLast), inCause, all.filter(isLast)].find(explainsAll) ?? []
     return {
       forget: causes.some(({ needsOperator }) => needsOperator) ? [] : causes.flatMap(({ labels }) => labels),
       choices: Object.fromEntries(inside.slice(-maxChoices).map(([name, { labels }]) => [name, labels]))

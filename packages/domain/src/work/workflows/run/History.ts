@@ -34,14 +34,14 @@ export const idOf = (path: Path): string => JSON.stringify(path)
 const isInsideStep = (path: Path): boolean =>
   path.slice(0, -1).some((segment) => segment.startsWith(labelOf("step", "")))
 
-const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
+const isDelivery = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
 /**
  * Removes the events of the failed work that an operator's resume has *forgotten* (deleted from the journal), so that
  * this work runs again. A forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are
  * removed, too.
  */
-const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
+const withoutForgotten = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
   const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = events.findIndex(isForgotten)
   if (first < 0) return [...events]
@@ -66,7 +66,7 @@ export class History {
   constructor(stored: Iterable<HistoryEvent>) {
     let events: Array<HistoryEvent> = []
     for (const event of stored) {
-      if (event[0] === "forgotten") events = without(events, event[1])
+      if (event[0] === "forgotten") events = withoutForgotten(events, event[1])
       else events.push(event)
     }
     for (const [how, path] of events) if (how !== "forgotten") this.add(how, path)
@@ -82,7 +82,7 @@ export class History {
     if (replaced !== undefined) replaced.state = "taken"
     this.events.push(event)
     byId.set(event.id, event)
-    if (gives(how)) this.given.add(labelIn(path.at(-1)!))
+    if (isDelivery(how)) this.given.add(labelIn(path.at(-1)!))
     for (let depth = 1; depth < path.length; depth++) {
       const outer = idOf(path.slice(0, depth))
       if (this.inside.get(outer)?.push(event) === undefined) this.inside.set(outer, [event])
@@ -153,7 +153,7 @@ export class History {
    */
   givenInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
     const events = (this.inside.get(id) ?? []).filter(({ position }) => when === "ever" || position > this.lastPosition)
-    return events.flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
+    return events.flatMap(({ how, path }) => (isDelivery(how) ? labelIn(path.at(-1)!) : []))
   }
 
   /**

@@ -15,7 +15,7 @@ import { describe } from "../stored/timeline.ts"
 import type { WaitNames } from "../stored/WaitNames.ts"
 import type { RunState } from "./RunState.ts"
 
-interface Taken {
+interface ReachedPatch {
   readonly name: string
   readonly position: number
   /** What the current code names in `before`. */
@@ -26,11 +26,11 @@ export class MisplacedPatches {
   private readonly run: RunState
   private readonly reached: WaitNames
   /** The last taken patch that each fiber has reached. */
-  private readonly latest = new WeakMap<AnyFiber, Taken>()
+  private readonly latest = new WeakMap<AnyFiber, ReachedPatch>()
   /** The patches after which a fiber has reached an already finished step, with the label of that step. */
-  private readonly suspects = new Map<AnyFiber, Taken & { readonly finished: string }>()
+  private readonly suspects = new Map<AnyFiber, ReachedPatch & { readonly finished: string }>()
   /** For each label, the time at which a resume has deleted its outcome. */
-  private readonly forgotten: ReadonlyMap<string, number>
+  private readonly forgottenTimes: ReadonlyMap<string, number>
   /**
    * The time of the latest resume whose repeated work this run has reached. Older steps are not suspect, because they
    * may belong to the path that the execution took after the failure.
@@ -40,15 +40,15 @@ export class MisplacedPatches {
   constructor(run: RunState, reached: WaitNames) {
     this.run = run
     this.reached = reached
-    this.forgotten = run.journal.forgottenTimes
+    this.forgottenTimes = run.journal.forgottenTimes
   }
 
-  noteTaken(fiber: AnyFiber, patch: Taken): void {
+  noteTaken(fiber: AnyFiber, patch: ReachedPatch): void {
     this.latest.set(fiber, patch)
   }
 
   noteReached(fiber: AnyFiber, label: string): void {
-    this.resumedMillis = Math.max(this.resumedMillis, this.forgotten.get(label) ?? -Infinity)
+    this.resumedMillis = Math.max(this.resumedMillis, this.forgottenTimes.get(label) ?? -Infinity)
     const patch = this.latest.get(fiber)
     if (patch === undefined || choiceOf(label) === patch.name) return
     const [kind, name] = splitLabel(label)

@@ -10,7 +10,7 @@ import type { RunState } from "./RunState.ts"
 import { isCancelled, type Request } from "./Wait.ts"
 
 /** The maximum number of children whose stored payloads one resume keeps. It writes an entry for each. */
-const maxKept = 200
+const maxKeptPayloads = 200
 
 export class OwnedWork {
   private readonly run: RunState
@@ -115,7 +115,7 @@ export class OwnedWork {
   refusedBy(text: string): Halt["refused"] {
     const named = this.refusals.find((it) => it.text === text)
     const alike = this.refusals.filter((it) => it.child[0] === named?.child[0] && it.difference === named.difference)
-    return named && { difference: named.difference, children: alike.slice(0, maxKept).map(({ child }) => child) }
+    return named && { difference: named.difference, children: alike.slice(0, maxKeptPayloads).map(({ child }) => child) }
   }
 
   /**

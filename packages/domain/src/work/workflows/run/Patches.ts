@@ -60,7 +60,7 @@ export class Patches {
   private readonly known: Set<string>
   readonly misplaced: MisplacedPatches
   /** The patches that earlier runs have taken, and that this run has not reached yet. */
-  private readonly unknown = new Map<string, TakenPatch>()
+  private readonly unreached = new Map<string, TakenPatch>()
   private cachedBegun: WaitNames | undefined
   /** The waits that this run has reached. */
   readonly reached = new WaitNames()
@@ -78,7 +78,7 @@ export class Patches {
     this.misplaced = new MisplacedPatches(run, this.reached)
     for (const [name, { value }] of run.journal.all("patch")) {
       this.answered.add(`step ${name}`)
-      if (value !== false && value.bypass !== "waived") this.unknown.set(name, value)
+      if (value !== false && value.bypass !== "waived") this.unreached.set(name, value)
     }
   }
 
@@ -95,7 +95,7 @@ export class Patches {
   }
 
   noteAsked(name: string, next: ReadonlyArray<string>, isFirstYes: boolean): void {
-    this.unknown.delete(name)
+    this.unreached.delete(name)
     if (this.known.size >= maxKnownPatches) this.known.clear()
     this.known.add(name)
     if (!this.asked.has(name)) this.asked.set(name, { next, isFirstYes })
@@ -111,8 +111,8 @@ export class Patches {
       this.misplaced.noteReached(fiber, label)
       return this.misplaced.hasSuspect(fiber) && !this.begun.hasLabel(label) ? this.refuseMisplaced(fiber) : Effect.void
     })
-    if (this.unknown.size === 0) return reach
-    return Effect.andThen(Effect.provideService(this.check(label), WorkflowInstance, this.run.instance), reach)
+    if (this.unreached.size === 0) return reach
+    return Effect.andThen(Effect.provideService(this.stallIfPatchMissing(label), WorkflowInstance, this.run.instance), reach)
   }
 
   /** Stops the execution as failed if this fiber has taken a patch whose `before` is wrong. */
@@ -122,7 +122,7 @@ export class Patches {
     )
   }
 
-  private check(label: string) {
+  private stallIfPatchMissing(label: string) {
     return Effect.gen({ self: this }, function* () {
       const { run } = this
       if (this.begun.hasLabel(label)) return
@@ -130,7 +130,7 @@ export class Patches {
       // The body of an execution that is interrupted or compensating starts nothing, and must be able to end.
       if (coroutine.step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
       const [here, around] = [new WaitNames([label]), this.around(coroutine)]
-      for (const [name, { bypass, next, within }] of this.unknown) {
+      for (const [name, { bypass, next, within }] of this.unreached) {
         if (bypass !== undefined && this.known.has(name)) continue
         // A replay does not run a step, a race or a compensation that has ended. So even new code does not reach a
         // patch inside it.

@@ -35,8 +35,8 @@ const maxChanges = 200
 export class RunStorage {
   private readonly run: Run
   private readonly limit = new StepLimit(maxChanges)
-  private hasAdvanced = false
-  private announced: Sleep | undefined
+  private hasCheckpointed = false
+  private announcedSleep: Sleep | undefined
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -140,15 +140,15 @@ export class RunStorage {
 
   private *noteProgressSteps() {
     const { job, journal } = this.run
-    if (job.attempts === 1 || this.hasAdvanced) return
+    if (job.attempts === 1 || this.hasCheckpointed) return
     yield* job.saveCheckpoint(journal.size)
-    yield* Tx.onCommit(Effect.sync(() => void (this.hasAdvanced = true)))
+    yield* Tx.onCommit(Effect.sync(() => void (this.hasCheckpointed = true)))
   }
 
   /** Returns the command that shows a sleep in the job's progress, unless it is shown already. */
   announceSleep(sleep: Sleep): ReadonlyArray<Command> {
-    if (Equal.equals(sleep, this.announced)) return []
-    this.announced = sleep
+    if (Equal.equals(sleep, this.announcedSleep)) return []
+    this.announcedSleep = sleep
     return [this.run.job.progress(sleep)]
   }
 
@@ -156,7 +156,7 @@ export class RunStorage {
    * Whether the job's progress shows a sleep that is not over. Only a run that wakes early must update the progress.
    */
   get isShownAsleep(): boolean {
-    return this.run.nowMillis < (this.announced?.untilMillis ?? 0)
+    return this.run.nowMillis < (this.announcedSleep?.untilMillis ?? 0)
   }
 
   announceAwake(): ReadonlyArray<Command> {

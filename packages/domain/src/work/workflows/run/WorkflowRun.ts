@@ -58,7 +58,7 @@ export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
 /**
  * The maximum number of warnings that a process remembers. Names may contain data, so there may be any number of them.
  */
-const maxReported = 1_000
+const maxRememberedWarnings = 1_000
 
 /** Interrupts the calling fiber, even in a finalizer. No handler of errors can catch that. */
 const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
@@ -204,12 +204,12 @@ export class WorkflowRun implements RunState {
    */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
     return Effect.suspend(() => {
-      this.break(cause)
+      this.closeAsBroken(cause)
       return suspendFiber
     })
   }
 
-  private break(cause: Cause.Cause<unknown>): void {
+  private closeAsBroken(cause: Cause.Cause<unknown>): void {
     if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
     this.changed()
   }
@@ -221,7 +221,7 @@ export class WorkflowRun implements RunState {
    */
   refuse(text: string): string {
     const message = `${this.label} has failed, and waits to be resumed or interrupted. ${text}`
-    if (!this.mustEnd) this.break(Cause.fail(new WorkflowFailed({ message })))
+    if (!this.mustEnd) this.closeAsBroken(Cause.fail(new WorkflowFailed({ message })))
     return text
   }
 
@@ -251,7 +251,7 @@ export class WorkflowRun implements RunState {
     const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
     if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
     const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
-    this.break(Cause.fail(new Error(text)))
+    this.closeAsBroken(Cause.fail(new Error(text)))
   }
 
   /** Runs a part of the engine for a coroutine. The engine's interface has no errors, so an error ends the run. */
@@ -267,7 +267,7 @@ export class WorkflowRun implements RunState {
     const { reported } = this.shared
     const key = `${this.ref[0]} ${topic}`
     if (reported.has(key)) return Effect.void
-    if (reported.size >= maxReported) reported.clear()
+    if (reported.size >= maxRememberedWarnings) reported.clear()
     reported.add(key)
     return Effect.logWarning(`${this.label} ${text}`)
   }
@@ -317,7 +317,7 @@ export class WorkflowRun implements RunState {
    * message that tells how to fix the code. A job keeps only 500 characters of its failure, so these texts must stay
    * short.
    */
-  private faultOf({
+  private checkRules({
     attempt,
     coroutine: { signals, step },
     compensations,
@@ -378,7 +378,7 @@ export class WorkflowRun implements RunState {
       innerWaits: 0,
       interruption: undefined
     }
-    const fault = this.faultOf(wait)
+    const fault = this.checkRules(wait)
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     this.history.reserveNamesInside(path)

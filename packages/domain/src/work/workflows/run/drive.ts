@@ -30,7 +30,7 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  * A run that only waits for steps begins to watch its inbox for an interrupt after this many milliseconds. Most steps
  * end sooner, and so save the cost of that watch.
  */
-const listenAfterMillis = 1_000
+const watchAfterMillis = 1_000
 
 /**
  * A dry run (a replay that starts and stores nothing) waits this many milliseconds for a promise or a timer in the
@@ -52,7 +52,7 @@ export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: un
  * Returns a failure if the journal would exceed its limits with `added` more entries. The limits apply only in the
  * state `running`, so that an `interrupt` can still run handlers and compensations, and end the execution.
  */
-const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number): Action | undefined => {
+const checkJournalLimits = ({ journal, label, shared, state }: WorkflowRun, added: number): Action | undefined => {
   const hasTooMany = journal.size + added > shared.maxJournalEntries
   if (state._tag !== "running" || (!hasTooMany && journal.bytes <= shared.maxJournalBytes)) return undefined
   const [what, limit] = hasTooMany
@@ -87,8 +87,8 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
   const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
   if (storage.isShownAsleep) commands.push(...storage.announceAwake())
   // The commit of a transactional step may also store the unsaved changes, but only if they are few and small.
-  const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
-  if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
+  const fitsStepCommit = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
+  if (commands.length > 0 || mustSave(run) || !fitsStepCommit) return storage.save(commands)
   for (const wait of waits) {
     if (wait.work === undefined || wait.work._tag === "outside") continue
     wait.state = { _tag: "running" }
@@ -135,18 +135,18 @@ const watchInbox = ({ storage }: WorkflowRun): Action => {
 const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   if (mustSave(run)) return storage.save()
-  const listenMillis = run.lastEventMillis + listenAfterMillis
-  const lasts = nowMillis >= listenMillis
-  if (lasts) noteUnsettled(run)
-  if (lasts && journal.hasUnsaved("later")) return storage.save()
-  if (lasts && storage.isShownAsleep) return storage.save(storage.announceAwake())
+  const watchFromMillis = run.lastEventMillis + watchAfterMillis
+  const isLongWait = nowMillis >= watchFromMillis
+  if (isLongWait) noteUnsettled(run)
+  if (isLongWait && journal.hasUnsaved("later")) return storage.save()
+  if (isLongWait && storage.isShownAsleep) return storage.save(storage.announceAwake())
   const expectsSignal =
     run.waits.size === 0
       ? run.owned.namesIn("stopping").length > 0
       : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
-  if ((lasts || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
+  if ((isLongWait || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
   if (storage.inbox === "read") storage.inbox = "unknown"
-  return run.nextChange(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis) - nowMillis)
+  return run.nextChange(fiber, Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis) - nowMillis)
 }
 
 /**
@@ -200,13 +200,13 @@ const applyMove = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void
     case "interruptFunction":
       return interruptFunction(run)
     case "readInbox":
-      return checkRoom(run, 0) ?? run.storage.readInbox
+      return checkJournalLimits(run, 0) ?? run.storage.readInbox
     case "start":
-      return checkRoom(run, move.waits.length) ?? start(run, move.waits)
+      return checkJournalLimits(run, move.waits.length) ?? start(run, move.waits)
     case "wait":
       return wait(run, fiber, move.untilMillis)
     case "lend":
-      return checkRoom(run, 0) ?? lend(run, fiber, move.untilMillis)
+      return checkJournalLimits(run, 0) ?? lend(run, fiber, move.untilMillis)
     case "stall": {
       const [first] = run.waits.values()
       const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
@@ -218,7 +218,7 @@ const applyMove = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void
       // execution must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
       run.hasLeftEarly = move._tag === "handOver"
-      return checkRoom(run, 0) ?? suspend(run)
+      return checkJournalLimits(run, 0) ?? suspend(run)
   }
 }
 

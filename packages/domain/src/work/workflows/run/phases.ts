@@ -25,7 +25,7 @@ import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
-import { hasPassedInterrupt } from "./decisions/delivery.ts"
+import { progressedAfterInterrupt } from "./decisions/delivery.ts"
 import { awaitedLabels, dueOf, faultToReport } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
@@ -79,7 +79,7 @@ const haltedBy = (run: WorkflowRun, cause: Cause.Cause<unknown>, isInCompensatio
   return { ...haltedFor(text, isInCompensation), ...repair, error, cause }
 }
 
-const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
+const mergeHalts = (halts: ReadonlyArray<Halted>): Halted | undefined =>
   halts[0] && {
     ...halts[0],
     forget: halts.flatMap(({ forget }) => forget),
@@ -133,7 +133,7 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   if (undo !== undefined)
     return yield* Effect.mapError(decodeExit(instance.workflow, undo.value), (it) => run.unreadable("its function", it))
   if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
-  if (Exit.isSuccess(exit)) return hasPassedInterrupt(run) ? Exit.interrupt() : exit
+  if (Exit.isSuccess(exit)) return progressedAfterInterrupt(run) ? Exit.interrupt() : exit
   const halted = haltedBy(run, exit.cause, false)
   const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
   // `escapes`: the failure does not become the execution's result, so the job fails and is retried.
@@ -189,10 +189,10 @@ const finalize = Effect.fnUntraced(function* (
     const exit = yield* exitOf(run, coroutine)
     if (exit === undefined) {
       const pause = pauseOf(run, true)
-      if (pause._tag === "Halted") return allOf([...halts, pause])
+      if (pause._tag === "Halted") return mergeHalts([...halts, pause])
       // If the worker is shutting down, suspend instead of halting, so that the next worker runs the other
       // compensations.
-      return run.mustLeave ? pause : (allOf(halts) ?? pause)
+      return run.mustLeave ? pause : (mergeHalts(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
     else run.compensationLog.recordDone(finalizer)
@@ -203,7 +203,7 @@ const finalize = Effect.fnUntraced(function* (
     const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step, and give each wait inside it a time limit`
     halts.push(haltedFor(text, true))
   }
-  return allOf(halts)
+  return mergeHalts(halts)
 })
 
 const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
@@ -212,7 +212,7 @@ const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("r
  * Stops the children and items that the execution still owns at its end. If the execution is itself a child, it waits
  * until they have stopped, because its parent may begin to compensate it as soon as it has ended.
  */
-const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
+const stopRemainingWork = Effect.fnUntraced(function* (run: WorkflowRun) {
   const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
   if (left.length > 0)
     yield* run.warnOnce(
@@ -312,6 +312,6 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   finalizers.push(...takeFinalizers(instance.scope, finalExit))
   return (
     (yield* finalize(run, finalizers, finalExit, context)) ??
-    (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: finalExit }
+    (yield* stopRemainingWork(run)) ?? { _tag: "Ended", exit: finalExit }
   )
 }, Effect.scoped)

@@ -32,7 +32,7 @@ export interface Change {
 const maxEvents = 50
 
 /** The kinds of entries that `maxJournalEntries` counts. Entries of the other kinds only add details to these. */
-const counted: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
+const countedKinds: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
 
 const noEntries: ReadonlyMap<string, Entry> = new Map()
 
@@ -73,7 +73,7 @@ export class Journal {
   }
 
   get size(): number {
-    return counted.reduce((sum, kind) => sum + this.all(kind).size, 0)
+    return countedKinds.reduce((sum, kind) => sum + this.all(kind).size, 0)
   }
 
   /** The size of all entries as JSON. */

@@ -23,12 +23,12 @@ const read = Effect.fnUntraced(function* (schema: Schema.Constraint, json: Schem
  * A payload or one of its fields, in two forms: decoded, and as JSON. `encoded` is `undefined` if the JSON has no such
  * field.
  */
-interface Forms {
+interface PayloadPart {
   readonly decoded: unknown
   readonly encoded: unknown
 }
 
-const fieldOf = ({ decoded, encoded }: Forms, name: string): Forms => ({
+const fieldOf = ({ decoded, encoded }: PayloadPart, name: string): PayloadPart => ({
   decoded: Object(decoded)[name],
   encoded: Object(encoded)[name]
 })
@@ -36,23 +36,23 @@ const fieldOf = ({ decoded, encoded }: Forms, name: string): Forms => ({
 const namesOf = (value: unknown) => Object.keys(Object(value)).sort()
 
 /** Whether both forms consist of the same fields, so that these can be compared one by one. */
-const hasFields = ({ decoded, encoded }: Forms): boolean =>
+const hasFields = ({ decoded, encoded }: PayloadPart): boolean =>
   isStructOrArray(decoded) && isStructOrArray(encoded) && isSameValue(namesOf(decoded), namesOf(encoded), "exact")
 
 /** Whether both are structs, or both are arrays. */
-const areAlike = (old: Forms, next: Forms): boolean =>
+const haveSameKind = (old: PayloadPart, next: PayloadPart): boolean =>
   hasFields(old) && hasFields(next) && Array.isArray(old.decoded) === Array.isArray(next.decoded)
 
 /**
  * A field is the same if either of its forms is. An encrypted field has different JSON each time, and only the JSON
  * shows the private fields of a class. A struct or an array may contain both.
  */
-const isSame = (old: Forms, next: Forms): boolean =>
+const isSame = (old: PayloadPart, next: PayloadPart): boolean =>
   isSameValue(old.decoded, next.decoded, "asStored") ||
   (old.encoded !== undefined && isSameValue(old.encoded, next.encoded, "asStored")) ||
-  (areAlike(old, next) && changedFields(old, next).length === 0)
+  (haveSameKind(old, next) && changedFields(old, next).length === 0)
 
-const changedFields = (old: Forms, next: Forms): Array<string> =>
+const changedFields = (old: PayloadPart, next: PayloadPart): Array<string> =>
   [...new Set([...namesOf(old.decoded), ...namesOf(next.decoded)])].filter(
     (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
   )
@@ -61,11 +61,11 @@ const changedFields = (old: Forms, next: Forms): Array<string> =>
  * Returns the paths of the changed fields, also inside structs and arrays, with `*` for each index. With only the outer
  * name, an operator who expects a changed timestamp in a struct would overlook a changed amount.
  */
-const changedPaths = (old: Forms, next: Forms): Array<string> =>
+const changedPaths = (old: PayloadPart, next: PayloadPart): Array<string> =>
   changedFields(old, next).flatMap((field) => {
     const both = [fieldOf(old, field), fieldOf(next, field)] as const
     const name = Array.isArray(old.decoded) ? "*" : field
-    return areAlike(...both) ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
+    return haveSameKind(...both) ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
   })
 
 const difference = Effect.fnUntraced(

@@ -11,12 +11,12 @@
 import { choiceOf, type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
 import { Journal } from "./Journal.ts"
 
-type Taken = readonly [name: string, Entry<"patch"> & { readonly value: TakenPatch }]
+type TakenPatchEntry = readonly [name: string, Entry<"patch"> & { readonly value: TakenPatch }]
 
-const takenPatches = (journal: Journal): ReadonlyArray<Taken> =>
-  [...journal.all("patch")].filter((patch): patch is [...Taken] => patch[1].value !== false)
+const takenPatches = (journal: Journal): ReadonlyArray<TakenPatchEntry> =>
+  [...journal.all("patch")].filter((patch): patch is [...TakenPatchEntry] => patch[1].value !== false)
 
-export const bypassedPatches = (journal: Journal): ReadonlyArray<Taken> =>
+export const bypassedPatches = (journal: Journal): ReadonlyArray<TakenPatchEntry> =>
   takenPatches(journal).filter(([, { value }]) => value.bypass === "possible")
 
 /**

@@ -102,7 +102,7 @@ const markRemoved = Effect.fnUntraced(function* (executions: Executions, ref: Re
 })
 
 /** Returns the key of an execution in `ended`, and its children. `undefined` if there is no such execution. */
-const prepare = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+const findRemovable = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
   const [{ result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
   if (result !== undefined)
     return { key: [ref[0], result.at, ref[1]] as const, children: yield* childrenOf(executions, ref) }
@@ -114,7 +114,7 @@ const prepare = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
 
 /** Returns `false` if there is no such execution. */
 export const removeExecution = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
-  const found = yield* prepare(executions, ref)
+  const found = yield* findRemovable(executions, ref)
   if (found === undefined) return false
   // Between two transactions, another process may remove the execution, or a new parent may take it over.
   const orphan = Effect.fnUntraced(function* (children: ReadonlyArray<Child>) {

@@ -75,7 +75,7 @@ const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void =>
  * Returns further labels that the child must forget: the sleeps that had not ended when the child ended, the children
  * and items that it has stopped, and the signals that each replay sends again.
  */
-const unfinished = (journal: Journal): Array<string> => {
+const unfinishedLabels = (journal: Journal): Array<string> => {
   const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
   const stopped = [...journal.all("owned").keys()].filter((name) => !journal.has("signal", name))
   return [
@@ -99,42 +99,42 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const compensated = [...journal.all("compensation")].flatMap(([label, { value }]) =>
     isUndone || value === "done" ? label : []
   )
-  const gone = withRelatives(journal, isUndone ? [...all, ...begunSteps(journal.loaded)] : compensated)
+  const undoneLabels = withRelatives(journal, isUndone ? [...all, ...begunSteps(journal.loaded)] : compensated)
   const entryOf = (label: string) => journal.get(...splitLabel(label))
-  const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
-  const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
+  const keptLabels = all.filter((label) => hasEffect(label) && !undoneLabels.has(label))
+  const succeeded = keptLabels.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
   // to no step, an operator who has undone work by hand because no compensation did, and the interruption of a child
   // that a step had started.
   const doubts = [
     ...[...undoing].flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : [])),
     ...notUndone(journal),
-    ...done.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
+    ...succeeded.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
   ]
-  const isInDoubt = doubts.length > 0 && done.length > 0
+  const isInDoubt = doubts.length > 0 && succeeded.length > 0
   const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
   if (chosen === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
-    for (const label of isInDoubt ? done : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
+    for (const label of isInDoubt ? succeeded : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
     const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step made it fail"
     return {
       text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that must run again`,
       choices
     }
   }
-  const named = doubts.length === 0 ? [] : withRelatives(journal, chosen ?? stay)
-  const undone = new Set([...named, ...gone, ...undoing.keys()])
+  const chosenLabels = doubts.length === 0 ? [] : withRelatives(journal, chosen ?? keptLabels)
+  const undone = new Set([...chosenLabels, ...undoneLabels, ...undoing.keys()])
   if (undone.size > 0) beginGeneration(journal, undone)
   for (const [name, entry] of journal.all("owned"))
-    if (gone.has(labelOf("owned", name)))
+    if (undoneLabels.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const failed = [...repair.forget, ...(chosen ?? []), labelOf("interrupt", "")]
   markBypassed(journal, [...repair.forget, ...(chosen ?? [])])
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
-  journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal), ...deleted])])
+  journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinishedLabels(journal), ...deleted])])
   for (const [kind, name] of [...undone].map(splitLabel)) if (kind === "step") journal.remove("begun", name, "now")
-  for (const label of [...compensated, ...named]) journal.remove("compensation", label, "now")
+  for (const label of [...compensated, ...chosenLabels]) journal.remove("compensation", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   for (const name of isUndone ? [...journal.all("sent").keys()] : []) journal.remove("sent", name, "now")
   journal.remove("undo", "", "now")

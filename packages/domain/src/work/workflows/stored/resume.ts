@@ -49,7 +49,7 @@ export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
   Effect.map(executions.queue(tag).get(id), (job) => failureIdOf(Option.getOrUndefined(job)))
 
 /** Returns why a resume repeats nothing, or `undefined` if it does. */
-const whyIdle = (job: Job | undefined, failureId: string): string | undefined => {
+const whyNothingRepeats = (job: Job | undefined, failureId: string): string | undefined => {
   if (job === undefined) return undefined
   if (hasFailed(job))
     return failureIdOf(job) === failureId ? undefined : "it has failed again since. Look at that failure first"
@@ -108,7 +108,7 @@ export const keepPayloads = Effect.fnUntraced(function* (
   }
 })
 
-const resumeSeen = Effect.fnUntraced(function* (
+const resumeSeenFailure = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref,
   { keepPayload, steps }: Request,
@@ -123,7 +123,7 @@ const resumeSeen = Effect.fnUntraced(function* (
       `it has ended without success. To rerun it from the beginning, remove it, and start it again: ${commandOf(executions, "remove", ref)}`
     )
   if (result !== undefined) return { isResumed: false }
-  const idle = whyIdle(job, failureId)
+  const idle = whyNothingRepeats(job, failureId)
   if (idle !== undefined) {
     // A replay lets deployed code continue, for example past a sleep that it no longer has. A running execution is not
     // woken, because the extra run could repeat a failure that nobody has seen.
@@ -164,5 +164,5 @@ const resumeSeen = Effect.fnUntraced(function* (
  * is repeated after a conflict may find a later one.
  */
 export const resume = Effect.fnUntraced(function* (executions: Executions, ref: Ref, request: Request = {}) {
-  return yield* resumeSeen(executions, ref, request, request.failureId ?? (yield* readFailureId(executions, ref)))
+  return yield* resumeSeenFailure(executions, ref, request, request.failureId ?? (yield* readFailureId(executions, ref)))
 })

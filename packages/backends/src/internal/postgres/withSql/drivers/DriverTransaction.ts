@@ -61,7 +61,7 @@ export class DriverTransaction<T> implements Sender {
   }
 
   /** Waits for the connection and the response to `BEGIN`. */
-  readonly begin = (): Effect.Effect<unknown, SqlError> => this.own(async () => {})
+  readonly begin = (): Effect.Effect<unknown, SqlError> => this.runInternal(async () => {})
 
   /** Calls `run` when all earlier promises have settled. */
   use<A>(run: (tx: T) => PromiseLike<A>): Promise<A> {
@@ -98,7 +98,7 @@ export class DriverTransaction<T> implements Sender {
   send(statements: Statements): Effect.Effect<unknown, SqlError> {
     const { driver } = this
     const sql = statements.join("; ")
-    return sql === "" ? Effect.void : this.own((tx) => driver.execute?.(tx, sql) ?? driver.query(tx, sql))
+    return sql === "" ? Effect.void : this.runInternal((tx) => driver.execute?.(tx, sql) ?? driver.query(tx, sql))
   }
 
   commitWith(before: Statements, call: Call): Effect.Effect<CommitRow, SqlError> {
@@ -138,11 +138,11 @@ export class DriverTransaction<T> implements Sender {
    * none changes a text.
    */
   private replyOf(sql: string): Effect.Effect<string, SqlError> {
-    return this.own(async (tx): Promise<string> => Object((await this.driver.query(tx, sql))[0]).reply)
+    return this.runInternal(async (tx): Promise<string> => Object((await this.driver.query(tx, sql))[0]).reply)
   }
 
   /** Runs one of Weft's own statements, as opposed to a query of the body. */
-  private own<A>(run: (tx: T) => PromiseLike<A>): Effect.Effect<A, SqlError> {
+  private runInternal<A>(run: (tx: T) => PromiseLike<A>): Effect.Effect<A, SqlError> {
     return Effect.tryPromise({ try: () => this.use(run), catch: ownError })
   }
 }

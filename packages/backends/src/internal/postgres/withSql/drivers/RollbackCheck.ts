@@ -12,8 +12,8 @@ export const unseenRollback = "WF012"
 /** The counter is the length of this string. */
 const counter = "coalesce(current_setting('weft.counter', true), '')"
 
-const changesOf = (attempt: Attempt | undefined): number =>
-  attempt === undefined ? 0 : attempt.journal.changeCount + changesOf(attempt.parent)
+const storeWriteCountOf = (attempt: Attempt | undefined): number =>
+  attempt === undefined ? 0 : attempt.journal.changeCount + storeWriteCountOf(attempt.parent)
 
 export class RollbackCheck {
   /** What the counter of the SQL transaction must be. */
@@ -22,34 +22,34 @@ export class RollbackCheck {
    * The count at each of Weft's own savepoints. A rollback to one of them also undoes the writes to the store, so it
    * may legitimately undo increments.
    */
-  private readonly counts = new Map<string, number>()
+  private readonly countAtSavepoint = new Map<string, number>()
   /** The number of writes to the store that the attempt had made before the last query. */
-  private changes: number | undefined = undefined
+  private storeWriteCount: number | undefined = undefined
 
   /** Returns Weft's statements for savepoints, and an increment if the next query of `attempt` needs one. */
   beforeQuery(savepoints: ReadonlyArray<string>, attempt: Attempt): ReadonlyArray<string> {
-    const last = this.changes
-    this.changes = changesOf(attempt)
-    this.follow(savepoints)
-    if (last === undefined || (last === this.changes && savepoints.length === 0)) return savepoints
+    const last = this.storeWriteCount
+    this.storeWriteCount = storeWriteCountOf(attempt)
+    this.trackSavepoints(savepoints)
+    if (last === undefined || (last === this.storeWriteCount && savepoints.length === 0)) return savepoints
     this.count++
     return [...savepoints, `select set_config('weft.counter', ${counter} || 'x', true) is null`]
   }
 
   /** Returns Weft's last statements for savepoints, and the check. */
   beforeCommit(savepoints: ReadonlyArray<string>): ReadonlyArray<string> {
-    this.follow(savepoints)
+    this.trackSavepoints(savepoints)
     if (this.count === 0) return savepoints
     const raise = `raise 'The SQL was rolled back without the store of Weft' using errcode = '${unseenRollback}'`
     return [...savepoints, `do $$ begin if length(${counter}) <> ${this.count} then ${raise}; end if; end $$`]
   }
 
   /** Keeps `count` in step with Weft's own statements for savepoints. */
-  private follow(savepoints: ReadonlyArray<string>): void {
+  private trackSavepoints(savepoints: ReadonlyArray<string>): void {
     for (const statement of savepoints) {
       const name = statement.split(" ").at(-1)!
-      if (statement.startsWith("SAVEPOINT")) this.counts.set(name, this.count)
-      if (statement.startsWith("ROLLBACK")) this.count = this.counts.get(name)!
+      if (statement.startsWith("SAVEPOINT")) this.countAtSavepoint.set(name, this.count)
+      if (statement.startsWith("ROLLBACK")) this.count = this.countAtSavepoint.get(name)!
     }
   }
 }

@@ -12,7 +12,7 @@ import type { Call } from "../StoreInDatabase.ts"
 
 const quoted = (text: string): string => `E'${text.replace(/['\\]/g, "$&$&")}'`
 
-const element = (bytes: Uint8Array | null): string =>
+const byteaElement = (bytes: Uint8Array | null): string =>
   bytes === null ? "null" : `"\\\\x${asBuffer(bytes).toString("hex")}"`
 
 interface CallAsText {
@@ -40,7 +40,7 @@ export const callAsText = ([sql, params]: Call): CallAsText => {
   const setting = "current_setting('weft.staged', true)"
   return {
     staging: [
-      `select set_config('weft.staged', ${quoted(`{${staged.map(element).join(",")}}`)}, true) is null`,
+      `select set_config('weft.staged', ${quoted(`{${staged.map(byteaElement).join(",")}}`)}, true) is null`,
       // These decide how the result is written as JSON.
       "set local bytea_output = hex",
       "set local extra_float_digits = 3"

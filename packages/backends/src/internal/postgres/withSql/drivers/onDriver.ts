@@ -25,17 +25,17 @@ type AnyEffect = Effect.Effect<any, any, any>
  * The driver and the `query` of the attempt that a fiber is in. A nested `transactOn` with that driver joins the
  * attempt.
  */
-const Open = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>("weft/PostgresTx/Open")
+const CurrentDriver = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>("weft/PostgresTx/Open")
 
 const external = {
   contextOfBranch: (context: Context.Context<never>) => context,
-  contextAfterCommit: Context.omit(Open),
+  contextAfterCommit: Context.omit(CurrentDriver),
   isAfterCommit: () => false
 }
 
 export const onDriver = <T>(driver: Driver<T>, body: (query: Query<T>) => AnyEffect, options: Tx.Options): AnyEffect =>
   Effect.withFiber((fiber): AnyEffect => {
-    const open = Context.getOrUndefined(fiber.context, Open)
+    const open = Context.getOrUndefined(fiber.context, CurrentDriver)
     if (open?.driver === driver && attemptOf(fiber) !== undefined)
       return Tx.transactWith(
         Effect.suspend(() => withoutPromise("transaction", body(open.query))),
@@ -61,7 +61,7 @@ const runAttempt = <T>(
     const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(run)))
     const prepared = Effect.gen(function* () {
       yield* store.inTime("BEGIN", transaction.begin())
-      const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), Open, { driver, query })
+      const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), CurrentDriver, { driver, query })
       // The body may have stopped waiting for a query that is still running. Wait for it here, because the commit has a
       // time limit, and this wait must not count towards it.
       yield* attempt.idle.await
@@ -84,7 +84,7 @@ const runAttempt = <T>(
         )
       })
     return restore(prepared).pipe(
-      Effect.tap(() => Effect.mapError(attempt.commitBoth(), explain)),
+      Effect.tap(() => Effect.mapError(attempt.commitBoth(), explainRollback)),
       Effect.onExit(close),
       Effect.catchCause((cause) => attempt.fail(cause))
     )
@@ -112,7 +112,7 @@ const runQuery = <A>(attempt: JointAttempt, start: () => Promise<A>): Effect.Eff
 /** The SQLSTATE of `COMMIT AND CHAIN` outside a transaction. */
 const noTransaction = "25P01"
 
-const explain = <E>(error: E) =>
+const explainRollback = <E>(error: E) =>
   isSqlError(error) && [noTransaction, unseenRollback].includes(Object(error.reason.cause).code)
     ? invalidInput(
         "A query of PostgresTx.transactOn ended the SQL transaction, or rolled back to a savepoint of an earlier query. " +

@@ -20,7 +20,7 @@ export interface StartLimits {
   readonly rate: { readonly max: number; readonly perMillis: number } | undefined
 }
 
-const isAny = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
+const hasLimit = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
 export class JobLimits {
   /**
@@ -67,7 +67,7 @@ export class JobLimits {
 
   /** Whether the queue has a limit now, or is paused. */
   isLimited(tx: TxView): boolean {
-    return isAny(this.current(tx))
+    return hasLimit(this.current(tx))
   }
 
   /** Whether `maxActive` jobs are active. The read of the active list does not go into the read set. */

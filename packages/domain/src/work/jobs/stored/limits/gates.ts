@@ -68,7 +68,7 @@ const lapseStepMillis = 2_000
 
 const gatesPerRead = 4_096
 
-const open: Gate = Object.freeze({})
+const openGate: Gate = Object.freeze({})
 const marker = fromCounter(0)
 
 /**
@@ -82,7 +82,7 @@ export const nowOf = (tx: TxView, { groups }: JobCells, group: string, { written
 /** Reads the gate of a group. The result leaves out a hold that is over, and starts that are too old to count. */
 export const read = (tx: TxView, cells: JobCells, group: string): Gate => {
   const stored = tx.get(cells.groups.gateKey(group))
-  if (stored === undefined) return open
+  if (stored === undefined) return openGate
   // The cast is right, because only `write` writes this cell.
   const { heldUntil, starts, ...gate } = jsonOf(stored) as Gate
   const now = nowOf(tx, cells, group, gate)
@@ -156,7 +156,7 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, permit }
     .permitsOf(tx, group!.key)
     .filter((each) => each.permit !== permit && each.place[0] === "waiting")
   // Returns until when the limit is reached, if the jobs with the other permits start at the times `unrecorded`.
-  const untilWith = (unrecorded: ReadonlyArray<number>): number | undefined => {
+  const limitEndIf = (unrecorded: ReadonlyArray<number>): number | undefined => {
     const all: Starts = [...recorded, ...unrecorded.map((time) => [time, 1] as const)]
     let count = 0
     const oldest = all.toSorted(([a], [b]) => b - a).find(([, more]) => (count += more) >= rate.max)
@@ -164,7 +164,7 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, permit }
   }
   // First assume the worst case: all other jobs start now. Only if that reaches the limit are their real start times
   // read, because these reads conflict with their workers.
-  if (untilWith(others.map(() => now)) === undefined) return undefined
+  if (limitEndIf(others.map(() => now)) === undefined) return undefined
   tx.prefetch(
     [],
     others.flatMap((other) => runsBefore(cells, other, begin))
@@ -175,7 +175,7 @@ const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, permit }
     const [run] = tx.range(runs)
     return run === undefined ? now : Math.min(now, startOf(cells.jobAt(run).metadata))
   }
-  return untilWith(others.map(earliestStart))
+  return limitEndIf(others.map(earliestStart))
 }
 
 /**
@@ -227,14 +227,14 @@ export const recordStart = (tx: TxView, cells: JobCells, run: JobMetadata): void
   const start = nowOf(tx, cells, group.key, { written }) - ageMillis
   const times = [...(gate.starts?.times ?? []), [start, 1] as const].toSorted(([a], [b]) => a - b)
   const keepMillis = Math.max(rate.perMillis, gate.starts?.keepMillis ?? 0)
-  write(tx, cells, group.key, { ...gate, written, starts: { keepMillis, times: shortened(times) } })
+  write(tx, cells, group.key, { ...gate, written, starts: { keepMillis, times: mergeExcess(times) } })
 }
 
 /**
  * If there are more than `maxTimes` times, merges one into the next. It picks the pair for which the number of moved
  * starts times their distance is least.
  */
-const shortened = (times: Starts): Starts => {
+const mergeExcess = (times: Starts): Starts => {
   if (times.length <= maxTimes) return times
   const costs = times.slice(1).map(([time], i) => (time - times[i]![0]) * times[i]![1])
   const at = costs.indexOf(Math.min(...costs))

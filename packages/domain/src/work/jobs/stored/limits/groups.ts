@@ -177,10 +177,10 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   if (state === "active") Gates.recordStart(tx, cells, job.metadata)
   remove(job)
   const first = cells.listJobs(tx, "blocked", firstOf(cells, group.key))
-  const heir = first[0]?.metadata.group
+  const successorGroup = first[0]?.metadata.group
   // Usually the first job in the wait queue has the same concurrency, and simply inherits the permit. The other permits
   // need not be read then.
-  const inherits = permit !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
-  if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, permit)
+  const inherits = permit !== undefined && isHeld !== true && successorGroup?.concurrency === group.concurrency
+  if (inherits && !Gates.hasRate(tx, cells, successorGroup)) admit(tx, cells, first[0]!, permit)
   else admitAll(tx, cells, group.key, first, 1)
 }

@@ -72,7 +72,7 @@ const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of 
 /** Caches the key prefix of the parent that was used last. The children of one parent mostly end together. */
 let last = { queue: "", id: "", prefix: encode(["", null, "children", ""]) }
 
-const childrenOf = ({ id, queue }: JobRef): Key => {
+const childrenPrefixOf = ({ id, queue }: JobRef): Key => {
   if (id !== last.id || queue !== last.queue) last = { queue, id, prefix: encode([queue, null, "children", id]) }
   return last.prefix
 }
@@ -81,11 +81,11 @@ const childrenOf = ({ id, queue }: JobRef): Key => {
 const locatorOf = ({ id, queue }: JobRef): Key => encode([queue, true, id])
 
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
-  childrenOf(parent) + encodePart(isSettled) + encodePart(index)
+  childrenPrefixOf(parent) + encodePart(isSettled) + encodePart(index)
 
 /** Returns the range of a parent's pending children, the last one first. */
 export const lastPending = (parent: JobRef, limit: number): Range => ({
-  ...keysAfter(childrenOf(parent) + encodePart(false)),
+  ...keysAfter(childrenPrefixOf(parent) + encodePart(false)),
   reverse: true,
   limit
 })
@@ -93,7 +93,7 @@ export const lastPending = (parent: JobRef, limit: number): Range => ({
 export const hasPending = (tx: TxView, parent: JobRef): boolean => tx.range(lastPending(parent, 1)).length > 0
 
 const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyArray<A>> =>
-  Map.groupBy(links, childrenOf).values()
+  Map.groupBy(links, childrenPrefixOf).values()
 
 /**
  * Returns what `settle` and `parentsToChange` will read when these jobs end, for a prefetch. If a parent's last pending
@@ -133,7 +133,7 @@ export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): Re
 }
 
 export const forgetChildren = (tx: TxView, { name }: JobCells, id: string): void => {
-  const { end, start } = keysAfter(childrenOf({ queue: name, id }))
+  const { end, start } = keysAfter(childrenPrefixOf({ queue: name, id }))
   tx.deleteRange(start, end)
 }
 
@@ -147,7 +147,7 @@ export interface ListedChild {
 /** Yields the children of a job from the index `from` on, in the order in which they were given. Reads as it goes. */
 export function* list(tx: TxView, parent: JobRef, from = 0): Generator<ListedChild> {
   const listOf = function* (isSettled: boolean): Generator<ListedChild, undefined> {
-    const { end, start } = keysAfter(childrenOf(parent) + encodePart(isSettled))
+    const { end, start } = keysAfter(childrenPrefixOf(parent) + encodePart(isSettled))
     for (const { key, value } of readInSteps(tx, { start: childKey(parent, isSettled, from), end }))
       yield {
         child: jsonOf(value) as StoredChild,
@@ -358,12 +358,12 @@ const cycle = (parent: JobRef, child: JobRef) =>
  */
 export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<JobRef>): void => {
   const cellsOf = cellsByQueue()
-  const wanted = new Map(children.map((child) => [childrenOf(child), child]))
-  const ancestors = new Map([[childrenOf(job), job]])
+  const wanted = new Map(children.map((child) => [childrenPrefixOf(child), child]))
+  const ancestors = new Map([[childrenPrefixOf(job), job]])
   for (const [key, { id, queue }] of ancestors) {
     if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
     for (const link of cellsOf(queue).getJob(tx, id)?.metadata.parents ?? []) {
-      if (cellOf(tx, link, false, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
+      if (cellOf(tx, link, false, { id, queue }) !== undefined) ancestors.set(childrenPrefixOf(link), link)
     }
   }
 }

@@ -68,23 +68,23 @@ const urgentKeys = (tx: TxView, cells: JobCells, overtakes: (priority: number) =
 }
 
 /** Returns the due jobs that should come before the `head` of the delayed list, and then the jobs of that head. */
-const withUrgent = (tx: TxView, cells: JobCells, front: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
-  const priorities = front.map(({ metadata }) => metadata.priority)
+const withUrgent = (tx: TxView, cells: JobCells, head: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
+  const priorities = head.map(({ metadata }) => metadata.priority)
   const [best, worst] = [Math.min(...priorities), Math.max(...priorities)]
-  const known = new Set(front.map(({ id, metadata }) => cells.listKey(id, metadata)))
+  const known = new Set(head.map(({ id, metadata }) => cells.listKey(id, metadata)))
   const overtakes = (priority: number) => priority <= best && priority < worst
-  const keys = urgentKeys(tx, cells, overtakes, front.length).slice(0, front.length)
+  const keys = urgentKeys(tx, cells, overtakes, head.length).slice(0, head.length)
   const unknown = keys.filter((key) => !known.has(key))
-  if (unknown.length === 0) return front
+  if (unknown.length === 0) return head
   tx.prefetch(keys, [])
-  const rest = front.filter(({ id, metadata }) => !keys.includes(cells.listKey(id, metadata)))
-  return [...keys.flatMap((key) => cells.jobWithKey(tx, key) ?? []), ...rest].slice(0, front.length)
+  const rest = head.filter(({ id, metadata }) => !keys.includes(cells.listKey(id, metadata)))
+  return [...keys.flatMap((key) => cells.jobWithKey(tx, key) ?? []), ...rest].slice(0, head.length)
 }
 
 /** Returns up to `max` due jobs, and whether more may be due. With `skipsSchedules`, it leaves schedules out. */
 export const dueJobs = (tx: TxView, cells: JobCells, max: number, skipsSchedules: boolean) => {
-  const { isMore, jobs: front } = cells.listUntil(tx, "delayed", tx.nowMillis(), max)
-  const sorted = isMore ? withUrgent(tx, cells, front) : front
+  const { isMore, jobs: head } = cells.listUntil(tx, "delayed", tx.nowMillis(), max)
+  const sorted = isMore ? withUrgent(tx, cells, head) : head
   const all = skipsSchedules ? sorted.filter(({ metadata }) => metadata.schedule === undefined) : sorted
   let bytes = 0
   const end = all.findIndex((job, i) => (bytes += growthOf(cells, job)) > maxGrowthBytes && i > 0)

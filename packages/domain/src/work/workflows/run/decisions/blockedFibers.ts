@@ -20,9 +20,9 @@ export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
  * needs such a fiber: for the next event of the history, or for a compensation that is still missing.
  */
 export const waitForFibers = (run: WorkflowRun): Move | undefined => {
-  const isExpected = (run.history.next?.how ?? "given") !== "given"
-  if (isExpected ? run.coroutines.absent().length === 0 : !waitsInMemory(run)) return undefined
-  const isNeeded = isExpected || run.compensationLog.missing.length > 0
+  const isAwaitedByHistory = (run.history.next?.how ?? "given") !== "given"
+  if (isAwaitedByHistory ? run.coroutines.absent().length === 0 : !waitsInMemory(run)) return undefined
+  const isNeeded = isAwaitedByHistory || run.compensationLog.missing.length > 0
   return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : fiberWaitMillis))
 }
 

@@ -65,7 +65,7 @@ const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
  * Whether the function or a step has received a signal from outside, or has ended a sleep, after the interrupt of its
  * execution. The interrupt then came before the function's end, so the execution must not succeed.
  */
-export const hasPassedInterrupt = ({ history, journal }: WorkflowRun): boolean => {
+export const progressedAfterInterrupt = ({ history, journal }: WorkflowRun): boolean => {
   const at = journal.get("interrupt")?.at
   if (at === undefined) return false
   const later = [
@@ -86,10 +86,10 @@ export const deliverSignal = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   // Wait while a transactional step is committing. If the signal or timer won a race against that step now, the step
   // would write although it has lost.
   if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
-  const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
-  if (ahead[0] !== undefined) {
+  const stepsWithHeadStart = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
+  if (stepsWithHeadStart[0] !== undefined) {
     const inner = waits.filter(({ coroutine }) => coroutine.step !== undefined)
-    return startWork(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
+    return startWork(run, [...stepsWithHeadStart, ...inner]) ?? waitUntil(run, headStartEnd(run, stepsWithHeadStart[0], wait, entry.at))
   }
   // A fiber that waits in memory may wake up and ask for an earlier signal, which must be delivered first.
   const mayBeOvertaken = waitsInMemory(run, wait.coroutine.step) && hasUndelivered(run, entry.at)

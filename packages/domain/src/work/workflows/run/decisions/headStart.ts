@@ -23,9 +23,9 @@ const headStartAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: numb
   // A replay skips the waits inside finished steps and races, so only the stored events show which signals they used.
   const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
   const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
-  const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>
+  const mayBeForStep = ([name, entry]: readonly [string, Entry]) =>
     entry.at < at && (hasBegun || !isUsed(labelOf("signal", name)))
-  if (![...journal.all("signal")].some(mayBeItsOwn)) return undefined
+  if (![...journal.all("signal")].some(mayBeForStep)) return undefined
   return { cameMillis: journal.get("clock", timer.name)?.at ?? at, givenMillis: startMillis }
 }
 

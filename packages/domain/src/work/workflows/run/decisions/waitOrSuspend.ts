@@ -57,7 +57,7 @@ export const mayBeBehind = (run: WorkflowRun): boolean => {
 }
 
 /** Whether the run stays for the sleep that ends at `dueMillis`. */
-const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
+const staysForSleep = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
   let millis = dueMillis - nowMillis
   for (const { at, value } of journal.all("clock").values()) {
     if (at >= startMillis && value <= nowMillis) millis += value - at
@@ -70,7 +70,7 @@ const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: n
  * Whether the run lends its slot until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
  * fault is reported then, or the next run starts it again.
  */
-const lendsFor = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>
+const lendsSlotUntil = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>
   journal.size > longJournal.minEntries &&
   Math.floor(dueMillis - nowMillis) <= longJournal.maxMillis &&
   !mustLeave &&
@@ -100,10 +100,10 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   // So the code has changed, and the stored event is discarded.
   const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "discardEvent", wait: dropped }
-  if (staysFor(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
+  if (staysForSleep(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
   return (
-    stay ?? (isPinned(run) || lendsFor(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
+    stay ?? (isPinned(run) || lendsSlotUntil(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
   )
 }
