@@ -11,6 +11,8 @@ export default defineConfig(({ mode }) => ({
     reporters: ["minimal", new NotRunReporter()],
     sequence: { sequencer: LongestFirst },
     silent: "passed-only",
+    // A snapshot that is missing fails its test. Only `vitest -u` writes snapshots.
+    update: "none",
     globalSetup: "scripts/tests/temporaryDirectory.ts",
     // Many files wait for disks, servers and leases. With one worker for each core, the cores were idle a quarter of the time.
     maxWorkers: availableParallelism() + 1,

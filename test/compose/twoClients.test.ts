@@ -187,16 +187,16 @@ describe("which client gets a write", () => {
     "a client of some members": [billing, { settings }, shipping, "outer"],
     "declarations of its API": [billing, Api.of(billing), shipping, "outer"],
     "declarations that its API implements": [billing, declared, shipping, "outer"],
-    "only another API that implements its declarations": [billing, undefined, twin, "is for another API"],
+    "only another API that implements its declarations": [billing, undefined, twin, "refused"],
     "only an API with the same names": [
       billing,
       undefined,
       { settings: settingsOf(), invoices: DCounter.make("invoices") },
-      "is for another API"
+      "refused"
     ],
-    "no client of its API": [billing, undefined, shipping, "is for another API"],
-    "only an API that shares its collection": [billing, undefined, sharing, "is for another API"],
-    "members of two APIs": [{ settings }, billing, sharing, "matches several clients"]
+    "no client of its API": [billing, undefined, shipping, "refused"],
+    "only an API that shares its collection": [billing, undefined, sharing, "refused"],
+    "members of two APIs": [{ settings }, billing, sharing, "refused"]
   }
 
   it.live("the client whose API matches the handle gets it, or else the write fails", () =>
@@ -211,7 +211,8 @@ describe("which client gets a write", () => {
         })
         const holders = yield* Effect.filter(["outer", "inner"] as const, (it) => servers[it].local(settings.has(name)))
         expect(holders, name).toEqual(expected in servers ? [expected] : [])
-        expect(error ?? holders[0], name).toContain(expected)
+        if (expected === "refused") expect(error).toMatchSnapshot(name)
+        else expect(error, name).toBeUndefined()
       }
     })
   )

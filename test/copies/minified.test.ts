@@ -107,7 +107,7 @@ it("withCompensation from a different copy of Effect suspends the workflow befor
   const program = Effect.andThen(start, Effect.delay(Order.poll("1"), 1000))
   const result = Option.getOrThrow(await Sim.make().run(Effect.provide(program, layer)))
   expect([result._tag === "Suspended" && String(result.cause), charges]).toEqual([
-    expect.stringContaining("a different copy of Effect"),
+    expect.stringMatching(/withCompensation.*Workflow\.make/),
     0
   ])
 })

@@ -144,7 +144,7 @@ describe.each([
 
   it.live("(here an entity's handler) writes nothing if it returns a promise", () =>
     Effect.gen(function* () {
-      assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "returned a promise")
+      assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "Effect.tryPromise")
       assert.strictEqual(yield* balance.get, 100)
     }).pipe(Effect.provide(cluster(Effect.succeed(0))))
   )

@@ -2,7 +2,7 @@
  * Tests `Move.run` from a Redis that has only RDB snapshots. By default, Redis saves a store with few writes only once
  * an hour. A crash before the next snapshot must not undo the move.
  */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import { Effect, Logger, Schedule } from "effect"
 import * as RedisBackend from "@weft/backends/RedisBackend"
 import { DCounter, Move, Store } from "@weft/domain"
@@ -20,7 +20,7 @@ withRedis("a move from a Redis that keeps only snapshots", () =>
 
       const refusal = yield* Effect.flip(Move.run({ from, to, name: "next" }))
       assert.deepInclude(refusal.reason, { code: "NeedsForce" })
-      assert.include(refusal.message, "keeps nothing on disk")
+      expect(refusal.message).toMatchSnapshot()
 
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])

@@ -6,6 +6,7 @@ import { copyFileSync, readdirSync, statSync } from "node:fs"
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
 import { Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
+import { stableText } from "@weft/domain/test/stableText"
 import { unavailable } from "../../packages/domain/src/backend/errors.ts"
 import { partitionMarker, restoreMarker } from "../../packages/domain/src/core/SystemKeys.ts"
 import { jsonValue } from "../../packages/domain/src/core/values/JsonValue.ts"
@@ -93,7 +94,7 @@ test("a backup that lacks a tenant fails, and can't be restored", function* ({ l
 test("verify rejects a directory.backup from another backup", function* ({ folder, save, script, tenants, write }) {
   yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), script(backUp(tenants, `${folder}2`))])
   copyFileSync(`${folder}2/directory.backup`, `${folder}/directory.backup`)
-  expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from a different backup")
+  expect(stableText((yield* Effect.flip(verify(folder))).message)).toMatchSnapshot()
 })
 
 test("a restore fails before it begins if a store is not empty, is down, or is a partition", function* ({ load, save, stores, write }) {

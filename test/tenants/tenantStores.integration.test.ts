@@ -69,7 +69,7 @@ describe("tenants in files", () => {
       yield* Move.run({ from: backend("old"), to: backend("new"), name: "new" })
       const inAcme = yield* openElsewhere(old, "acme")
       expect(yield* inAcme(tickets.keys())).toEqual(["a"])
-      expect((yield* Effect.flip(classOn(old).remove("acme"))).message).toContain("use its new URL")
+      expect((yield* Effect.flip(classOn(old).remove("acme"))).message).toMatch(/^InvalidInput: .*"new"/)
       yield* classOn(() => backend("new")).remove("acme")
       expect(yield* Effect.flip(inAcme(tickets.set("b", "b")))).toMatchObject(noSuchTenant)
     }))

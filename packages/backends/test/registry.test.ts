@@ -1,5 +1,5 @@
 /** `Backends.layer` and the registry of plugins: stores open by name, URL or settings, and errors show no secrets. */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, expect, it } from "@effect/vitest"
 import { Config, ConfigProvider, Effect, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as Backends from "../src/Backends.ts"
@@ -103,7 +103,7 @@ describe("Backends", () => {
       assert.include(yield* refusal(Backends.layer("prisma+postgres://host/?key=secret")), `called "prisma+postgres"`)
       for (const address of [`"postgres://ada:secret@host/shop"`, "secret@host:7411", ""]) {
         const error = yield* refusal(Backends.layer(address))
-        assert.include(error, "does not start with the name of a store")
+        expect(error).toMatchSnapshot()
         assert.notInclude(error, "secret")
       }
     })

@@ -292,7 +292,7 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
       const key = `${options.key.slice(0, 20)}AAAA${options.key.slice(24)}`
       assert.match(
         yield* refusal({ ...options, key, responseTimeout: "1 second" }),
-        /^Unavailable: No monitor at .* the user name and key/
+        /^Unavailable: .*"client\..*\bname\b.*\bkey\b.*mon "allow r"/
       )
     })
   )

@@ -3,7 +3,7 @@
  * relay, which runs in each worker, turns it into a job, exactly once. A row that can't become a job is refused, and
  * stays in the inbox with its error. The tools in `t` come from `inboxTools.ts`.
  */
-import { assert } from "@effect/vitest"
+import { assert, expect } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
@@ -312,7 +312,7 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([yield* outcome("none"), yield* outcome("none")], ["gone", "gone"])
     yield* Effect.forkScoped(doubles.worker(double))
     assert.deepStrictEqual(yield* Fiber.join(waiters), [4, 6, 8, "refused"])
-    assert.include((yield* Effect.flip(doubles.awaitResult("wrong"))).message, "does not match the Schema")
+    expect((yield* Effect.flip(doubles.awaitResult("wrong"))).message).toMatchSnapshot()
     assert.strictEqual(yield* Effect.flatMap(doubles.add(5, { id: "wrong" }), outcome), 10)
   })
 

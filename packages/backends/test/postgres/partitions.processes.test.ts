@@ -1,5 +1,5 @@
 /** Partitions on two PostgreSQL servers. */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Effect, FileSystem, Layer, Option, Schema, Stream } from "effect"
 import { Backup, DJobs, DMap, Partitions, Store, Tx } from "@weft/domain"
@@ -49,7 +49,7 @@ withPostgres("partitions on two servers", () => {
 
       const After = partitionsOn([one, one, two, two])
       const { message } = yield* Effect.flip(Effect.scoped(Layer.build(After.layer)))
-      assert.include(message, 'partition 2 of "Shards" is not a partition')
+      expect(message).toMatchSnapshot()
       yield* Effect.provide(Backup.restore(Stream.fromIterable(backup)), Store.layer(backendOn(two, 2)))
       const all = Effect.forEach(accounts, (n) => Effect.provide(balances.get(n), After.get(n)))
       assert.deepStrictEqual(

@@ -297,7 +297,7 @@ describe("the store on Raft", () => {
     Effect.gen(function* () {
       const options = { id: "b", transport: new LocalNetwork(), tcp: { multicast: {} } }
       const { message } = yield* Effect.flip(RaftBackend.make({ ...options, leaderWaitTimeout: 1, openTimeout: 1 }))
-      assert.include(message, "Multicast found no running cluster")
+      assert.match(message, /multicast.*`members`.*`join`/)
       assert.notInclude(message, "recover")
     }).pipe(Effect.scoped)
   )

@@ -196,7 +196,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       [{ client: createSentinel({ name: "a", sentinelRootNodes: [] }) as never }, /use the options url and sentinel/],
       [{ url, keyPrefix: "{a}" }, /has a brace/],
       [{ url: `${url}?sentinelPassword=s3cret` }, /need the option sentinel/],
-      [{ url: `${url}?sentinelPassword=a@s3cret&sentinal=main` }, /A URL accepts/]
+      [{ url: `${url}?sentinelPassword=a@s3cret&sentinal=main` }, /\bkeyPrefix\b/]
     ]
     return Effect.forEach(wrong, ([options, expected]) =>
       Effect.map(Effect.flip(open(options)), ({ message, reason }) => {

@@ -2,8 +2,9 @@
  * Opening a Redis store through Sentinels: wrong addresses and passwords get clear errors. `sentinel.chaos.test.ts` has
  * the failovers.
  */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { stableText } from "@weft/domain/test/stableText"
 import * as Backends from "../../src/Backends.ts"
 import type * as RedisBackend from "../../src/RedisBackend.ts"
 import { freePort } from "../services/kit.ts"
@@ -21,7 +22,7 @@ withRedis("Redis Sentinel", () => {
       for (const plain of [url, `${url}/3`, url.replace("//", "//ada:secret@")])
         assert.match(yield* refusalOf({ url: plain }), /^InvalidInput: .* is a Sentinel.*\?sentinel=main/)
       assert.match(yield* refusalOf({ url, sentinel: "mian" }), /^InvalidInput: .* monitors no primary called "mian"/)
-      assert.match(yield* refusalOf({ url: primary.url, sentinel: "main" }), /^InvalidInput: .* is not a Sentinel/)
+      expect(stableText(yield* refusalOf({ url: primary.url, sentinel: "main" }))).toMatchSnapshot()
     })
   )
 

@@ -1,6 +1,6 @@
 /** Backups that are corrupt, too large or too slow, and concurrent restores. `backupLaws.ts` has the rest. */
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, expect, it } from "@effect/vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
 import * as Backup from "../../src/admin/backup/Backup.ts"
 import { pageReader } from "../../src/admin/backup/copyStore.ts"
@@ -24,6 +24,7 @@ import { withoutSyncMethods } from "../support/CollectionSuite.ts"
 import { beforeEachCall } from "../support/FarStore.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { stableText } from "../support/stableText.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 
@@ -211,7 +212,7 @@ it.live("a restore fails, and leaves the store blocked, if the backup differs on
   Effect.gen(function* () {
     const backups = yield* Effect.forEach([2, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
     const { message } = yield* reasonOf(Backup.restore(Stream.suspend(() => Stream.fromIterable(backups.pop()!))))
-    assert.match(message, /not complete.*different bytes/)
+    expect(message).toMatchSnapshot()
     assert.match((yield* reasonOf(notes.size)).message, /being restored/)
   }).pipe(Effect.provide(Store.layerMemory))
 )
@@ -377,7 +378,9 @@ describe("a backup to a file", () => {
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const onProgress = () => Effect.orDie(fs.writeFileString(`${folder}/shop`, "mine"))
-        assert.match((yield* Effect.flip(Backup.toFile(`${folder}/shop`, { onProgress }))).message, /already exists/)
+        expect(
+          stableText((yield* Effect.flip(Backup.toFile(`${folder}/shop`, { onProgress }))).message)
+        ).toMatchSnapshot()
         assert.strictEqual(yield* fs.readFileString(`${folder}/shop`), "mine")
         assert.deepStrictEqual(yield* fs.readDirectory(folder), ["shop"])
       })

@@ -73,29 +73,30 @@ describe("an export", () => {
 })
 
 describe("an import refuses", () => {
-  const wrong: ReadonlyArray<readonly [string, (text: string) => string, number, string]> = [
-    ["empty input", () => "", 0, "incomplete. Nothing was imported"],
-    ["input without its last line", (all) => all.replace('{"end":true}\n', ""), 6, "Lines 1 to 6 are imported"],
-    ["input that is truncated within a line", (all) => all.slice(0, -20), 6, "is not JSON"],
-    ["a value of another type", (all) => all.replace('"Ada"', "5"), 5, "does not match its Schema"],
-    ["a field that its Schema does not have", (all) => all.replace('"age":36', '"aeg":36'), 5, "aeg"],
-    ["a misspelt option", (all) => all.replace('{"value":"hello"', '{"dueMilis":5,"value":"hello"'), 3, "dueMilis"],
-    ["a record before any collection header", (all) => all.replace('{"collection":"inbox"}\n', ""), 2, "belongs to no collection"],
-    ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4, "does not name"],
-    ["a collection twice", (all) => all.replace('{"key":"bob"', '{"collection":"users"}\n$&'), 6, "appeared earlier"],
-    ["another format version", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
-    ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1, "has a DList"],
-    ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
-    ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6, "has a key that does not match"],
-    ["an unknown schema", (all) => all.replace('"key":"bob"', '"schema":2,"key":"bob"'), 6, "names a schema"],
-    ["text after the last line", (all) => `${all}{}`, 8, "is after the last line"],
-    ["a key that is too long", (all) => all.replace('"key":"bob"', `"key":"${"\\u0001".repeat(5000)}"`), 6, "key"]
+  const wrong: ReadonlyArray<readonly [string, (text: string) => string, number]> = [
+    ["empty input", () => "", 0],
+    ["input without its last line", (all) => all.replace('{"end":true}\n', ""), 6],
+    ["input that is truncated within a line", (all) => all.slice(0, -20), 6],
+    ["a value of another type", (all) => all.replace('"Ada"', "5"), 5],
+    ["a field that its Schema does not have", (all) => all.replace('"age":36', '"aeg":36'), 5],
+    ["a misspelt option", (all) => all.replace('{"value":"hello"', '{"dueMilis":5,"value":"hello"'), 3],
+    ["a record before any collection header", (all) => all.replace('{"collection":"inbox"}\n', ""), 2],
+    ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4],
+    ["a collection twice", (all) => all.replace('{"key":"bob"', '{"collection":"users"}\n$&'), 6],
+    ["another format version", (all) => all.replace('"weft":1', '"weft":2'), 1],
+    ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1],
+    ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1],
+    ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6],
+    ["an unknown schema", (all) => all.replace('"key":"bob"', '"schema":2,"key":"bob"'), 6],
+    ["text after the last line", (all) => `${all}{}`, 8],
+    ["a key that is too long", (all) => all.replace('"key":"bob"', `"key":"${"\\u0001".repeat(5000)}"`), 6]
   ]
-  for (const [name, change, line, message] of wrong) {
+  for (const [name, change, line] of wrong) {
     it(name, async () => {
       const content = change(await run(text))
       const error = await run(Effect.flip(load(content)))
-      expect(error.message).toContain(message)
+      // The text of a SyntaxError depends on the version of Node.
+      expect(error.message.replace(/SyntaxError[^.]*/, "SyntaxError")).toMatchSnapshot()
       if (error._tag === "ImportError") expect(error.line).toBe(line)
     })
   }
@@ -132,7 +133,7 @@ describe("an import refuses", () => {
         return [yield* Effect.flip(Stream.runDrain(into)), yield* names.values()] as const
       })
     )
-    expect(error.message).toContain('has a different Schema for "users"')
+    expect(error.message).toMatchSnapshot()
     expect(left).toEqual(["eve"])
   })
 
@@ -146,7 +147,7 @@ describe("an import refuses", () => {
         return [yield* Effect.flip(load(content.replace('"Bob"', "5"), options)), yield* users.keys()] as const
       })
     )
-    expect(error.message).toMatch(/^Line 6 does not match.*Nothing was imported$/s)
+    expect(error.message).toMatchSnapshot()
     expect(keys).toEqual(["eve"])
   })
 
@@ -172,12 +173,13 @@ describe("an import refuses", () => {
     const other = DMap.make("users", { key: Schema.Int, value: User })
     const refused = Effect.flip(load(content, { replace: true }))
     const [, error, keys] = await run(Effect.all([other.set(1, { name: "Eve" }), refused, other.keys()]))
-    expect([error.message, keys]).toEqual([expect.stringContaining("has different keys in the store"), [1]])
+    expect(error.message).toMatchSnapshot()
+    expect(keys).toEqual([1])
   })
 
   it("a collection whose handle was not passed", async () => {
     const content = await run(text)
-    expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toContain("which you did not pass")
+    expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toMatchSnapshot()
   })
 })
 

@@ -3,10 +3,11 @@
  * dropped fields, defaults, and stores that have skipped releases. A reversal is a migration that undoes an earlier
  * change.
  */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import { DateTime, Effect, Layer, Logger, Option, Schema, SchemaGetter } from "effect"
 import { DDoc, DJobs, DMap, DQueue, DRef, DTopic, Migrations, Store } from "../../src/index.ts"
 import { fails, gives } from "../support/collections/migrationLaws.ts"
+import { stableText } from "../support/stableText.ts"
 
 type Any = Schema.Codec<any, any>
 
@@ -147,7 +148,7 @@ for (const [name, fallback] of Object.entries(defaults)) {
       for (const collection of [map, doc, DJobs.make("jobs", { value: Planned })]) {
         const errors = yield* errorsOf(collection)
         if (name.startsWith("constant")) assert.isEmpty(errors)
-        else assert.match(errors.join(), /A default .* a different result each time/, collection.name)
+        else expect(errors.map(stableText)).toMatchSnapshot(collection.name)
       }
       // A default that no entry needs is harmless.
       yield* map.modify(0, (users) => users)
@@ -165,7 +166,7 @@ for (const [name, fallback] of Object.entries(defaults)) {
       const toTier = Migrations.migration(plannedWith(fallback), ({ name, plan }) => ({ name, tier: plan }))
       const errors = yield* errorsOf(mapOf(Schema.Struct({ name: text, tier: text }), toTier))
       if (name.startsWith("constant")) assert.isEmpty(errors)
-      else assert.match(errors.join(), /A default .* a different result each time/)
+      else expect(errors).toMatchSnapshot()
     }).pipe(inMemory)
   )
 }

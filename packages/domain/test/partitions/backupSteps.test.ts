@@ -4,7 +4,7 @@
  * partition: copy the data, commit the pause, confirm it by a second commit, end the copy, resume arrivals, and save
  * the file. In simulated time.
  */
-import { assert, describe, it } from "vitest"
+import { assert, describe, expect, it } from "vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import type { ReadRequest } from "../../src/core/commits/Commit.ts"
@@ -196,7 +196,7 @@ describe("a backup", () => {
       const done = () => Effect.void
       const file = { writeAll: done, sync: Effect.void } as never
       const files = FileSystem.layerNoop({ makeDirectory: done, remove: done, open: () => Effect.succeed(file) })
-      assert.include(yield* messageOf(Effect.provide(view.partitions(2).backup("to"), files)), "discarded commits")
+      expect(yield* messageOf(Effect.provide(view.partitions(2).backup("to"), files))).toMatchSnapshot()
       assert.strictEqual(attempts, 3)
     }))
 
@@ -208,7 +208,7 @@ describe("a backup", () => {
       assert.include(String(yield* servers.in("0", inside)), "A backup")
       yield* Effect.scoped(Layer.build(servers.partitions(2, (index) => `other ${index}`).layer))
       const setOf = (...names: Array<string>) => servers.partitions(2, (index) => names[index]!)
-      assert.include(yield* messageOf(backUp(setOf("0", "other 1"))), "a different set")
+      expect(yield* messageOf(backUp(setOf("0", "other 1")))).toMatchSnapshot()
       assert.include(yield* messageOf(Effect.scoped(setOf("1", "0")["~wholeSet"].open(0))), "is partition 1")
     }))
 })

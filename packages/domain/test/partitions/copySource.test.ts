@@ -135,7 +135,7 @@ it("a closed source stays closed, and Move refuses it as source and as target", 
       const next = servers.layer("next")
       yield* Bank.copyFrom(old, { collections })
       assert.include(yield* messageOf(Move.run({ from: old, to: next, name: "next" })), "a move would open it")
-      assert.include(yield* messageOf(Move.cancel({ from: old, to: next, name: "next" })), "only its URL")
+      assert.include(yield* messageOf(Move.cancel({ from: old, to: next, name: "next" })), "Move.cancel({ from })")
       assert.include(yield* messageOf(Move.run({ from: next, to: old, name: "old" })), "closed source")
       yield* isClosed
     })

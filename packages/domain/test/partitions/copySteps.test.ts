@@ -3,7 +3,7 @@
  * source's collections (the survey), closes the source and the targets, copies with checkpoints, and opens the targets.
  * In simulated time.
  */
-import { assert, describe, it } from "vitest"
+import { assert, describe, expect, it } from "vitest"
 import { Effect, Exit, Fiber, Layer, Schema, type Scope, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import { denied, limitExceeded } from "../../src/backend/errors.ts"
@@ -100,12 +100,8 @@ describe("the targets", () => {
     const mark = (names: string) =>
       Effect.provide(Effect.void, servers.partitions(names.length, (i) => names[i]!).layer)
     yield* Effect.all([servers.in("x", visits.add(1)), mark("abc"), mark("pq")])
-    for (const [into, why] of [
-      ["0x", "has data"],
-      ["0b", "is one of 3"],
-      ["0q", "a different set"]
-    ] as const) {
-      assert.include(yield* messageOf(copy(servers, {}, into)), why)
+    for (const into of ["0x", "0b", "0q"]) {
+      expect(yield* messageOf(copy(servers, {}, into))).toMatchSnapshot(into)
       assert.isUndefined(yield* markerOf(servers, "0"))
     }
   })

@@ -3,7 +3,7 @@
  * set of partitions, their count, and its index. A process refuses a store with the wrong marker, at its start or
  * later. A store that is down fails immediately, and a silent one never responds. In simulated time.
  */
-import { assert, describe, it } from "vitest"
+import { assert, describe, expect, it } from "vitest"
 import { Clock, Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
 import { partitionMarker, restoreMarker } from "../../src/core/SystemKeys.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
@@ -39,7 +39,7 @@ describe("a start", () => {
   test("validates the other stores while one partition is down, and fails if all are down", function* (servers) {
     yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "abc"))
     servers.down.add("0")
-    assert.include(yield* messageOf(startOn(servers, "01c")), "a different set")
+    expect(yield* messageOf(startOn(servers, "01c"))).toMatchSnapshot()
     assert.include(yield* messageOf(startOn(servers, "01x")), "is down")
     servers.down.add("1").add("2")
     assert.include(yield* messageOf(startOn(servers, "012")), "is down")
@@ -59,7 +59,7 @@ describe("a start", () => {
   test("completes the markers of a first start that was killed, but only in empty stores", function* (servers) {
     yield* Effect.all([dieBeforeSecond(servers), startOn(servers, "ab"), servers.in("x", visits.add(1))])
     assert.include(yield* messageOf(startOn(servers, "0x")), "has data")
-    assert.include(yield* messageOf(startOn(servers, "0b")), "a different set")
+    expect(yield* messageOf(startOn(servers, "0b"))).toMatchSnapshot()
     yield* startOn(servers, "01")
   })
 
@@ -79,7 +79,7 @@ describe("a start", () => {
     const backend = (index: number) =>
       Layer.unwrap(Effect.as(Effect.sleep([0, 0, 0, 1500, 2300][index]!), servers.layer("0123e"[index]!)))
     class Shards extends Partitions.Service<Shards>()("Shards", { count: 5, backend }) {}
-    assert.include(yield* messageOf(Layer.build(Shards.layer)), "a different set")
+    expect(yield* messageOf(Layer.build(Shards.layer))).toMatchSnapshot()
   })
 
   test("succeeds if a concurrent start marks partition 0 after this one found it empty", function* (servers) {
@@ -109,8 +109,8 @@ describe.each(["all were up", "another was down", "it was down"])("a partition, 
     const { store, swap } = yield* open(servers)
     const add = Effect.provideContext(visits.add(1), yield* store)
     yield* Effect.andThen(add, swap)
-    assert.include(yield* messageOf(add), "a different set")
-    assert.include(yield* messageOf(store), "a different set")
+    expect(yield* messageOf(add)).toMatchSnapshot()
+    expect(yield* messageOf(store)).toMatchSnapshot()
   })
 })
 
@@ -123,7 +123,7 @@ describe("a partition that was down at the start", () => {
     const Shards = servers.partitions(2, (index) => "0b"[index]!)
     const process = yield* Layer.build(Shards.layer)
     servers.down.clear()
-    assert.include(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process)), "a different set")
+    expect(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process))).toMatchSnapshot()
   })
 
   test("is opened and built once for all callers, without their services", function* (servers) {

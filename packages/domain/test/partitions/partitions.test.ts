@@ -2,7 +2,7 @@
  * `Partitions`: how keys map to partitions, which stores a process refuses at its start, and what a transaction and a
  * read may span.
  */
-import { assert, it } from "vitest"
+import { assert, expect, it } from "vitest"
 import { Cause, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backup, DMap, Partitions, Store, Tx } from "../../src/index.ts"
 import { murmur3 } from "../../src/core/keys/murmur3.ts"
@@ -39,7 +39,7 @@ it("a process with the wrong partition count, order or store fails to start, and
       const startOf = (count: number, nameOf?: (index: number) => string) => servers.partitions(count, nameOf).layer
       const replacing = (wrong: number, name: string) => startOf(4, (i) => (i === wrong ? name : `${i}`))
       yield* Effect.provide(balances.set(1, 1), Store.layer(servers.layer("old")))
-      assert.include(yield* refusalOf(replacing(2, "old")), 'partition 2 of "Shards" has data, but is not a partition')
+      expect(yield* refusalOf(replacing(2, "old"))).toMatchSnapshot()
       // The first processes start at the same time.
       yield* Effect.forEach([0, 1, 3, 5, 8], (millis) => Effect.delay(Layer.build(startOf(4)), millis), {
         concurrency: 5
@@ -48,8 +48,8 @@ it("a process with the wrong partition count, order or store fails to start, and
       for (const count of [2, 8]) assert.include(yield* refusalOf(startOf(count)), "is one of 4 partitions")
       assert.match(yield* refusalOf(startOf(4, (i) => `${3 - i}`)), /is partition \d.*Check the order/)
       for (const index of [0, 2]) {
-        assert.include(yield* refusalOf(replacing(index, "empty")), "is not a partition, but others are in use")
-        assert.include(yield* refusalOf(replacing(index, `other ${index}`)), "a different set")
+        expect(yield* refusalOf(replacing(index, "empty"))).toMatchSnapshot()
+        expect(yield* refusalOf(replacing(index, `other ${index}`))).toMatchSnapshot()
       }
       yield* Layer.build(startOf(2, (i) => ["empty", "7"][i]!))
     })
@@ -65,7 +65,7 @@ for (const operation of ["get", "set"])
         yield* Effect.provide(balances.set(1, 7), store)
         yield* servers.drop("0")
         const call = operation === "get" ? Effect.asVoid(balances.get(1)) : balances.set(1, 8)
-        assert.include((yield* Effect.flip(Effect.provide(call, store))).message, "is not a partition")
+        expect((yield* Effect.flip(Effect.provide(call, store))).message).toMatchSnapshot()
       })
     ))
 
@@ -129,7 +129,7 @@ it("startup does not wait for an unresponsive partition, which is opened once an
       const shards = yield* Effect.timeout(Layer.build(Shards.layer), 2100)
       const sizeAt = (index: number) => Effect.provideContext(Effect.provide(balances.size, Shards.at(index)), shards)
       assert.strictEqual(yield* sizeAt(0), 0)
-      assert.include((yield* Effect.flip(sizeAt(3))).message, "is not a partition, but others are in use")
+      expect((yield* Effect.flip(sizeAt(3))).message).toMatchSnapshot()
       assert.sameMembers(openings, [0, 1, 2, 3])
     })
   ))

@@ -2,7 +2,7 @@
  * `send` puts a job into an outbox, and the sender's relay delivers it to the target partition exactly once. Most tests
  * run no worker, because a worker also scans the outboxes (its sweep), which would hide an undelivered job.
  */
-import { assert, describe, it } from "vitest"
+import { assert, describe, expect, it } from "vitest"
 import { Effect, Layer, Logger, References, Schema, type Scope } from "effect"
 import { denied, limitExceeded } from "../../src/backend/errors.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
@@ -197,7 +197,7 @@ test("only a job that is too large for the target stays behind, with one warning
   )
   assert.strictEqual(yield* waitingIn(servers), 3)
   assert.lengthOf(
-    logs.filter((line) => line.includes("Other jobs continue")),
+    logs.filter((line) => line.includes(tooLarge.message)),
     1
   )
 })
@@ -210,7 +210,7 @@ test("send refuses a job that leaves no room for its metadata, and a queue of an
   class Other extends Store.named<Other>()("other") {}
   const foreign = DJobs.make("jobs", { value: Schema.String, store: Other }) as never as typeof jobs
   for (const call of [Shards.send(foreign, 1, ""), Shards.worker(foreign, () => Effect.void)])
-    assert.include(yield* messageOf(at(0, call)), "does not belong to the default store")
+    expect(yield* messageOf(at(0, call))).toMatchSnapshot()
 })
 
 const idle = jobs.worker(() => Effect.void)

@@ -1,5 +1,5 @@
 /** Workers that serve all partitions, and jobs that go from one partition to another. In simulated time. */
-import { assert, describe, it } from "vitest"
+import { assert, describe, expect, it } from "vitest"
 import { Clock, Effect, Exit, Fiber, Layer, Logger, References, Schema, Stream } from "effect"
 import { DJobs, Store, Tx } from "../../src/index.ts"
 import { until } from "../support/until.ts"
@@ -81,7 +81,7 @@ it("an unresponsive partition blocks no worker and no job for other partitions, 
     assert.sameMembers(ran, [0, 1, 2])
     yield* Fiber.interrupt(worker)
     const outside = yield* Effect.flip(Effect.provide(Shards.send(jobs, 1, 1), Store.layerMemory))
-    assert.include(outside.message, "not one of the partitions")
+    expect(outside.message).toMatchSnapshot()
   })
   return simulate(Effect.provide(test, Shards.layer))
 })

@@ -76,7 +76,7 @@ describe("the forms of Tx.fn", () => {
     const untyped: any = Tx.fn
     expect(() => untyped(function* () {})).toThrow("Tx.fn needs a name")
     await expect(run(untyped("f")(() => {})())).rejects.toThrow('Tx.fn("f") did not return an Effect')
-    await expect(run(untyped("f")(async () => {})())).rejects.toThrow("returned a promise")
+    await expect(run(untyped("f")(async () => {})())).rejects.toThrow("Effect.tryPromise")
   })
 
   it("Tx.transact rejects options, but accepts similar call arguments as a pipe step of Effect.fn", async () => {

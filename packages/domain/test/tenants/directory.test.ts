@@ -184,14 +184,14 @@ describe("the marker", () => {
       const Orgs = classOn(backend)
       yield* Effect.provide(tickets.set("old", "a"), Store.layer(backend("a")))
       const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Store.layer(backend("a")))
-      expect(yield* messageOf(Orgs.create("a"))).toContain("already has data")
+      expect(yield* messageOf(Orgs.create("a"))).toMatchSnapshot()
       const keys = Effect.provide(tickets.keys(), Orgs.get("a"))
       yield* Effect.gen(function* () {
         yield* Orgs.adopt("a")
         expect(yield* keys).toEqual(["old"])
         // This backup is older than the marker.
         yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Orgs.store("a"))
-        expect(yield* messageOf(keys)).toContain("has no tenant marker")
+        expect(yield* messageOf(keys)).toMatchSnapshot()
         yield* Orgs.adopt("a")
         expect(yield* keys).toEqual(["old"])
       }).pipe(Effect.provide(Orgs.layer))

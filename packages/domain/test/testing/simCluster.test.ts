@@ -109,7 +109,7 @@ describe("SimCluster", () => {
     let steps = 0
     const node = () => Effect.forever(Effect.map(Effect.sleep("1 second"), () => steps++))
     const failed = SimCluster.run({ node, check: Effect.void, seed: 1, timeout: 60_000 })
-    await expect(failed).rejects.toThrow("a node is still running after 60 simulated seconds")
+    await expect(failed).rejects.toThrow("60 simulated seconds")
     const sequence = async () => {
       for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve))
       return steps

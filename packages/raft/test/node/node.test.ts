@@ -2,7 +2,7 @@
  * Tests `RaftNode` with real timers and an in-process network: requests, failover, membership and failing disks.
  * `node.add(n)` is a command that adds to a replicated sum, and returns it.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, expect, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Logger, Schedule, Scope } from "effect"
 import * as TestClock from "effect/testing/TestClock"
 import { emptyConfiguration } from "../../src/core/membership/Configurations.ts"
@@ -86,9 +86,8 @@ describe("nodes", () => {
       const logger = Logger.make(({ message }) => Deferred.doneUnsafe(warning, Effect.succeed(String(message))))
       yield* startNode({ id: "b", transport, members })
       const node = yield* Effect.provide(startNode({ id: "a", transport, members }), Logger.layer([logger]))
-      const waits = /It is waiting for node "c" at c \(is not responding\)\. Start each/
-      assert.match(yield* Deferred.await(warning), waits)
-      assert.match((yield* node.status).problems.join(), waits)
+      expect(yield* Deferred.await(warning)).toMatchSnapshot()
+      expect((yield* node.status).problems.join()).toMatchSnapshot()
       const wrong = yield* startNode({ id: "c", transport, members: { a: "a", c: "c" } })
       assert.include((yield* node.status).problems.join(), 'are a, b, c, but those of node "c" are a, c')
       yield* wrong.stop

@@ -2,7 +2,7 @@
  * Tests upgrades and rollbacks between releases that declare their replicated objects differently. Compatible changes
  * lose no data, and incompatible ones are refused. `releases.simulation.test.ts` has random ones.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, expect, it } from "@effect/vitest"
 import { Effect, Order, Schema, SchemaGetter, SchemaTransformation } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
@@ -116,34 +116,27 @@ describe("a node does not start", () => {
   const number = (initial: number) => Replicated.define({ state: Schema.Int, initial, commands: {}, apply: {} })
   const taking = (payload: Codec<any>) =>
     Replicated.define({ state: Schema.Int, initial: 0, commands: { put: { payload } }, apply: { put: () => {} } })
-  const [newObject, newCommand] = ["must keep this object", "must keep this command"]
   type Release = Replicated.Definitions[string]
-  const cases: ReadonlyArray<readonly [string, string, Release, Release]> = [
+  const cases: ReadonlyArray<readonly [string, Release, Release]> = [
     [
       "maxSize of x is 2, but Infinity in the cluster",
-      newObject,
       Objects.queue(Schema.Int),
       Objects.queue(Schema.Int, { maxSize: 2 })
     ],
-    [
-      "order of x is descending",
-      newObject,
-      Objects.list(Schema.Int),
-      Objects.list(Schema.Int, Order.flip(Order.Number))
-    ],
-    ["x has a different initial state", "must keep `initial`", number(0), number(1)],
-    ["x: state[].0 has a different type", newObject, Objects.set(Schema.Int), Objects.set(Schema.String)],
-    ["x.put: payload has a different type", newCommand, taking(Schema.Int), taking(Schema.NullOr(Schema.Int))],
-    ["the command x.put is missing", "must keep each command", taking(Schema.Int), number(0)],
-    ["payload.n is new", "must be optional", taking(Before), taking(Schema.Struct({ ...Before.fields, n: Schema.Int }))]
+    ["order of x is descending", Objects.list(Schema.Int), Objects.list(Schema.Int, Order.flip(Order.Number))],
+    ["x has a different initial state", number(0), number(1)],
+    ["x: state[].0 has a different type", Objects.set(Schema.Int), Objects.set(Schema.String)],
+    ["x.put: payload has a different type", taking(Schema.Int), taking(Schema.NullOr(Schema.Int))],
+    ["the command x.put is missing", taking(Schema.Int), number(0)],
+    ["payload.n is new", taking(Before), taking(Schema.Struct({ ...Before.fields, n: Schema.Int }))]
   ]
-  for (const [text, advice, old, next] of cases) {
+  for (const [text, old, next] of cases) {
     it.live(`if ${text}`, () =>
       Effect.gen(function* () {
         const { start } = yield* soleNode()
         yield* (yield* start({ counter: Objects.counter, x: old })).objects.counter.inc()
         const { message } = yield* Effect.flip(start({ counter: Objects.counter, x: next }))
-        for (const part of [text, advice]) assert.include(message, part)
+        expect(message).toMatchSnapshot()
         assert.lengthOf(message.match(/A new /g)!, 1)
         assert.strictEqual(yield* (yield* start({ counter: Objects.counter, x: old })).objects.counter.inc(), 2)
       })

@@ -109,7 +109,7 @@ it("closing the log times out if the disk hangs", async () => {
   const { stdout } = await promisify(execFile)(process.execPath, args, {
     env: { ...process.env, WEFT_HANG: `${file}.hangs` }
   })
-  expect(stdout).toMatch(/The disk has not responded for 50 ms.*\n(.*\n)*given up\nanswered\n$/)
+  expect(stdout).toMatch(/\bdisk\b.* 50 ms.*\n(.*\n)*given up\nanswered\n$/)
   const again = await openWorker({ path: file })
   expect(again.restored.entries.length).toBe(1)
   await close(again)

@@ -40,5 +40,7 @@ it("a replayed query gets no second announcement, and a replayed announcement ma
 it("multicast needs a password and a group", () => {
   expect(multicastProblem({}, true)).toBeUndefined()
   expect(multicastProblem({}, false)).toContain("password")
-  expect(multicastProblem({ group: "10.0.0.1:55300" }, true)).toContain("not a multicast group")
+  expect(multicastProblem({ group: "10.0.0.1:55300" }, true)).toMatchInlineSnapshot(
+    `""10.0.0.1:55300" is not a multicast group. Write an IPv4 address from 224 to 239 and a port, such as 239.11.11.11:55300"`
+  )
 })

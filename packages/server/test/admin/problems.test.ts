@@ -202,7 +202,7 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
   ],
   "a few calls of a night have a defect": [
     [runThenWait(Effect.forEach(Array.range(1, 99), (n) => closeBooks(n % 20 === 0 ? dies : Effect.void)))],
-    /^RangeError: disk full · transaction "close": 4 of 99 calls failed/
+    /^RangeError: disk full · transaction "close": 4 of 99\b/
   ],
   "calls have become slow": [
     [

@@ -2,7 +2,7 @@
  * Each process periodically writes a report with its metrics to the store. Tests the statistics and problems (alerts)
  * that the dashboard derives from these reports, and what a user's process may report.
  */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import {
   Array,
   Clock,
@@ -149,7 +149,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     for (let minute = 0; minute < 3; minute++)
       yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
-    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · mails: the last 40 runs failed'])
+    expect(yield* afterReport).toMatchSnapshot()
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
@@ -180,7 +180,7 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
     const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
     yield* mails.addMany([{ value: 1 }, { value: 2 }])
     assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
-    assert.deepStrictEqual(yield* timeOut, ['{"_tag":"Timeout"} · mails: the last 10 runs failed'])
+    expect(yield* timeOut).toMatchSnapshot()
     assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
   }).pipe(Effect.provide(onMemory()))
 )
@@ -191,7 +191,7 @@ it.effect("runs that fail are a problem even if only the application knows the S
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
     yield* sums.add(1)
     yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
-    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · sums: the last 10 runs failed'])
+    expect(yield* afterReport).toMatchSnapshot()
     const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
     assert.deepStrictEqual([collections.length, queues.length], [1, 0])
   }).pipe(Effect.provide(onMemory()))
@@ -360,14 +360,7 @@ it.live(
         // A wait that reaches its limit is no problem.
         assert.deepInclude(yield* Effect.provide(Effect.flip(poll({})), connection), { wasWaiting: true })
       }).pipe(Effect.provide(Layer.fresh(Layer.provide(StoreServer.layerWith(app, { port: 0 }), Store.layer()))))
-      assert.sameMembers(
-        (yield* problems).map((line) => line.split(" · ")[1]),
-        [
-          'transaction "pay.call": the last call failed',
-          'transaction "board": the last call failed',
-          'transaction "mean": the last 2 calls failed'
-        ]
-      )
+      expect((yield* problems).map((line) => line.split(" · ")[1]).toSorted()).toMatchSnapshot()
     }).pipe(Effect.provide(onMemory()))
 )
 

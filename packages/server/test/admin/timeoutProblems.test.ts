@@ -127,7 +127,7 @@ it.each<[string, Any, Scenario?]>([
 ])("a timeout because of %s is reported as a problem", async (_, wait, scene) => {
   const { errors, problems } = await runScenario(wait, scene)
   expect(wasWaiting(errors)).toEqual([false, false, false])
-  expect(problems).toEqual([expect.stringMatching(/Timeout.*the last 3 calls failed/)])
+  expect(problems).toEqual([expect.stringMatching(/Timeout.* · .*\b3 calls\b/)])
 })
 
 it("a lock that is held for minutes is reported, although its waiters have timed out", async () => {

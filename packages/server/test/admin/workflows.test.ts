@@ -134,7 +134,7 @@ it("through a server, interrupt and resume need the write permission, and resume
         "resume Order outage",
         "resume Order --failed"
       ])
-        expect((yield* text(`workflow ${line}`)).errors).toMatch(/User "ada" may not .* write permission/)
+        expect((yield* text(`workflow ${line}`)).errors).toMatchSnapshot(line)
 
       yield* call(permissions.set("ada", { write: ["workflow/*"] }))
       expect(yield* json("workflow interrupt Order declined small")).toEqual([

@@ -78,7 +78,7 @@ describe("a user", () => {
         expect(yield* as("ada", find)).toEqual([["tea", 3]])
         yield* as("admin", Effect.all([prices.set("tea", 4), prices.set("coffee", 3)]))
         for (const read of [find, Tx.transact(find)]) expect(yield* as("ada", read)).toEqual([["coffee", 3]])
-        expect(yield* errorOf(indexed.set("tea", 5))).toMatch(/may not use "prices" \(key "tea"\).*write permission$/)
+        expect(yield* errorOf(indexed.set("tea", 5))).toMatchSnapshot()
         yield* as("admin", permissions.remove("ada"))
         expect(yield* errorOf(find)).toContain("may not use")
       })

@@ -146,7 +146,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const token = Redacted.make("t".repeat(32))
         const file = write("admins", `# since Monday\nops:${Redacted.value(token)}\r\n`)
         const { afterChange, get, logs, url } = yield* serveHere({}, "--admin-tokens", file)
-        expect(logs.join()).toContain("Replace them with hashes")
+        expect(logs.join()).toContain(`weft token hash --file ${file}`)
         yield* afterChange(
           Effect.sync(() => write("admins", "TopSecret\n")),
           "Line 1 of"

@@ -1,5 +1,5 @@
 /** A client that has only declarations works with a server that has the real collections. */
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -79,7 +79,9 @@ it("the compiler refuses a server that differs from the declarations, and a clie
   // @ts-expect-error: it has other values
   Api.implement({ set: api.set }, { set: Domain.DSet.make("set", { value: Schema.String }) })
   // @ts-expect-error: it has no `~member`
-  assert.throws(() => Api.remote({ set: collections.set }), '"set" is not a declaration')
+  expect(() => Api.remote({ set: collections.set })).toThrowErrorMatchingInlineSnapshot(
+    `[TypeError: "set" is not a declaration: use Api.map and the like, or Api.of]`
+  )
 })
 
 it.live("handles from declarations have the types and errors of the real ones", () =>

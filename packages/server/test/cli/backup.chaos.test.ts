@@ -7,6 +7,7 @@ import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backup, DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { stableText } from "@weft/domain/test/stableText"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as Permissions from "../../src/auth/Permissions.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -37,7 +38,9 @@ const withBackup = (name: string, body: (file: string, backup: string) => Effect
 withBackup("a backup file has mode 0600, is never overwritten, and can be checked without a store", (file, backup) =>
   Effect.gen(function* () {
     expect(fs.statSync(backup).mode & 0o777).toBe(0o600)
-    expect(yield* weft(`file:${file}`, "backup", backup)).toMatchObject(failsWith("already exists"))
+    const again = yield* weft(`file:${file}`, "backup", backup)
+    expect(again).toMatchObject(failsWith(backup))
+    expect(stableText(again.errors)).toMatchSnapshot()
     expect(yield* weft(`file:${file}`, "backup", `${file}.missing/a`)).toMatchObject(failsWith("No backup was made"))
     const { printed } = yield* weft("nowhere:", "restore", backup, "--check", "--json")
     expect(JSON.parse(printed)).toMatchObject({ file: backup, version: 2, records: 4, bytes: fs.statSync(backup).size })

@@ -314,7 +314,7 @@ describe("the command line", () => {
       [["set", "ids", "a", '{ "id": 9007199254740993 }', "--create"], 1, "9007199254740993, which would be rounded"],
       [["tuple", "take", "tasks", "_", "9007199254740993"], 1, "9007199254740993, which would be rounded"],
       [["list", "--store", "nowhere:x"], 1, "no store called"],
-      [["serve", "memory", "--port", "0", "--http-port", "99999"], 1, "A port must be an integer"],
+      [["serve", "memory", "--port", "0", "--http-port", "99999"], 1, "65535"],
       [["serve", "weft://secret@host"], 1, "weft://host is a server, so nothing was started"],
       [["list", "--store", `file:${typo}`], 1, "no file"],
       [["lock", "run", "/reports", "--", "no-such-program"], 1, "no such program. The lock is free again"],

@@ -27,7 +27,7 @@ it("job show prints the stack and the typed error of each attempt", () =>
       yield* Effect.provide(fail, [Store.layer(FileBackend.layer({ path: file })), Logger.layer([])])
       const show = (...args: ReadonlyArray<string>) =>
         Effect.promise(() => runWeft({ WEFT_STORE: `file:${file}` })("job", "show", "mails", ...args))
-      expect((yield* show("m1")).printed).toMatch(/state +dead.*Attempt 1 started.*sendMail.*552/s)
+      expect((yield* show("m1")).printed).toMatch(/state +dead.*Attempt 1\b.*sendMail.*552/s)
       expect(JSON.parse((yield* show("m1", "--json")).printed)).toMatchObject({
         value: "ada",
         failures: [{ attempt: 1, error: { _tag: "Bounced", code: 552 } }]

@@ -7,6 +7,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { DJobs, DRef, Partitions, Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { stableText } from "@weft/domain/test/stableText"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -44,7 +45,9 @@ it("backs up and restores all partitions, and refuses files of different backups
       expect((yield* weft("backup", at("monday"), "--json")).printed).toMatch(/"partition":0.*\n.*"partition":1/)
       yield* Effect.provide(Bank.all(note.set("tuesday")), Bank.layer)
       yield* weft("backup", at("tuesday"))
-      expect((yield* weft("backup", at("tuesday"))).errors).toContain("already exists")
+      // The partitions are saved concurrently, so either file may be named.
+      const { errors } = yield* weft("backup", at("tuesday"))
+      expect(stableText(errors).replace(/\d\.backup/, "N.backup")).toMatchSnapshot()
       expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
       expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain(
         "can't be combined with --store"
@@ -60,7 +63,7 @@ it("backs up and restores all partitions, and refuses files of different backups
       expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "tuesday"])
       expect((yield* weft("restore", at("tuesday"), "--check")).exitCode).toBe(0)
       copyFileSync(at("monday/1.backup"), at("tuesday/1.backup"))
-      expect((yield* weft("restore", at("tuesday"), "--check")).errors).toContain("from a different backup")
+      expect(stableText((yield* weft("restore", at("tuesday"), "--check")).errors)).toMatchSnapshot()
       rmSync(at("tuesday/1.backup"))
       expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("backups of 1 partitions")
     })

@@ -12,6 +12,7 @@ import { DJobs, DRef, Store, Tenants } from "@weft/domain"
 import { restoreMarker } from "@weft/domain/core/SystemKeys"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { Operation } from "@weft/domain/unstable"
+import { stableText } from "@weft/domain/test/stableText"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -129,7 +130,7 @@ it("restore into new stores adds a wake-up job for each tenant, and refuses an i
       const { printed } = yield* Effect.promise(() => wakeUps("job", "list", "weft.tenants.Tenants/wakeUps"))
       expect(printed).toMatch(/waiting +2/)
       copyFileSync(at("tuesday/1-globex.backup"), at("monday/1-globex.backup"))
-      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("from a different backup")
+      expect(stableText((yield* weft("restore", at("monday"), "--replace")).errors)).toMatchSnapshot()
     })
   ))
 

@@ -24,6 +24,7 @@ import { storeError } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import * as StoreError from "@weft/domain/StoreError"
+import { stableText } from "@weft/domain/test/stableText"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { any } from "@weft/tuplespace/TupleSpace"
 import type * as StoreServer from "../../src/StoreServer.ts"
@@ -159,10 +160,9 @@ describe.for(clients)("$name", ({ name, open }) => {
         commits.closeUnsafe()
         yield* Effect.sleep("2 seconds")
         const writing = yield* Effect.forkChild(write(longTimeout))
-        expect((yield* Effect.flip(write(shortTimeout))).reason).toMatchObject({
-          _tag: "Unavailable",
-          message: expect.stringContaining("The server's store has not responded")
-        })
+        const { reason } = yield* Effect.flip(write(shortTimeout))
+        expect(reason._tag).toBe("Unavailable")
+        expect(stableText(reason.message)).toMatchSnapshot()
         reads.openUnsafe()
         commits.openUnsafe()
         yield* Fiber.join(writing)

@@ -260,7 +260,7 @@ it("in memory, a write that arrives after a later write is refused, and a duplic
       ]
       for (const write of writes) {
         yield* Effect.andThen(write(current, 1), write(current, 3))
-        expect(String(yield* Effect.flip(write(old, 2)))).toContain("a later call of this client took effect")
+        expect(yield* Effect.flip(write(old, 2))).toMatchObject({ reason: { _tag: "Unavailable", code: "Overtaken" } })
         yield* write(old, 1)
       }
       expect(yield* current["log.values"]({})).toEqual([1, 3])

@@ -100,7 +100,7 @@ it("if the client's Schema has a stricter filter, a write with an undecodable re
       const { list, ref } = Collections.remote(ours)
       yield* local(Effect.andThen(theirs.list.appendAll([0.5, 1.5]), theirs.ref.set(0.5)))
       for (const write of [list.remove(0), list.set(0, 7), ref.getAndSet(7)])
-        expect((yield* use(Effect.flip(write))).message).toMatch(/^Undecodable: \S+ took effect/)
+        expect((yield* use(Effect.flip(write))).reason).toMatchObject({ _tag: "Undecodable", code: "ResultOfWrite" })
       expect(yield* local(Effect.all([theirs.list.values(), theirs.ref.get]))).toEqual([[7], 7])
     })
   ))

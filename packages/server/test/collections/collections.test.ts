@@ -345,6 +345,8 @@ describe("errors say what happened", () => {
     ))
 
   it("Collections.rpcs throws for an entry that is not a collection", () => {
-    expect(() => Collections.rpcs({ wrong: 5 as never })).toThrow("not a collection")
+    expect(() => Collections.rpcs({ wrong: 5 as never })).toThrowErrorMatchingInlineSnapshot(
+      `[TypeError: "wrong" is not a collection: pass handles from DMap.make and the like]`
+    )
   })
 })

@@ -66,7 +66,7 @@ withClient("DDoc.update detects a concurrent write that equality by id or a priv
 withClient("an idempotency key is refused with another payload, even if the entities have the same id", function* () {
   const pay = (card: string) => remote.pay({ owner: entity(card) }, { idempotencyKey: "order" })
   expect([yield* pay("a"), yield* pay("a")]).toEqual([1, 1])
-  expect(String(yield* Effect.flip(pay("b")))).toContain("a different payload")
+  expect(yield* Effect.flip(pay("b"))).toMatchObject({ reason: { code: "IdempotencyKeyReused" } })
 })
 
 withClient("the error asks for a deterministic encoding if neither JSON nor content can be compared", function* () {

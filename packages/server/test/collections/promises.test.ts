@@ -11,6 +11,7 @@ import { DCounter, DJobs, DQueue, DTopic, Lock, Store, Tx } from "@weft/domain"
 import * as LocalLock from "@weft/domain/LocalLock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { until } from "@weft/domain/test/until"
+import { stableText } from "@weft/domain/test/stableText"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -28,7 +29,7 @@ const returnsPromise = Effect.sync(send)
 
 const dies = <R>(self: Effect.Effect<unknown, unknown, R>) =>
   Effect.map(Effect.exit(self), (exit) =>
-    expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(/returned a promise.*Effect.tryPromise/)
+    expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toContain("Effect.tryPromise")
   )
 
 const asClient = Effect.fnUntraced(function* <A, E>(self: Effect.Effect<A, E, any>) {
@@ -67,7 +68,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
       yield* until(
         Effect.map(jobs.get(id), (job) => !["waiting", "active"].includes(Option.getOrUndefined(job)?.state ?? "gone"))
       )
-      expect((yield* jobs.failures(id))[0]?.message).toMatch(/returned a promise/)
+      expect((yield* jobs.failures(id))[0]?.message).toContain("Effect.tryPromise")
       yield* Fiber.interrupt(fiber)
     }
   })
@@ -135,8 +136,5 @@ it("a worker logs an error when it fails, but not when it is interrupted", async
     yield* Effect.exit(DJobs.make("jobs", { value: Schema.Int }).worker(() => Effect.void))
     yield* Effect.exit(local.jobs.batchWorker(() => Effect.succeed([]), { size: 0 }))
   }).pipe(Effect.provide([Store.layerMemory, Logger.layer([logger])]), Effect.runPromise)
-  expect(log).toEqual([
-    expect.stringMatching(/^Error Job queue "jobs": a worker stopped with an error.*incompatible schema/s),
-    expect.stringMatching(/^Error Job queue "jobs": a worker stopped with an error.*size of a batch/s)
-  ])
+  expect(log.map(stableText)).toMatchSnapshot()
 })

@@ -73,7 +73,9 @@ it("derives the RPCs, the handles and the services of an API", () => {
   // @ts-expect-error Only priority queues have priorities.
   void inbox.offer(new Date(0), { priority: 1 })
   // @ts-expect-error A Layer is not a collection.
-  expect(() => Collections.rpcs({ layer: Layer.empty })).toThrow('"layer" is not a collection')
+  expect(() => Collections.rpcs({ layer: Layer.empty })).toThrowErrorMatchingInlineSnapshot(
+    `[TypeError: "layer" is not a collection: pass handles from DMap.make and the like]`
+  )
 })
 
 it("a function or a query that uses a collection of another store can't be served", () => {

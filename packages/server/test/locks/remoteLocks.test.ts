@@ -197,9 +197,13 @@ it("a lock tree may have its own store and Schema, and a single lock or a LocalL
   const api = { bills, desk: locks.desk, writes: locks.writes }
   const client = Collections.remote(api)
   // @ts-expect-error An API takes the tree, not one of its locks.
-  expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("not a collection")
+  expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrowErrorMatchingInlineSnapshot(
+    `[TypeError: "one" is not a collection: pass handles from DMap.make and the like]`
+  )
   // @ts-expect-error It has no store.
-  expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrow("not a collection")
+  expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrowErrorMatchingInlineSnapshot(
+    `[TypeError: "local" is not a collection: pass handles from DMap.make and the like]`
+  )
   return run(
     Effect.gen(function* () {
       const stores = yield* Layer.build(Layer.merge(Store.layerMemory, Billing.layerMemory))

@@ -184,7 +184,7 @@ it("a client's error says if its Layer lacks the collection, or the server has n
         remote.accounts.set("a", 1n),
         Stream.runDrain(remote.accounts.changes())
       ])
-        expect(yield* messageOf(call, `weft://127.0.0.1:${port}`)).toContain("the client's Layer is for another API")
+        expect(yield* messageOf(call, `weft://127.0.0.1:${port}`)).toMatchSnapshot()
       expect(yield* messageOf(remote.letters.size, `wefts://127.0.0.1:${port}`)).toContain("does not use TLS")
     })
   ))

@@ -109,7 +109,7 @@ const losses = (): void => {
       const standby = yield* scoped(() => server.standby())
       const refusal = yield* Effect.flip(open(standby.url))
       assert.strictEqual(refusal.reason._tag, "Denied")
-      assert.match(refusal.message, /standby.*Point the URL at the primary/)
+      assert.match(refusal.message, /standby.*primary/)
       yield* Effect.promise(() => standby.stop())
       const lost = yield* commitToLose(client)
       yield* replaceBy(network, standby)

@@ -146,7 +146,7 @@ const emptied = (): void => {
       const client = yield* open(url)
       yield* client.store.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
       yield* run(url, truncateAll)
-      assert.match(yield* refusal(client.version), /^LimitExceeded.*reopen the store/)
+      assert.deepInclude((yield* Effect.flip(client.version)).reason, { _tag: "LimitExceeded", limit: "maxEpoch" })
       assert.strictEqual(yield* epoch(yield* open(url)), 0)
     })
   )

@@ -4,7 +4,7 @@
  * names on each (`support.ts`).
  */
 import * as PgClient from "@effect/sql-pg/PgClient"
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import {
   Cause,
   Deferred,
@@ -497,7 +497,7 @@ onPostgres("PostgresTx", (on) => {
       yield* Layer.build(Layer.fresh(clientLayer(t.location.url)))
     )
     const { withTransaction } = second.sql
-    assert.include(yield* refusal(PostgresTx.transact(withTransaction(second.write("a")))), "survive a rollback")
+    expect(yield* refusal(PostgresTx.transact(withTransaction(second.write("a"))))).toMatchSnapshot()
     assert.include(yield* refusal(withTransaction(PostgresTx.transact(t.write("a")))), "inside sql.withTransaction")
     assert.deepStrictEqual(yield* t.written, both())
   })

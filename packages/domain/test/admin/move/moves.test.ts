@@ -421,9 +421,10 @@ test("destructive operations fail at an old location, until the store moves back
   ] as const) {
     yield* world.move(from, to)
     const before = yield* world.cellsOf(to)
+    const refusals = new Set<string>()
     for (const call of calls)
-      for (const inProcess of [run, yield* world.start("new")])
-        expect(yield* errorMessageOf(inProcess(call))).toContain(`from this URL to "${to}"`)
+      for (const inProcess of [run, yield* world.start("new")]) refusals.add(yield* errorMessageOf(inProcess(call)))
+    expect(refusals).toMatchSnapshot()
     expect(yield* world.cellsOf(to)).toEqual(before)
   }
   expect(yield* run(Migrations.drop("dropped long ago"))).toMatchObject({ existed: false })
@@ -469,11 +470,11 @@ test("a forced backup fails if a move back overwrites the old location", functio
   yield* world.move("a", "b")
   const moveBack = yield* Effect.cached(world.move("b", "a"))
   const overtaken = Stream.runForEach(Stream.drop(Backup.stream({ force: true }), 1), () => moveBack)
-  expect(yield* errorMessageOf(run(overtaken))).toContain("overwrite the old location")
+  expect(yield* errorMessageOf(run(overtaken))).toMatchSnapshot()
 
   yield* world.move("a", "b")
   yield* tamper(world.locations["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
-  expect(yield* errorMessageOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old location")
+  expect(yield* errorMessageOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toMatchSnapshot()
 })
 
 const restoreItself = Effect.flatMap(Stream.runCollect(Backup.stream()), (chunks) =>

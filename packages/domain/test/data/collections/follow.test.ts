@@ -124,9 +124,9 @@ it("`stream` fails if the log is truncated past its snapshot, even if later chan
         yield* Effect.repeat(Effect.yieldNow, { times: 1_000 })
       })
     )
-    const failure = yield* Effect.match(reading, { onFailure: ({ message }) => message, onSuccess: () => "" })
+    const failure = yield* Effect.match(reading, { onFailure: ({ reason }) => reason, onSuccess: () => undefined })
     expect([...seen]).toEqual([0])
-    expect(failure).toContain("lost its snapshot")
+    expect(failure).toMatchObject({ _tag: "Unavailable", code: "SnapshotLost" })
   }).pipe(Effect.provide(Store.layer(withLateChanges({ limits: { recentCommits: 4 } }))), Effect.runPromise))
 
 it("a snapshot that outlasts the store's log is read once, and a slow consumer misses no change", () =>

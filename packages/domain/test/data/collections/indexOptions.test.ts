@@ -60,9 +60,8 @@ it.effect("a field that a member of a union lacks, or whose struct is absent, is
 
 it("a wrong declaration is refused", () => {
   // @ts-expect-error There is no such field.
-  expect(() => DMap.indexed("m", { ...options, indexes: { a: { fields: ["emial"] } } })).toThrow(
-    /"emial", which is not a field/
-  )
+  const misspelt = () => DMap.indexed("m", { ...options, indexes: { a: { fields: ["emial"] } } })
+  expect(misspelt).toThrowErrorMatchingSnapshot()
   // @ts-expect-error A URL has no order.
   expect(() => DMap.indexed("m", { ...options, indexes: { a: { fields: ["home.url"] } } })).toThrow(/has no order/)
   // @ts-expect-error `of` is missing.

@@ -82,7 +82,7 @@ it.effect("the error for a Schema that can't be stored gives advice specific to 
   Effect.gen(function* () {
     const [texts, numbers] = [Schema.Array(text), Schema.Array(Schema.Int)]
     expect(() => mapOf(Schema.Union([texts, numbers]))).toThrow("For arrays, use one array of a union")
-    expect(() => mapOf(Schema.instanceOf(WeakMap))).toThrow(/toCodec\. Give each of your own classes a codec/)
+    expect(() => mapOf(Schema.instanceOf(WeakMap))).toThrowErrorMatchingSnapshot()
 
     const mixed = mapOf(Schema.Array(Schema.Union([text, Schema.Int])))
     expect(yield* Effect.andThen(mixed.set("a", [1]), mixed.values())).toEqual([[1]])

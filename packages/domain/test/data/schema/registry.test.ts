@@ -172,7 +172,7 @@ describe("schemas of a collection", () => {
     })
     const error = await program(Effect.flip(codes.get("a")))
     expect(error.reason._tag).toBe("Undecodable")
-    expect(error.message).toContain("the migration returned a string, which is invalid: Expected")
+    expect(error.message).toMatchSnapshot()
   })
 
   it("reject a handle of another collection kind or key Schema", async () => {

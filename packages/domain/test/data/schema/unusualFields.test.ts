@@ -96,7 +96,7 @@ it("skips the fast codec while a transformation returns lazy effects, and uses i
 it("a BigDecimal reads back normalized even in the writing process, but is validated before normalization", () => {
   const { read, write } = codecOf(Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale <= 2)))
   expect(read(write(BigDecimal.make(150n, 2))).scale).toBe(1)
-  expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not match")
+  expect(() => write(BigDecimal.make(1500n, 3))).toThrowErrorMatchingSnapshot()
 })
 
 it("does not cache the decoded value of a large byte array", () => {
@@ -117,11 +117,11 @@ it("runs all transformations of a field even if the field is missing", () => {
 
 it("runs the checks of a defaulted field and of a class", () => {
   const short = codecOf(plan.check(Schema.isMaxLength(3)))
-  expect(() => short.write("paid")).toThrow("does not match")
+  expect(() => short.write("paid")).toThrowErrorMatchingSnapshot()
   expect(() => short.read(codecOf(plan).write("paid"))).toThrow("does not decode")
   class Account extends Schema.Class<Account>("Account")({ plan }) {}
   const paying = codecOf(Account.check(Schema.makeFilter((account) => account.plan === "paid")))
-  expect(() => paying.write(new Account({ plan: "free" }))).toThrow("does not match")
+  expect(() => paying.write(new Account({ plan: "free" }))).toThrowErrorMatchingSnapshot()
 })
 
 it("keeps the declared order of the fields inside a delegated field", () => {

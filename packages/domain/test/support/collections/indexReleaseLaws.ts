@@ -83,7 +83,7 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
       const old = DMap.make("release-overflow", { key, value: key })
       const next = DMap.indexed("release-overflow", { key, value: key, totals })
       yield* old.setMany([1, 2].map((id) => [id, 2 ** 52]))
-      assert.match(yield* errorsOf(next), /sum for "all" is not a safe integer/)
+      assert.match(yield* errorsOf(next), /"all".*`sum`.*`version`/)
       assert.equal(yield* reasonOf(next.totals.all.get("all")), "InvalidInput")
       yield* next.remove(1)
       yield* start(next)

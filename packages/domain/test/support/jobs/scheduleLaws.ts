@@ -182,7 +182,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
         yield* expectRefusal(jobs.repeat("a", interval, 1), "InvalidInput", /interval/)
       // As a caller without types would.
       yield* expectRefusal(jobs.repeat("a", "0 7 * * *" as "1 second", 1), "InvalidInput", /Cron\.parseUnsafe/)
-      yield* expectRefusal(jobs.repeat("a", 1, 1, { start: "soon" }), "InvalidInput", /not a date/)
+      yield* expectRefusal(jobs.repeat("a", 1, 1, { start: "soon" }), "InvalidInput", /\bsoon\b/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: 2, end: 1 }), "InvalidInput", /before it starts/)
     })
   }

@@ -62,7 +62,8 @@ test("a postponed run is not logged as a failure, unless the `postpone` was roll
     yield* Effect.flip(jobs.process((_, run) => Effect.andThen(run.postpone(0), Effect.fail("429"))))
     expect(log).toEqual([])
     yield* Effect.flip(jobs.process((_, run) => Tx.transact(Effect.andThen(run.postpone(0), Effect.fail("undone")))))
-    expect(log.filter((line) => line.includes(" failed"))).toHaveLength(1)
+    // One line for the failed attempt, and one for the dead job.
+    expect(log).toEqual([expect.stringContaining("undone"), expect.stringContaining("undone")])
   }))
 
 test("`awaitResult` of an id that was added twice works if either add has `keepResult`", () =>

@@ -4,7 +4,7 @@
  * execution that waits for an operator. The option `halts` makes a failure wait like that (`SuspendOnFailure`).
  * `app.work` starts a worker. The helpers are in `laws.ts`.
  */
-import { assert } from "@effect/vitest"
+import { assert, expect } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
@@ -53,7 +53,7 @@ law("a resume with an old `failureId` does not retry a later failure", function*
   const { failureId } = (yield* inspect.show(inspected, app.id))!
   assert.isTrue((yield* inspect.resume(inspected, app.id, { failureId })).isResumed)
   yield* wait3s
-  assert.include((yield* inspect.resume(inspected, app.id, { failureId })).idle, "has failed again")
+  expect((yield* inspect.resume(inspected, app.id, { failureId })).idle).toMatchSnapshot()
   yield* wait3s
   assert.lengthOf(log, 2)
 })
@@ -65,7 +65,7 @@ law("a resume during a step's retry backoff does nothing, and logs why", functio
   assert.isFalse(yield* app.call(WeftWorkflow.resume(Law, app.id)))
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
   yield* inOrder(wait3s, Effect.provide(app.resume, logger), wait3s)
-  assert.match(log.join("\n"), /^charge\n.*backoffs keep their end times$/)
+  expect(log.join("\n")).toMatchSnapshot()
 })
 
 law("two compensations each resume another execution once, despite replays", function* ({ log, note }) {

@@ -3,11 +3,12 @@
  * uses of Effect that the random workflows in `programs/` lack. `does(name)` is a step (an activity) that logs its
  * name, and `undone(step, name)` gives a step a compensation (`laws.ts`).
  */
-import { assert } from "@effect/vitest"
+import { assert, expect } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
 import { inOrder, executeChild, wait3s, inParallel, failingStep, law } from "./laws.ts"
+import { stableText } from "../../support/stableText.ts"
 
 law(
   "a step that finished after its Effect.timeout also times out in each replay",
@@ -139,7 +140,7 @@ law("an execution stalls if a race with a compensation replays to another result
   yield* inOrder(app.work, app.start, wait3s)
   result = "second"
   yield* inOrder(app.send("go"), wait3s)
-  assert.include((yield* app.job)?.failure ?? "", "a different result than before")
+  expect(stableText((yield* app.job)?.failure ?? "")).toMatchSnapshot()
   result = "first"
   assert.strictEqual(yield* app.result, "first")
 })

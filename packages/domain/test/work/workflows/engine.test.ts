@@ -503,7 +503,7 @@ describe("steps", () => {
       "the end is logged",
       Effect.sync(() => lines.length === 2)
     )
-    assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*ended with a defect.*no basket/s)
+    assert.match(lines.join("\n"), /step "buggy".*readsTheBasket.*defect.*no basket/s)
   })
 
   law("a defect that halts an execution is stored with its step and its stack", function* () {

@@ -72,7 +72,7 @@ const mistakes: Record<string, readonly [WorkflowCode, RegExp]> = {
   "a repeated step": [twice(emptyStep), /the step "nothing" twice/],
   "a step inside one of the same name": [step("nothing", emptyStep), /twice/],
   "one step in two parallel branches": [inParallel(emptyStep, emptyStep), /twice/],
-  "Effect.retry": [Effect.retry(failingStep, { times: 1 }), /Effect.retry with Activity.retry/],
+  "Effect.retry": [Effect.retry(failingStep, { times: 1 }), /Effect\.retry.*Activity\.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
   "a repeated time limit that loses": [inOrder(sleep("nap", 100), Effect.raceFirst(emptyStep, sleep("nap", 100))), /twice/]

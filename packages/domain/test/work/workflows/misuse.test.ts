@@ -1,5 +1,5 @@
 /** Workflows whose code, data or callers are unusual or wrong. None of them may lose an execution, or hang its caller. */
-import { assert, it as test } from "@effect/vitest"
+import { assert, expect, it as test } from "@effect/vitest"
 import { Cause, Effect, Exit, Fiber, Layer, Schedule, Schema, type Scope } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -17,6 +17,7 @@ import {
   transactional,
   waitUntil
 } from "../../support/workflows/support.ts"
+import { stableText } from "../../support/stableText.ts"
 
 const counter = DCounter.make("counter")
 const valueBytes = 20_000
@@ -87,15 +88,16 @@ law("a step whose result is too large for the store runs once, and fails its exe
   assert.deepStrictEqual([yield* app.state, runs], ["failed", 1])
 })
 
-for (const [what, schemas, message] of [
-  ["payload", { payload: { key: Schema.String.check(Schema.isMinLength(2)) } }, "can't read its payload"],
-  ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not match its Schema"]
+for (const [what, schemas] of [
+  ["payload", { payload: { key: Schema.String.check(Schema.isMinLength(2)) } }],
+  ["result", { success: Schema.Int as Schema.Codec<unknown> }]
 ] as const)
   law(`an execution stalls while its ${what} fails its Schema, and ends after a deploy`, function* () {
     const app = yield* scenario(() => Effect.succeed("done"))
     const wrongCode = Workflow.make("Law", { ...declared, ...schemas }).toLayer(() => Effect.succeed(0.5))
     yield* app.start
-    assert.include(yield* Effect.scoped(Effect.andThen(app.call(Layer.build(wrongCode)), failureOf(app))), message)
+    const failure = yield* Effect.scoped(Effect.andThen(app.call(Layer.build(wrongCode)), failureOf(app)))
+    expect(stableText(failure!)).toMatchSnapshot()
     yield* app.work
     assert.strictEqual(yield* asTimePasses(app.result), "done")
   })

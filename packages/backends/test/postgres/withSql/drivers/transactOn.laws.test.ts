@@ -156,7 +156,7 @@ const ofEachClient = (test: Test): void => {
 
   test("creating a driver from a transaction instead of a client fails", function* (t) {
     const error = yield* Effect.flip(t.transact((query) => query(async (tx) => t.client.driverOf(tx))))
-    assert.include(error.message, "needs its own connection")
+    assert.match(error.message, /PostgresTx\.\w+ .*\bconnection\b.*\bpool\b/)
   })
 }
 
@@ -237,7 +237,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
       PostgresTx.transactOn(t.client.driver, (query) => Effect.as(t.write(query, "b"), unsent)),
       t.transact((async () => {}) as never)
     ]
-    for (const body of bodies) assert.include(String(yield* Effect.exit(body)), "returned a promise")
+    for (const body of bodies) assert.include(String(yield* Effect.exit(body)), "Effect.tryPromise")
     assert.deepStrictEqual([yield* t.written, yield* written], [both(), both()])
   })
 
