@@ -24,14 +24,15 @@ const foreignClasses =
   "Error RangeError TypeError AggregateError Uint8Array Map RegExp Set Date URL IncomingMessage TLSSocket PlatformError CliError"
 /** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
 const privateClasses =
-  "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown LogStorage.Ended Failure CommandError Ready Failed"
+  "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown LogStorage.Ended Failure CommandError Ready AttemptFailed"
 
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =
-  "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
-  "codecs last problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
-  "contentsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
-  "quietUntilMillis atExit knownKept rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients"
+  "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions codecs last " +
+  "problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
+  "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +
+  "rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients lastKeyBuffer " +
+  "splitCache indexCache keptFieldsCache decodedByAttempt rewritten nextNumber"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

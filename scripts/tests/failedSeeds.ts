@@ -19,7 +19,7 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
   // An operation of several reads started over after each lost snapshot.
   { file: "packages/domain/test/stm/past/overlappingReaders.simulation.test.ts", env: { WEFT_SEED: "898152621" } },
   // Chance alone decided on rollups, so reports outlived their retention.
-  { file: "test/year/year.simulation.test.ts", env: { WEFT_SEED: "898152518" }, testName: "lasting processes" },
+  { file: "test/year/year.simulation.test.ts", env: { WEFT_SEED: "898152518" }, testName: "long-lived processes" },
   // Reordered batches made local conflicts count as foreign.
   {
     file: "packages/domain/test/stm/verify/starvation.simulation.test.ts",
@@ -30,7 +30,7 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
   {
     file: "packages/server/test/client/simulation/typedClients.simulation.test.ts",
     env: { WEFT_SEED: "41000452", WEFT_HISTORIES: "1" },
-    testName: "each call"
+    testName: "calls take effect"
   },
   // A slow body loses more attempts, and each of several hot keys cools later, than the test had allowed.
   ...["898152524", "898152529"].map((seed) => ({

@@ -34,7 +34,10 @@ const makeLog = () => {
   return { layer: Logger.layer([logger]), check }
 }
 
-const checkOutageLog = Effect.fnUntraced(function* <R>({ layer, office, start }: Target<R>, how: "refuses" | "is silent") {
+const checkOutageLog = Effect.fnUntraced(function* <R>(
+  { layer, office, start }: Target<R>,
+  how: "refuses" | "is silent"
+) {
   const { servers, url } = yield* start
   const network = yield* networkTo(servers)
   const log = makeLog()
@@ -49,7 +52,8 @@ const register = <R>(target: Target<R>) =>
     target.lacking,
     target.name,
     () => {
-      for (const how of ["refuses", "is silent"] as const) it.live(`logs a server that ${how}`, () => checkOutageLog(target, how))
+      for (const how of ["refuses", "is silent"] as const)
+        it.live(`logs a server that ${how}`, () => checkOutageLog(target, how))
     },
     { concurrent: true }
   )

@@ -70,6 +70,8 @@ for (const target of stores.filter(({ name }) => ["Redis", "Redis Cluster", "Pos
     target.lacking,
     target.name,
     () =>
-      it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () => checkSharedSilence(target)),
+      it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () =>
+        checkSharedSilence(target)
+      ),
     { concurrent: true }
   )

@@ -150,8 +150,15 @@ describe.each([
   )
 
   const withdraw = Effect.orDie(balance.update((cents) => cents - 30))
-  const interruptCases: ReadonlyArray<readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]> = [
-    ["after a write fails, and writes nothing", (interrupt) => Effect.all([withdraw, interrupt]), "would count twice", 100],
+  const interruptCases: ReadonlyArray<
+    readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]
+  > = [
+    [
+      "after a write fails, and writes nothing",
+      (interrupt) => Effect.all([withdraw, interrupt]),
+      "would count twice",
+      100
+    ],
     [
       "after a nested transaction fails, and writes nothing",
       (interrupt) => Effect.all([Effect.orDie(Tx.transact(withdraw)), interrupt]),

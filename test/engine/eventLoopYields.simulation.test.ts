@@ -103,7 +103,9 @@ const calls: Record<string, Call> = {
   "values of a list": list.values(),
   "indexOf of a list": otherList.indexOf(-1),
   "values of a topic": topic.values({ limit: 10_000 }),
-  export: Stream.runDrain(Stream.map(Stream.take(Archive.export([map]), ids.length), (_, line) => recordConversion(line))),
+  export: Stream.runDrain(
+    Stream.map(Stream.take(Archive.export([map]), ids.length), (_, line) => recordConversion(line))
+  ),
   removeMany: map.removeMany(ids)
 }
 

@@ -197,7 +197,10 @@ const grow = Effect.fnUntraced(
     yield* page.through(Eight.copyFrom(Backends.layer(one[0]!), copied), eight)
     yield* assertNextId(Eight, 2)
     yield* Effect.scoped(
-      Effect.andThen(runLoadWithKills(ledger, eight, Effect.void), Effect.provide(assertMatchesLedger(Eight.all(books)), Eight.layer))
+      Effect.andThen(
+        runLoadWithKills(ledger, eight, Effect.void),
+        Effect.provide(assertMatchesLedger(Eight.all(books)), Eight.layer)
+      )
     )
     yield* page.through(Sixteen.copyFrom(Eight, copied), sixteen)
     yield* assertNextId(Sixteen, 3)

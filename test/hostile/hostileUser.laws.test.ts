@@ -56,7 +56,13 @@ const seed = Prng.chooseSeed()
 const tokens = { admin: Redacted.make("administrator"), eve: Redacted.make("e"), bob: Redacted.make("b") }
 const mine = ["mine*"]
 const evePermissions = { read: [], write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine }
-const bobPermissions = { read: [], write: ["*"], locks: [{ tree: "*", path: "/" }], coordination: ["*"], functions: ["*"] }
+const bobPermissions = {
+  read: [],
+  write: ["*"],
+  locks: [{ tree: "*", path: "/" }],
+  coordination: ["*"],
+  functions: ["*"]
+}
 
 /** Collections that the victims use throughout the test. */
 const busy = {
@@ -89,7 +95,10 @@ const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =
 /** The cells that nobody but the hostile user would change during the run. */
 const victimCells = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
   cells
-    .filter((cell) => !belongsToHostileUser(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
+    .filter(
+      (cell) =>
+        !belongsToHostileUser(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority)
+    )
     .filter(
       ({ key }) =>
         !["weft.calls", "weft.pipelines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))

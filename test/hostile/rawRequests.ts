@@ -46,7 +46,10 @@ export class RawRequests {
   /** Gives the hostile user all keys of the store, each truncated before its canary. */
   learn(cells: ReadonlyArray<Entry>, version: number): void {
     this.own = cells.filter(belongsToHostileUser)
-    this.foreign = [...roots, ...cells.filter((cell) => !belongsToHostileUser(cell)).map(({ key }) => key.split(canary)[0]!)]
+    this.foreign = [
+      ...roots,
+      ...cells.filter((cell) => !belongsToHostileUser(cell)).map(({ key }) => key.split(canary)[0]!)
+    ]
     this.version = version
   }
 

@@ -46,18 +46,20 @@ it.live("a move preserves the store's identity, and reports no lost commits", ()
   })
 )
 
-it.live.each(["memory", "file"] as const)("%s: a replacing restore keeps the identity, and reports lost commits", (kind) =>
-  Effect.gen(function* () {
-    const [production, staging] = yield* Effect.replicateEffect(
-      Effect.flatMap(Sites[kind], ({ open }) => processOn(open)),
-      2
-    )
-    const { run, warnings } = staging!
-    const before = yield* run(Effect.andThen(invoices.add(1), identity))
-    const backup = yield* production!.run(Stream.runCollect(Backup.stream()))
-    yield* run(Backup.restore(Stream.fromIterable(backup), { replace: true }))
-    expect([yield* run(identity), yield* run(problems), warnings]).toEqual([before, ["gone back"], ["gone back"]])
-  })
+it.live.each(["memory", "file"] as const)(
+  "%s: a replacing restore keeps the identity, and reports lost commits",
+  (kind) =>
+    Effect.gen(function* () {
+      const [production, staging] = yield* Effect.replicateEffect(
+        Effect.flatMap(Sites[kind], ({ open }) => processOn(open)),
+        2
+      )
+      const { run, warnings } = staging!
+      const before = yield* run(Effect.andThen(invoices.add(1), identity))
+      const backup = yield* production!.run(Stream.runCollect(Backup.stream()))
+      yield* run(Backup.restore(Stream.fromIterable(backup), { replace: true }))
+      expect([yield* run(identity), yield* run(problems), warnings]).toEqual([before, ["gone back"], ["gone back"]])
+    })
 )
 
 const testsForServerStore = (kind: "postgres" | "redis") => {

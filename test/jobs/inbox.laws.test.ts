@@ -96,7 +96,10 @@ onPostgres("the inbox", ({ url }) => {
     return Effect.gen(function* () {
       const { address } = yield* SocketServer
       const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      yield* Effect.provide(assertReceivesJob(Collections.remote({ typed }).typed, "typed"), Client.layer({ typed }, server))
+      yield* Effect.provide(
+        assertReceivesJob(Collections.remote({ typed }).typed, "typed"),
+        Client.layer({ typed }, server)
+      )
       yield* Effect.provide(assertReceivesJob(raw, "raw"), longLeaseStore(RemoteStore.layer({ url: server })))
     }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith({ typed }, { port: 0, rawStore: true }), store)))
   })

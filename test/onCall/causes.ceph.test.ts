@@ -108,32 +108,34 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
   )
 
   for (const hasReconnected of [false, true])
-    it.live(`calls to a deleted and recreated pool fail with OtherStore${hasReconnected ? ", after a reconnection" : ""}`, () =>
-      Effect.gen(function* () {
-        const pool = `again-${hasReconnected}`
-        yield* createPool(pool)
-        const url = inPool(pool)
-        const [run, inOtherPool] = [yield* open(url), yield* open(`${cluster().address}?name=beside`)]
-        yield* run(visits.add(1))
-        const waiting = yield* Effect.forkChild((yield* open(url))(inbox.take))
-        const addr = yield* watcherOf(cluster(), pool, url.split("name=")[1]!)
-        yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
-        yield* createPool(pool)
-        if (hasReconnected) {
-          yield* Effect.forkChild(inOtherPool(inbox.take))
-          yield* ask({ prefix: "osd blocklist", blocklistop: "add", addr })
-          yield* watcherOf(cluster(), "weft", "beside", addr)
-        }
-        const otherStore = { _tag: "Denied", code: "OtherStore" }
-        for (const call of [Fiber.join(waiting), run(visits.get), run(visits.add(1)), open(url), open(inPool(pool))])
-          yield* expectError<unknown, any>(call, otherStore, /Restart the process/)
-        const refused = yield* Effect.promise(() => runWeft({})("list", "--store", url))
-        expect(refused.errors).toMatch(/Restart the process/)
-        yield* inOtherPool(visits.add(1))
-        // Another client is like another process, and finds that nothing was written to the new pool.
-        const listed = yield* Effect.promise(() => runWeft({})("list", "--store", `${url}&responseTimeout=60s`))
-        expect(listed).toMatchObject({ exitCode: 1, errors: expect.stringMatching(/does not exist/) })
-      })
+    it.live(
+      `calls to a deleted and recreated pool fail with OtherStore${hasReconnected ? ", after a reconnection" : ""}`,
+      () =>
+        Effect.gen(function* () {
+          const pool = `again-${hasReconnected}`
+          yield* createPool(pool)
+          const url = inPool(pool)
+          const [run, inOtherPool] = [yield* open(url), yield* open(`${cluster().address}?name=beside`)]
+          yield* run(visits.add(1))
+          const waiting = yield* Effect.forkChild((yield* open(url))(inbox.take))
+          const addr = yield* watcherOf(cluster(), pool, url.split("name=")[1]!)
+          yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
+          yield* createPool(pool)
+          if (hasReconnected) {
+            yield* Effect.forkChild(inOtherPool(inbox.take))
+            yield* ask({ prefix: "osd blocklist", blocklistop: "add", addr })
+            yield* watcherOf(cluster(), "weft", "beside", addr)
+          }
+          const otherStore = { _tag: "Denied", code: "OtherStore" }
+          for (const call of [Fiber.join(waiting), run(visits.get), run(visits.add(1)), open(url), open(inPool(pool))])
+            yield* expectError<unknown, any>(call, otherStore, /Restart the process/)
+          const refused = yield* Effect.promise(() => runWeft({})("list", "--store", url))
+          expect(refused.errors).toMatch(/Restart the process/)
+          yield* inOtherPool(visits.add(1))
+          // Another client is like another process, and finds that nothing was written to the new pool.
+          const listed = yield* Effect.promise(() => runWeft({})("list", "--store", `${url}&responseTimeout=60s`))
+          expect(listed).toMatchObject({ exitCode: 1, errors: expect.stringMatching(/does not exist/) })
+        })
     )
 
   it.live("reopening a recreated pool fails with OtherStore, even after all stores were closed", () =>

@@ -14,7 +14,16 @@ import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { backendLogs, makeBackendLog } from "../../packages/domain/src/backend/backendLogs.ts"
-import { unavailableError, overloadedError, onAllCalls, type Fault, onStage, open, type Stage, commitUnknownError } from "./stage.ts"
+import {
+  unavailableError,
+  overloadedError,
+  onAllCalls,
+  type Fault,
+  onStage,
+  open,
+  type Stage,
+  commitUnknownError
+} from "./stage.ts"
 
 const value = Schema.Int
 const shop = {
@@ -106,7 +115,9 @@ it(
       shop.locks.request({ write: ["/a"] }, { timeout: "1 second" }).withLock(Effect.void)
     ]
     for (const call of calls)
-      expect(yield* stage.outage(onAllCalls(unavailableError), process.run(reasonOf(call)))).toMatchObject({ _tag: "Unavailable" })
+      expect(yield* stage.outage(onAllCalls(unavailableError), process.run(reasonOf(call)))).toMatchObject({
+        _tag: "Unavailable"
+      })
   })
 )
 
@@ -150,7 +161,10 @@ for (const [name, take, put] of [
           yield* Effect.delay(Fiber.interrupt(first!), "5100 millis")
           return others
         })
-        const others = yield* stage.outage({ response: commitUnknownError, outcome }, Effect.tap(interruptFirst, second))
+        const others = yield* stage.outage(
+          { response: commitUnknownError, outcome },
+          Effect.tap(interruptFirst, second)
+        )
         const taken = [...(yield* Fiber.joinAll(others)), yield* process.run(take)]
         expect(new Set(taken)).toEqual(new Set([1, 2, 3]))
       })
@@ -258,7 +272,8 @@ for (const [way, label, connect, items] of [
       yield* process.run(items.offer(1))
       const take = Effect.timeoutOption(process.run(items.take), "8 seconds")
       // A typed client can't tell whether its take had anything to write.
-      if (items === remote.queue) yield* stage.outage({ commit: unavailableError }, Effect.flip(process.run(items.offer(2))))
+      if (items === remote.queue)
+        yield* stage.outage({ commit: unavailableError }, Effect.flip(process.run(items.offer(2))))
       // The second take must not log a second outage.
       const twice = Effect.replicateEffect(Effect.andThen(take, Effect.sleep("20 seconds")), 2)
       expect(yield* stage.outage({ commit: unavailableError }, Effect.andThen(twice, lines))).toEqual([1, 0])
@@ -280,7 +295,10 @@ for (const [what, label, connect, noWrite] of [
         // The first use of a collection records its Schema.
         yield* Effect.all([process.run<unknown, unknown>(noWrite), process.run(own.queue.offer(1))])
         const take = Effect.timeoutOption(process.run(own.queue.take), "8 seconds")
-        yield* stage.outage({ commit: unavailableError }, Effect.all([Effect.flip(process.run(own.visits.increment)), take]))
+        yield* stage.outage(
+          { commit: unavailableError },
+          Effect.all([Effect.flip(process.run(own.visits.increment)), take])
+        )
         yield* (yield* stage.healthy).run(queue.poll)
         yield* Effect.all([process.run<unknown, unknown>(noWrite), Effect.sleep("10 seconds")])
         expect([stage.countLogs(`${label} fail`), stage.countLogs(`${label} succeed`)]).toEqual([1, 0])
@@ -345,7 +363,10 @@ it(
   "the backoff is reset once the store has recovered",
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
-    const take = yield* stage.outage(onAllCalls(unavailableError), Effect.tap(process.fork(queue.take), Effect.sleep("1 minute")))
+    const take = yield* stage.outage(
+      onAllCalls(unavailableError),
+      Effect.tap(process.fork(queue.take), Effect.sleep("1 minute"))
+    )
     yield* Effect.sleep("5 seconds")
     yield* stage.outage({ commit: overloadedError }, Effect.andThen(other.run(queue.offer(1)), Effect.sleep(20)))
     expect(take.pollUnsafe()).toBeUndefined()

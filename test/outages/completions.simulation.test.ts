@@ -135,7 +135,10 @@ describe.each(Object.keys(processes))("%s", (way) => {
       onStage(function* (stage) {
         const { outcome, worker } = yield* setUp(stage, kind)
         const running = yield* worker.fork(process((commit, delivery) => (delivery === 1 ? Effect.never : commit)))
-        yield* Effect.andThen(Effect.sleep("1 second"), stage.outage(onAllCalls(unavailableError), Effect.sleep("20 seconds")))
+        yield* Effect.andThen(
+          Effect.sleep("1 second"),
+          stage.outage(onAllCalls(unavailableError), Effect.sleep("20 seconds"))
+        )
         yield* Fiber.join(running)
         expect([yield* outcome, stage.countLogs("lost its lease")]).toEqual([{ paid: 1, next: "none" }, 1])
       })

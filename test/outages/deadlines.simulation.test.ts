@@ -10,7 +10,16 @@ import { Collections } from "@weft/server"
 import * as ServerFunction from "@weft/server/ServerFunction"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { unavailableError, onAllCalls, type Fault, millisOf, onStage, type Scenario, silent, type Stage } from "./stage.ts"
+import {
+  unavailableError,
+  onAllCalls,
+  type Fault,
+  millisOf,
+  onStage,
+  type Scenario,
+  silent,
+  type Stage
+} from "./stage.ts"
 import type { Step } from "./table.ts"
 
 const value = Schema.Int

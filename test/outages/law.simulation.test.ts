@@ -262,7 +262,10 @@ describe.each(ways)("each wait and stream, %s", (way) => {
       Effect.forEach(({ name }) => (name.startsWith("weft.") ? Effect.void : Migrations.drop(name)))
     )
     yield* Effect.all([other.run(dropAll), settle, produce(2), produce(3)])
-    expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...statesAfterRemoval(isRemote), ...(!isRemote && layerStates) })
+    expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({
+      ...statesAfterRemoval(isRemote),
+      ...(!isRemote && layerStates)
+    })
   })
 
   for (const [when, fault] of faultsToRun({ "while idle": {}, "in an outage": onAllCalls(unavailableError) }))

@@ -91,7 +91,9 @@ export class Stage {
         Effect.mapError(
           this.withFault("outcome", () => this.store.outcome(id)),
           (error) =>
-            error === commitUnknownError ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence }) : error
+            error === commitUnknownError
+              ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence })
+              : error
         ),
       changes: (request) =>
         Stream.unwrap(

@@ -202,7 +202,10 @@ it.live("weft query returns the expected results on a file", ({ onTestFinished }
   return checkQueries(`file:${join(directory, "conduit.weft")}`)
 })
 
-onPostgres("on PostgreSQL", ({ address }) => void it.live("weft query returns the expected results", () => checkQueries(address())))
+onPostgres(
+  "on PostgreSQL",
+  ({ address }) => void it.live("weft query returns the expected results", () => checkQueries(address()))
+)
 
 it.live("weft query needs only read permission on a server, and sees only permitted tables", () =>
   Effect.gen(function* () {

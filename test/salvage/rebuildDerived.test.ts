@@ -104,5 +104,6 @@ describe.each([
   it("resets the job counts if all jobs are lost", () =>
     expect(matching(salvaged(schemas, /^jobs false/), /^jobs null (waiting|delayed|blocked|dead)$/)).toEqual([]))
 
-  it("removes the index cells of lost tuples", () => expect(matching(salvaged(schemas, /^space true/), /^space false/)).toEqual([]))
+  it("removes the index cells of lost tuples", () =>
+    expect(matching(salvaged(schemas, /^space true/), /^space false/)).toEqual([]))
 })

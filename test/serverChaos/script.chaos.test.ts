@@ -23,18 +23,22 @@ const chaos = async (...args: ReadonlyArray<string>) => {
   return JSON.parse(stdout)
 }
 
-it("servers: clients opened before or during a fault keep working, for each kind of fault", { timeout: 600_000 }, async () => {
-  // While other tests load the machine, a failover may outlast the default lease.
-  const { operations, stalls, wrong } = await chaos("servers", "--faults=1", "--lease=120000")
-  expect(wrong).toEqual([])
-  expect(stalls).toMatchObject(
-    ["kill", "pause", "powerCut", "partition", "silence"].flatMap((fault) =>
-      ["store", "typed"].map((client) => ({ fault, client, times: 1 }))
+it(
+  "servers: clients opened before or during a fault keep working, for each kind of fault",
+  { timeout: 600_000 },
+  async () => {
+    // While other tests load the machine, a failover may outlast the default lease.
+    const { operations, stalls, wrong } = await chaos("servers", "--faults=1", "--lease=120000")
+    expect(wrong).toEqual([])
+    expect(stalls).toMatchObject(
+      ["kill", "pause", "powerCut", "partition", "silence"].flatMap((fault) =>
+        ["store", "typed"].map((client) => ({ fault, client, times: 1 }))
+      )
     )
-  )
-  // For each fault, two processes place an order by an old and by a new client of each kind.
-  expect(operations).toBeGreaterThanOrEqual(5 * 2 * 4)
-})
+    // For each fault, two processes place an order by an old and by a new client of each kind.
+    expect(operations).toBeGreaterThanOrEqual(5 * 2 * 4)
+  }
+)
 
 it("`differences` reports lost, duplicated and invented results", () => {
   const order = { id: "1", from: "a", to: "b", amount: 5 }

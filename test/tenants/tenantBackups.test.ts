@@ -60,7 +60,13 @@ const test = (name: string, body: (tools: Tools) => Generator<Effect.Effect<any,
     )
   )
 
-test("a backup writes one file per tenant, whatever its name, into a folder with mode 0700", function* ({ folder, load, notes, save, write }) {
+test("a backup writes one file per tenant, whatever its name, into a folder with mode 0700", function* ({
+  folder,
+  load,
+  notes,
+  save,
+  write
+}) {
   const names = ["../a", "___a", "x".repeat(255)]
   for (const name of names) yield* write(name, name)
   yield* Effect.all([save, load()])
@@ -97,7 +103,12 @@ test("verify rejects a directory.backup from another backup", function* ({ folde
   expect(stableText((yield* Effect.flip(verify(folder))).message)).toMatchSnapshot()
 })
 
-test("a restore fails before it begins if a store is not empty, is down, or is a partition", function* ({ load, save, stores, write }) {
+test("a restore fails before it begins if a store is not empty, is down, or is a partition", function* ({
+  load,
+  save,
+  stores,
+  write
+}) {
   yield* Effect.all([write("a", "monday"), write("b", "monday"), save])
   const refusal = (replace: boolean) =>
     Effect.map(Effect.flip(load(Effect.die("The restore has begun"), replace)), ({ message }) => message)

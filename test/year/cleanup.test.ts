@@ -50,13 +50,16 @@ describe("a dead holder", () => {
     semaphore: Coordination.semaphore("one", { permits: 1 }).take()
   })) {
     for (const jumpMillis of [0, -365 * dayMillis]) {
-      scenario(`of a ${kind} delays the next process by one lease, after a clock jump of ${jumpMillis} ms`, function* (world) {
-        yield* world.once(({ die }) => wanted.withLock(die))
-        yield* world.skip(dayMillis)
-        world.jumpMillis = jumpMillis
-        expect(yield* tryLock(world, wanted)).toEqual([true, 10])
-        expect(yield* tryLock(world, wanted)).toEqual([true, 0])
-      })
+      scenario(
+        `of a ${kind} delays the next process by one lease, after a clock jump of ${jumpMillis} ms`,
+        function* (world) {
+          yield* world.once(({ die }) => wanted.withLock(die))
+          yield* world.skip(dayMillis)
+          world.jumpMillis = jumpMillis
+          expect(yield* tryLock(world, wanted)).toEqual([true, 10])
+          expect(yield* tryLock(world, wanted)).toEqual([true, 0])
+        }
+      )
     }
   }
 
@@ -72,16 +75,19 @@ describe("a dead holder", () => {
     expect(holder.pollUnsafe()).toBeUndefined()
   })
 
-  scenario("keeps its lock until others have watched it for a whole lease, however many watch concurrently", function* (world) {
-    yield* world.once(({ die }) => lock.withLock(die))
-    yield* world.skip(11_000)
-    for (let second = 0; second < 10; second++) {
-      expect(cellsWith(world, '"lock"')).not.toEqual([])
-      const closes = Effect.replicateEffect(runOtherApp(world), 3, { concurrency: 3 })
-      expect((yield* timed(world, closes))[1]).toBe(1)
+  scenario(
+    "keeps its lock until others have watched it for a whole lease, however many watch concurrently",
+    function* (world) {
+      yield* world.once(({ die }) => lock.withLock(die))
+      yield* world.skip(11_000)
+      for (let second = 0; second < 10; second++) {
+        expect(cellsWith(world, '"lock"')).not.toEqual([])
+        const closes = Effect.replicateEffect(runOtherApp(world), 3, { concurrency: 3 })
+        expect((yield* timed(world, closes))[1]).toBe(1)
+      }
+      expect(cellsWith(world, '"lock"')).toEqual([])
     }
-    expect(cellsWith(world, '"lock"')).toEqual([])
-  })
+  )
 
   scenario("loses its queue item to the cleanup, even if other processes only poll", function* (world) {
     const queue = DQueue.make("mails", { value })

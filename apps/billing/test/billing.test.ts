@@ -28,7 +28,9 @@ const service = Layer.merge(handlers, HttpServer.layerServices).pipe(
 )
 const client = Effect.map(HttpApiTest.groups(Api, ["customers"]), (api) => api.customers)
 
-const mailSubjects = Effect.map(mails.list("waiting"), (jobs) => jobs.map(({ value }) => Option.getOrThrow(value).subject))
+const mailSubjects = Effect.map(mails.list("waiting"), (jobs) =>
+  jobs.map(({ value }) => Option.getOrThrow(value).subject)
+)
 
 /** Waits until the data fulfils a condition. */
 const until = <A, E>(read: Effect.Effect<A, E, Store>, isDone: (value: A) => boolean) =>

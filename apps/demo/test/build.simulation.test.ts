@@ -196,7 +196,11 @@ describe("the concordance", () => {
             readFile: (at) => Effect.tap(fs.readFile(at), () => Effect.sync(() => read.add(at))),
             stat: (at) => Effect.tap(fs.stat(at), () => Effect.sleep(read.delete(at) ? draw(120) : 0))
           }
-          const { progress } = yield* Effect.provideService(runBuild({ root, renames: 24 }), FileSystem.FileSystem, slow)
+          const { progress } = yield* Effect.provideService(
+            runBuild({ root, renames: 24 }),
+            FileSystem.FileSystem,
+            slow
+          )
           assert.strictEqual(progress.renames, 24)
           const after = Fs.readdirSync(root, { recursive: true, encoding: "utf8" }).toSorted()
           assert.notDeepEqual(after, before)

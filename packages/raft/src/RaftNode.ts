@@ -409,7 +409,7 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
  * Asks the other nodes who they are, and then lets this node take part in the protocol. Fails if their responses show
  * that it must not, for example because they belong to another cluster.
  */
-const identifyPeers = Effect.fnUntraced(function* (
+const findPeers = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
   { founderWaitMillis, id, join: seeds, members = {} }: Options & Times,
@@ -485,7 +485,7 @@ const open = Effect.fnUntraced(function* (
   })
   const parts = { raft: raftOptions(options, { cluster, seed }), machine, net, storage, clock, probe }
   const driver = yield* Effect.acquireRelease(startDriverOf({ ...parts, ...portsOf(options, stepper) }), stop)
-  const finder = yield* identifyPeers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
+  const finder = yield* findPeers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { ...times, stopReason: () => stopReason })
   running.requests = requests
   yield* Effect.forkScoped(becomeMember(driver, connections, finder, options))

@@ -218,7 +218,12 @@ export const map = <const O extends OfMap>(
   checkIndexOptions(name, options)
   const withKey = ([indexName, definition]: [string, KeysOfIndex]) => {
     const label = `index or total ${JSON.stringify(indexName)} of map ${JSON.stringify(name)}`
-    return [indexName, "fields" in definition ? { ...definition, key: byFields(options.value, definition.fields, label).key } : definition] as const
+    return [
+      indexName,
+      "fields" in definition
+        ? { ...definition, key: byFields(options.value, definition.fields, label).key }
+        : definition
+    ] as const
   }
   const [indexes, totals] = [options.indexes, options.totals].map(
     (declared) => declared && Object.fromEntries(Object.entries(declared).map(withKey))

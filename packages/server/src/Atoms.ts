@@ -54,7 +54,9 @@ type SignatureAt<A extends Declarations, N extends keyof A> = SignatureOf<NonNul
 
 type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 
-type Names<A extends Declarations, Kind> = { [N in keyof A]: SignatureAt<A, N>["kind"] extends Kind ? N : never }[keyof A]
+type Names<A extends Declarations, Kind> = {
+  [N in keyof A]: SignatureAt<A, N>["kind"] extends Kind ? N : never
+}[keyof A]
 
 /**
  * Predicts a call's effect on query results, so that the UI can show it immediately. It has a function for each

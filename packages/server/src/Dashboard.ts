@@ -90,7 +90,9 @@ const serversOf = Effect.fnUntraced(function* (
   const lookup = Effect.fnUntraced(function* (identity: Identity) {
     const auditedBackend = schemaNumber === undefined ? backend : withAuditLog(backend, identity, schemaNumber)
     const store = yield* storeOn(
-      identity === undefined ? auditedBackend : withPermissions(withOwnIds(auditedBackend, identity), serverStore, identity)
+      identity === undefined
+        ? auditedBackend
+        : withPermissions(withOwnIds(auditedBackend, identity), serverStore, identity)
     )
     // The application's handles may ask for this store under another service name (`Store.named`), so it is provided
     // under those names, too.

@@ -70,7 +70,11 @@ it.each(
     "an unknown outcome that takes effect twice": [unknown, get(3, 4, "aa")],
     "a refused call that takes effect": [{ ...unknown, outcome: "refused" }, get(3, 4, "a")],
     "a call that still waits although the model would not": [{ ...unknown, outcome: "waits" }],
-    "a watcher that sees an older state after a newer one": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
+    "a watcher that sees an older state after a newer one": [
+      update(1, 2, "a"),
+      newer,
+      { ...get(0, 4, ""), follows: newer }
+    ],
     "a removal that is reversed": returningAfter(["map", "DMap.remove", 1]),
     "the requeue of a take that committed with an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
     "an early expiry": [expiring, get(3, 4, "")],

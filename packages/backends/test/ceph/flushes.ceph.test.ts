@@ -194,7 +194,10 @@ onCeph(
         assert.match(String(error), /The log of .* is full.*Nothing was written/)
         const { cells } = yield* Effect.promise(() => readOf(store, { keys: [keyAt(2000)], ranges: [] }))
         assert.deepStrictEqual(cells, [undefined])
-        assert.strictEqual((yield* clientOf(yield* openScoped(options)).commit(setWrites(2000, 3000)))._tag, "Committed")
+        assert.strictEqual(
+          (yield* clientOf(yield* openScoped(options)).commit(setWrites(2000, 3000)))._tag,
+          "Committed"
+        )
       })
     )
 

@@ -23,7 +23,11 @@ const quorumOf = (cluster: CephCluster, size: number) =>
   })
 
 /** Each fault lasts until all workers have committed despite it. Each hits the OSD or the monitor that matters most. */
-const injectFaults = async (cluster: CephCluster, name: string, { progress, replaceProcess }: Workers): Promise<void> => {
+const injectFaults = async (
+  cluster: CephCluster,
+  name: string,
+  { progress, replaceProcess }: Workers
+): Promise<void> => {
   const { pool } = cluster.options(name)
   /** The OSD that takes the commits: the primary of the head object. */
   const primary = async () => {

@@ -39,7 +39,9 @@ onCeph("pitfalls of Ceph", ({ cluster, fresh }) => {
         const client = yield* open(options)
         // These two clients time out after a second, so a busy machine needs several tries.
         const raw = yield* objects({ ...options, responseTimeout: "1 second" })
-        const shortTimeout = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), { times: 30 })
+        const shortTimeout = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), {
+          times: 30
+        })
         const base = yield* Effect.retry(shortTimeout.version, { times: 30 })
         const resume = Effect.sync(() => cluster().resume("osd.0"))
         yield* Effect.addFinalizer(() => resume)

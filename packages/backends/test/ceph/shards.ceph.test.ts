@@ -25,7 +25,17 @@ import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { client, textOf, value } from "../file/support.ts"
 import { ShardStress } from "./ShardStress.ts"
-import { clientOf, countCells, awaitFlush, ignoreLease, keyAt, openScoped, pause, readOf, setWrites } from "./support.ts"
+import {
+  clientOf,
+  countCells,
+  awaitFlush,
+  ignoreLease,
+  keyAt,
+  openScoped,
+  pause,
+  readOf,
+  setWrites
+} from "./support.ts"
 
 const count = isFullScale ? 300_000 : 20_000
 const shardCells = isFullScale ? 100_000 : 4000

@@ -22,7 +22,11 @@ const backupOf = (file: string) =>
   Effect.provide(Stream.runCollect(Backup.stream()), Store.layer(FileBackend.layer({ path: file })))
 
 /** Replaces a file by a backup. `afterRestore` runs when the new store is complete. */
-const restore = (file: string, backup: ReadonlyArray<Uint8Array>, afterRestore: Effect.Effect<unknown, string> = Effect.void) =>
+const restore = (
+  file: string,
+  backup: ReadonlyArray<Uint8Array>,
+  afterRestore: Effect.Effect<unknown, string> = Effect.void
+) =>
   FileMaintenance.replace(
     { path: file },
     Effect.flatMap(Backend, (backend) =>

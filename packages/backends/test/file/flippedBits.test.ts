@@ -109,10 +109,13 @@ bitFlipTest("a flipped bit anywhere is reported or harmless", (file, random) =>
   Array.from({ length: flips }, () => random.below(8 * fs.statSync(file).size))
 )
 
-bitFlipTest("a flipped bit in the header of a page, or in its first pointers, is reported or harmless", (file, random) => {
-  const bits = pagesOf(file).flatMap((page) => bitsOf(page, 16))
-  return isFullScale ? bits : Array.from({ length: flips }, () => random.pick(bits))
-})
+bitFlipTest(
+  "a flipped bit in the header of a page, or in its first pointers, is reported or harmless",
+  (file, random) => {
+    const bits = pagesOf(file).flatMap((page) => bitsOf(page, 16))
+    return isFullScale ? bits : Array.from({ length: flips }, () => random.pick(bits))
+  }
+)
 
 /** A flipped bit in a page's row count hides its last rows. Deleting a row simulates that. */
 for (const [which, seq] of [

@@ -154,7 +154,12 @@ describe("the read cache of a store", () => {
   )
 
   /** Tests a body that reads `mine` and then runs the read `look`. In between, `change` sets both to `value`. */
-  const testOneSnapshot = (what: string, value: number, change: Effect.Effect<unknown, unknown, Store>, look: ReadNumber) => {
+  const testOneSnapshot = (
+    what: string,
+    value: number,
+    change: Effect.Effect<unknown, unknown, Store>,
+    look: ReadNumber
+  ) => {
     for (const who of ["another process", "this one"] as const) {
       withTwoStores(`a body never sees ${what} of two versions when ${who} commits in between`, (first, second) =>
         Effect.gen(function* () {

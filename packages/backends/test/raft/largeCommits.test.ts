@@ -45,31 +45,29 @@ it.live("a transaction on unchanged accounts needs one attempt despite a concurr
   )
 )
 
-it.live(
-  "a transaction, a stream and an export keep their snapshot if another collection of 21 MB is dropped",
-  () =>
-    onOneNode(
-      Effect.gen(function* () {
-        yield* Effect.all([upload(0, 7e6), upload(1, 7e6), upload(2, 7e6), sums.set("today", 0)])
-        const exportAccounts = Archive.export([accounts])
-        const expected = (yield* Stream.runCollect(exportAccounts)).slice(1)
-        const [pullEntries, pullLines] = [yield* Stream.toPull(accounts.stream()), yield* Stream.toPull(exportAccounts)]
-        const [firstEntries, firstLines] = [yield* pullEntries, yield* pullLines]
-        const others = Effect.all([transfer, sums.set("today", 1), Migrations.drop(files), transfer])
-        const report = Effect.all([
-          accounts.values({ until: 10 }),
-          Tx.outside(others),
-          accounts.values({ from: 10 }),
-          sums.get("today"),
-          Effect.flip(files.get(0))
-        ])
-        const [first, , rest, today, { reason }] = yield* Tx.transactWith(report, { readOnly: true })
-        assert.deepStrictEqual([Array.dedupe([...first, ...rest]), today], [[100], Option.some(0)])
-        assert.deepInclude(reason, { _tag: "Unavailable", code: "SnapshotLost" })
-        const entries = [...firstEntries, ...(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pullEntries))))]
-        assert.deepStrictEqual([entries.length, Array.dedupe(entries.map(([, cents]) => cents))], [count, [100]])
-        const lines = [...firstLines, ...(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pullLines))))]
-        assert.deepStrictEqual(lines.slice(1), expected)
-      }).pipe(Effect.scoped)
-    )
+it.live("a transaction, a stream and an export keep their snapshot if another collection of 21 MB is dropped", () =>
+  onOneNode(
+    Effect.gen(function* () {
+      yield* Effect.all([upload(0, 7e6), upload(1, 7e6), upload(2, 7e6), sums.set("today", 0)])
+      const exportAccounts = Archive.export([accounts])
+      const expected = (yield* Stream.runCollect(exportAccounts)).slice(1)
+      const [pullEntries, pullLines] = [yield* Stream.toPull(accounts.stream()), yield* Stream.toPull(exportAccounts)]
+      const [firstEntries, firstLines] = [yield* pullEntries, yield* pullLines]
+      const others = Effect.all([transfer, sums.set("today", 1), Migrations.drop(files), transfer])
+      const report = Effect.all([
+        accounts.values({ until: 10 }),
+        Tx.outside(others),
+        accounts.values({ from: 10 }),
+        sums.get("today"),
+        Effect.flip(files.get(0))
+      ])
+      const [first, , rest, today, { reason }] = yield* Tx.transactWith(report, { readOnly: true })
+      assert.deepStrictEqual([Array.dedupe([...first, ...rest]), today], [[100], Option.some(0)])
+      assert.deepInclude(reason, { _tag: "Unavailable", code: "SnapshotLost" })
+      const entries = [...firstEntries, ...(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pullEntries))))]
+      assert.deepStrictEqual([entries.length, Array.dedupe(entries.map(([, cents]) => cents))], [count, [100]])
+      const lines = [...firstLines, ...(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pullLines))))]
+      assert.deepStrictEqual(lines.slice(1), expected)
+    }).pipe(Effect.scoped)
+  )
 )

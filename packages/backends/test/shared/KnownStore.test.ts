@@ -65,14 +65,20 @@ const cases: Record<string, ReadonlyArray<Exchange>> = {
   ],
   "an earlier epoch: begins a new epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
   "lost commits, and another process's new epoch: notes the loss": [[diverged("second", 2), "accept wentBack"]],
-  "a copy with a different commit 1:50: begins a new epoch": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
+  "a copy with a different commit 1:50: begins a new epoch": [
+    [{ server: "second", hasMadeSeen: true }, "new epoch at home"]
+  ],
   "the server that has committed version 1:50: accepts it": [[{ hasMadeSeen: true }, "accept same"]],
   "an older, different store: fails with Denied, but later accepts its own store": [
     [{ ...elsewhere, createdMillis: 999 }, "Denied"],
     [{}, "accept same"]
   ],
-  "another store, created at time 1000: begins an epoch there": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
-  "another store, created after time 1000: begins an epoch there": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
+  "another store, created at time 1000: begins an epoch there": [
+    [{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]
+  ],
+  "another store, created after time 1000: begins an epoch there": [
+    [{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]
+  ],
   "no store, and later its own store again: begins a new epoch each time": [
     [{ ...elsewhere, isNew: true }, "new epoch at new"],
     [{ ...elsewhere, version: v(2, 0) }, "accept emptied"],

@@ -72,7 +72,9 @@ export class Backlog {
 
   /** How long work may wait at present. */
   get maxWaitMillis(): number {
-    return this.growthTime >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
+    return this.growthTime >= overloadFactor
+      ? this.maxQueueMillis
+      : this.maxQueueMillis * burstFactor + this.stallMillis
   }
 
   /** How long work should take once it has left the queue: the latency without load, plus half of `maxQueueMillis`. */

@@ -131,7 +131,8 @@ export class CacheInterest {
   }
 
   private evictUnused(): void {
-    for (const [channel, { usedAt }] of this.tracked) if (usedAt < this.calls - maxIdleCalls) this.tracked.delete(channel)
+    for (const [channel, { usedAt }] of this.tracked)
+      if (usedAt < this.calls - maxIdleCalls) this.tracked.delete(channel)
     this.selection = undefined
   }
 
@@ -139,7 +140,12 @@ export class CacheInterest {
     const heard = [...this.tracked.values()].filter(({ credit }) => credit > 0)
     const named = heard.filter((tracked) => !this.isCoveredByWiderChannel(tracked)).map(({ channel }) => channel)
     const valueChannels = heard.filter(({ valueCredit }) => valueCredit > 0).map(({ channel }) => channel)
-    return { heard, named, unheard: this.channelsNotCoveredBy(named), withValues: valueChannels.length > 0 ? valueChannels : undefined }
+    return {
+      heard,
+      named,
+      unheard: this.channelsNotCoveredBy(named),
+      withValues: valueChannels.length > 0 ? valueChannels : undefined
+    }
   }
 
   /** A call need not name a part of a collection that it names as a whole. */

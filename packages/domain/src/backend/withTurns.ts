@@ -65,7 +65,9 @@ class TurnGranter {
         leasedKeys[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
       // The turns that end with this batch. They end after the store has replied, whatever the reply is.
-      const endedWaiters = turnInfo.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(turnInfo.client, turnNumber) ?? [])
+      const endedWaiters = turnInfo.endedTurns.flatMap(
+        (turnNumber) => this.queue.waiterOf(turnInfo.client, turnNumber) ?? []
+      )
       const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
           leasedKeys[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: leasedKeys[i] } : reply

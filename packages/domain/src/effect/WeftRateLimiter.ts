@@ -107,8 +107,16 @@ const limiterError = (cause: StoreError) =>
 export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateLimiterStore, never, Store> => {
   checkOptions("WeftRateLimiter.layerStore", options, { name: true })
   const { name = "effect/rate-limits" } = options
-  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: withTimestamp(Bucket), partitionBy: "local" })
-  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: withTimestamp(AdaptiveState), partitionBy: "local" })
+  const buckets = DMap.make(`${name}/buckets`, {
+    key: Schema.String,
+    value: withTimestamp(Bucket),
+    partitionBy: "local"
+  })
+  const learned = DMap.make(`${name}/learned`, {
+    key: Schema.String,
+    value: withTimestamp(AdaptiveState),
+    partitionBy: "local"
+  })
 
   return Layer.effect(
     RateLimiter.RateLimiterStore,

@@ -95,7 +95,11 @@ export const verify = Effect.fnUntraced(function* (folder: string) {
     )
   )
   const copies = manifest.tenants.flatMap(({ copy, tenant }) => (copy === undefined ? [] : { ...copy, tenant }))
-  const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: BackupFile & { readonly tenant?: string }) {
+  const verifyOne = Effect.fnUntraced(function* ({
+    checksum,
+    file,
+    tenant
+  }: BackupFile & { readonly tenant?: string }) {
     const summary = yield* Backup.verify(Backup.fromFile(`${folder}/${file}`))
     if (summary.checksum === checksum) return { ...summary, file, tenant }
     return yield* invalidInput(`${file} is from a different backup. Nothing was changed. Use all files of one backup`)

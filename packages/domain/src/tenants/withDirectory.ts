@@ -51,7 +51,8 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
       // deleted meanwhile, and any call would then create it anew.
       const stopIfRemoved = (error: StoreError) =>
         isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
-      const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(invalidateLater, stopIfRemoved(error)))
+      const onRefusal = (error: StoreError) =>
+        Effect.uninterruptible(Effect.andThen(invalidateLater, stopIfRemoved(error)))
       yield* Effect.forkIn(Effect.flatMap(untraced(awaitRefusal(store, tenant)), onRefusal), scope)
       yield* Scope.provide(untraced(keepWakeUp(wakeUps, { hasWorkers, name, store })), scope)
       return yield* buildLayer(options.layer, name, store, scope)

@@ -107,7 +107,8 @@ class History {
       for (const tenant of tenants) {
         const found = yield* Migrations.check([mapOf(release)]).pipe(asNewProcess(tenant))
         const error = found.find(({ severity }) => severity === "error")
-        if (error !== undefined) return yield* this.checkUntilClean(this.applyAdvice(release, tenant, error.message), tenants)
+        if (error !== undefined)
+          return yield* this.checkUntilClean(this.applyAdvice(release, tenant, error.message), tenants)
       }
       return release
     })

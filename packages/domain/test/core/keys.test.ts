@@ -66,7 +66,8 @@ const compare = (a: Key.Part, b: Key.Part): number => {
   if (rank(a) !== rank(b)) return threeWay(rank(a), rank(b))
   if (typeof a === "string" && typeof b === "string") return Math.sign(Buffer.compare(Buffer.from(a), Buffer.from(b)))
   if (a instanceof Uint8Array && b instanceof Uint8Array) return Math.sign(Buffer.compare(a, b))
-  if (a instanceof Key.Stamp && b instanceof Key.Stamp) return threeWay(a.version, b.version) || threeWay(a.index, b.index)
+  if (a instanceof Key.Stamp && b instanceof Key.Stamp)
+    return threeWay(a.version, b.version) || threeWay(a.index, b.index)
   if (Array.isArray(a) && Array.isArray(b)) return compareTuples(a, b)
   return threeWay(a, b)
 }

@@ -178,7 +178,11 @@ describe("changes that look harmless", () => {
       { field: { state: "on" } }
     ],
     "a tagged struct to a union": [inField(Open), inField(S.Union([Open])), { field: { _tag: "Open", x: 1 } }],
-    "a new union member that matches old values": [S.NullOr(Open), S.Union([Point, Open, S.Null]), { _tag: "Open", x: 1 }],
+    "a new union member that matches old values": [
+      S.NullOr(Open),
+      S.Union([Point, Open, S.Null]),
+      { _tag: "Open", x: 1 }
+    ],
     "a check anywhere, if two union members overlap": [
       S.Struct({ u: S.Union([S.Struct({ x: S.Number }), S.TaggedStruct("T", { x: S.Number })]) }),
       S.Struct({

@@ -21,7 +21,8 @@ const credits = DJobs.make("credits", { value: Schema.Int })
 const sent = DMap.make("sent", { key: Schema.Int, value: Schema.Int, partitionBy: "local" })
 const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int, partitionBy: "local" })
 
-const increment = (map: typeof sent, id: number) => map.modifyAt(id, (n) => Option.some(Option.getOrElse(n, () => 0) + 1))
+const increment = (map: typeof sent, id: number) =>
+  map.modifyAt(id, (n) => Option.some(Option.getOrElse(n, () => 0) + 1))
 
 const between = (min: number, max: number) => Random.nextIntBetween(min, max)
 
@@ -50,12 +51,19 @@ const situations = new Situations(["a pause lapses", "a backup is killed", "a re
 
 const scenario = Effect.gen(function* () {
   const servers = new Servers()
-  const [Bank, Tool, Direct] = [withRandomDelays(servers, 40), withRandomDelays(servers, 300), servers.partitions(count)]
+  const [Bank, Tool, Direct] = [
+    withRandomDelays(servers, 40),
+    withRandomDelays(servers, 300),
+    servers.partitions(count)
+  ]
   const direct = yield* Layer.build(Direct.layer)
   let [lastId, isSending] = [0, true]
   const transfer = Effect.gen(function* () {
     const [id, from, to] = [++lastId, yield* between(0, count - 1), yield* between(0, count - 1)]
-    yield* Effect.provide(Tx.transact(Effect.andThen(increment(sent, id), Bank.send(credits, keys[to]!, id))), Bank.at(from))
+    yield* Effect.provide(
+      Tx.transact(Effect.andThen(increment(sent, id), Bank.send(credits, keys[to]!, id))),
+      Bank.at(from)
+    )
   })
   const sending = Effect.forever(
     Effect.andThen(
@@ -63,10 +71,14 @@ const scenario = Effect.gen(function* () {
       Effect.suspend(() => (isSending ? Effect.ignore(transfer) : Effect.void))
     )
   )
-  const worker = Bank.worker(credits, (id, run) => Tx.transact(Effect.andThen(increment(arrived, id), run.complete())), {
-    concurrency: 8,
-    grace: 0
-  })
+  const worker = Bank.worker(
+    credits,
+    (id, run) => Tx.transact(Effect.andThen(increment(arrived, id), run.complete())),
+    {
+      concurrency: 8,
+      grace: 0
+    }
+  )
   const life = Effect.provide(Effect.all([sending, worker], { concurrency: 2 }), Bank.layer)
   const node = Effect.forever(Effect.andThen(Effect.raceFirst(Effect.ignore(life), sleepUpTo(20_000)), sleepUpTo(200)))
   for (let i = 0; i < 3; i++) yield* Effect.forkScoped(node)

@@ -72,7 +72,11 @@ const setsMarkerTo = (state: "closed" | "open", { writes }: CommitRequest) =>
   )
 
 /** Runs a copy whose commits fail from the first one for which `fails` holds. */
-const copyWithFailure = (servers: Servers, fails: (request: CommitRequest, name: string) => boolean, options?: Options) => {
+const copyWithFailure = (
+  servers: Servers,
+  fails: (request: CommitRequest, name: string) => boolean,
+  options?: Options
+) => {
   let hasFailed = false
   const view = servers.through((store, name) => ({
     commit: (requests) =>
@@ -114,7 +118,9 @@ describe("the targets", () => {
 
   test("are refused if an application writes to a target after the check, but before it is closed", function* (servers) {
     yield* Effect.provide(Effect.void, servers.partitions(2).layer)
-    const { proceed, hasStalled, view } = servers.holding((request, name) => name === "1" && setsMarkerTo("closed", request))
+    const { proceed, hasStalled, view } = servers.holding(
+      (request, name) => name === "1" && setsMarkerTo("closed", request)
+    )
     const refusal = yield* Effect.forkChild(messageOf(copy(view)))
     yield* Effect.all([hasStalled.await, servers.in("1", visits.add(1)), proceed.open])
     assert.include(yield* Fiber.join(refusal), "has collections")

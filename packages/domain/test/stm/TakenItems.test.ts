@@ -167,19 +167,21 @@ it("an entry whose key was set again is skipped, and the other items are requeue
     expect(yield* Effect.all([map.entries(), map.size, queue.values()])).toEqual([[[1, 9]], 1, [1, 2]])
   }))
 
-it.each([1, 2, 3, 4])("a queue that a requeue has overfilled accepts no offer until it has room (capacity %i)", (capacity) =>
-  runScenario(function* (interrupt) {
-    const bounded = DQueue.make("bounded", { value: Schema.Int, capacity })
-    yield* bounded.offerAll(Array.range(1, capacity))
-    const refill = yield* Effect.cached(bounded.offerIfRoom(9))
-    yield* interrupt(bounded.take, refill)
-    expect(yield* bounded.size).toBe(capacity + 1)
-    yield* bounded.take
-    // Each offer begins at another shard of the capacity.
-    for (let i = 0; i < capacity; i++) expect(yield* bounded.offerIfRoom(0)).toBe(false)
-    yield* bounded.take
-    expect([yield* bounded.offerIfRoom(0), yield* bounded.offerIfRoom(0)]).toEqual([true, false])
-  })
+it.each([1, 2, 3, 4])(
+  "a queue that a requeue has overfilled accepts no offer until it has room (capacity %i)",
+  (capacity) =>
+    runScenario(function* (interrupt) {
+      const bounded = DQueue.make("bounded", { value: Schema.Int, capacity })
+      yield* bounded.offerAll(Array.range(1, capacity))
+      const refill = yield* Effect.cached(bounded.offerIfRoom(9))
+      yield* interrupt(bounded.take, refill)
+      expect(yield* bounded.size).toBe(capacity + 1)
+      yield* bounded.take
+      // Each offer begins at another shard of the capacity.
+      for (let i = 0; i < capacity; i++) expect(yield* bounded.offerIfRoom(0)).toBe(false)
+      yield* bounded.take
+      expect([yield* bounded.offerIfRoom(0), yield* bounded.offerIfRoom(0)]).toEqual([true, false])
+    })
 )
 
 it("sizes, indexes and totals are right after each commit of a large requeue", () =>

@@ -127,7 +127,9 @@ it("only the first abort on cached data counts as a stale read, and later aborts
 it("a conflict with the same process counts immediately, although the read came from the cache", () =>
   simulate(function* () {
     const { note, own, reasons } = yield* twoProcesses
-    const error = yield* Effect.flip(own.run(Tx.transactWith(Effect.all([note, deposit, Tx.outside(deposit)]), noRetries)))
+    const error = yield* Effect.flip(
+      own.run(Tx.transactWith(Effect.all([note, deposit, Tx.outside(deposit)]), noRetries))
+    )
     expect(error).toMatchObject({ _tag: "RetriesExhausted", conflict: { attempt: 1, local: true } })
     expect(reasons).toEqual(["first"])
   }))

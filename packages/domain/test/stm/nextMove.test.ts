@@ -60,7 +60,9 @@ it.for<[string, Strategy, Partial<Facts>, Move]>([
   ["a body that outlasts a turn, with SQL", "turn", { isHot, exceedsTurn: true, limit: "turn" }, "optimistic"],
   ["many missed turns with SQL", "turn", { isHot, missedTurns: 99, limit: "turn" }, "turn"],
   ["any conflicts of a yielding caller", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]
-])("the move after %s", ([, strategy, facts, move]) => expect(nextMove(strategy, { ...defaultFacts, ...facts })).toBe(move))
+])("the move after %s", ([, strategy, facts, move]) =>
+  expect(nextMove(strategy, { ...defaultFacts, ...facts })).toBe(move)
+)
 
 it("the backoff doubles up to a limit, and begins later on a remote store", () => {
   expect([1, 2, 3, 4, 5, 99].map((conflicts) => backoffMillis(conflicts, false))).toEqual([1, 2, 4, 8, 16, 32])

@@ -218,7 +218,9 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a writer gets priority if a blind write invalidates each of its turns", function* () {
-    const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : incrementHotKey(), 5))
+    const { processes } = yield* start(2, (_, process) =>
+      Effect.delay(process === 0 ? numbers.set(0, 0) : incrementHotKey(), 5)
+    )
     const { run } = processes[0]!
     const slow = Tx.transactWith(Effect.andThen(incrementHotKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
     for (let i = 0; i < 3; i++) yield* run(slow)
@@ -299,8 +301,14 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a member whose body writes a hot key in Tx.outside does not deadlock on its own turn", function* () {
-    const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(incrementHotKey())), { label: "outer" })
-    const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(incrementHotKey(), 3) : withOutside), 2)
+    const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(incrementHotKey())), {
+      label: "outer"
+    })
+    const { processes } = yield* start(
+      4,
+      (_, process) => (process < 2 ? Effect.delay(incrementHotKey(), 3) : withOutside),
+      2
+    )
     expect(sum(processes.slice(2).map(({ results }) => results.length))).toBeGreaterThan(60)
   })
 

@@ -97,7 +97,8 @@ describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => 
   test("finishes before the oldest tenant closes for a tenant that waits at maxBusy", function* (fleet) {
     const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
     yield* web.create("b", "c")
-    for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(jobsLasting(40, 40))), Effect.sleep(10_000))
+    for (const name of "abc")
+      yield* Effect.andThen(web.use(name, jobs.addMany(jobsLasting(40, 40))), Effect.sleep(10_000))
     yield* Effect.sleep("3 minutes")
     expect([begun.slice(0, 3), begun.length, seen.mostOpen]).toEqual([[..."abc"], 6, 2])
   })
@@ -186,7 +187,10 @@ describe("a running job", () => {
       backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
       layer: workers.worker((time) => Effect.sleep(time * 1000))
     }) {}
-    yield* Effect.provide(Effect.andThen(Effect.provide(addJobAndWait(30), Plain.get("a")), Effect.sleep(40_000)), Plain.layer)
+    yield* Effect.provide(
+      Effect.andThen(Effect.provide(addJobAndWait(30), Plain.get("a")), Effect.sleep(40_000)),
+      Plain.layer
+    )
     expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
   })
 
@@ -209,7 +213,12 @@ describe("at maxBusy", () => {
 
   test("a process warns of its oldest busy tenants after a minute, even if no other waits", function* (fleet) {
     const { create, use } = yield* start(fleet, workers.worker, { maxBusy: 2 })
-    yield* Effect.all([create("b"), use("b", addJobAndWait(200)), Effect.sleep("70 seconds"), use("a", addJobAndWait(200))])
+    yield* Effect.all([
+      create("b"),
+      use("b", addJobAndWait(200)),
+      Effect.sleep("70 seconds"),
+      use("a", addJobAndWait(200))
+    ])
     yield* Effect.sleep("58 seconds")
     expect(warnings(fleet)).toEqual([])
     yield* Effect.sleep("4 minutes")
@@ -264,7 +273,12 @@ describe("at maxBusy", () => {
   test("a draining tenant still takes jobs while a request uses it", function* (fleet) {
     const both: Application = (handler) => running(jobs.worker(handler, { concurrency: 2 }))
     const { done, use, web } = yield* start(fleet, both, { maxBusy: 1 })
-    yield* Effect.all([web.create("b"), web.use("a", addJobAndWait(100)), web.use("b", addJobAndWait(0)), Effect.sleep(10_000)])
+    yield* Effect.all([
+      web.create("b"),
+      web.use("a", addJobAndWait(100)),
+      web.use("b", addJobAndWait(0)),
+      Effect.sleep(10_000)
+    ])
     yield* use("a", Effect.andThen(jobs.add(0), Effect.sleep(3_000)))
     expect(done.toSorted()).toEqual(["a", "b"])
   })
@@ -282,7 +296,12 @@ describe("at maxBusy", () => {
           Layer.provide(Layer.provideMerge(children, WeftWorkflow.layer()))
         )
       const { done, web } = yield* start(fleet, application, { maxBusy: 1 })
-      yield* Effect.all([web.create("b"), web.use("a", addJobAndWait(10)), web.use("b", addJobAndWait(0)), Effect.sleep(20_000)])
+      yield* Effect.all([
+        web.create("b"),
+        web.use("a", addJobAndWait(10)),
+        web.use("b", addJobAndWait(0)),
+        Effect.sleep(20_000)
+      ])
       expect(done).toEqual(["a", "b"])
     })
 
@@ -441,7 +460,11 @@ describe("after a clock was a year ahead", () => {
 
   test("a process without workers wakes the tenant to correct a delay", function* (fleet) {
     const { done, web } = yield* start(fleet, withLimit)
-    yield* Effect.all([withClockAhead(fleet.directly("a")(work["a delay"])), web.use("a", Effect.void), Effect.sleep(65_000)])
+    yield* Effect.all([
+      withClockAhead(fleet.directly("a")(work["a delay"])),
+      web.use("a", Effect.void),
+      Effect.sleep(65_000)
+    ])
     expect(done).toEqual(["a"])
   })
 })

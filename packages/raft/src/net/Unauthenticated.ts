@@ -97,7 +97,12 @@ export class Unauthenticated {
     this.close(most.address, oldest!, "maxConnections", message)
   }
 
-  private close(address: string, name: ConnectionKey, limit: "maxConnections" | "handshakeTimeout", message: string): void {
+  private close(
+    address: string,
+    name: ConnectionKey,
+    limit: "maxConnections" | "handshakeTimeout",
+    message: string
+  ): void {
     const socket = this.remove(address, name)
     if (socket !== undefined) this.closed.add(socket.destroy())
     this.options.onClosed(limit, address, message)

@@ -35,7 +35,8 @@ export const expiryOf = (chain: string, authority: string): number => {
     const issuers = others.filter((other) => certificate.checkIssued(other) && certificate.verify(other.publicKey))
     const above = others.filter((other) => !issuers.includes(other))
     // A CA that was renewed with the same key is listed twice, and the later expiry counts.
-    const issuerExpiry = issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => chainExpiry(issuer, above)))
+    const issuerExpiry =
+      issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => chainExpiry(issuer, above)))
     return Math.min(Date.parse(certificate.validTo), issuerExpiry)
   }
   return own === undefined ? Infinity : chainExpiry(own, [...intermediates, ...parse(authority)])

@@ -209,7 +209,9 @@ export class NodeRequests {
       case "Applied":
         return resultOf(outcome.applied)
       case "Refused":
-        return refused(outcome.reason === "Busy" && this.isLeaderUnreachable(outcome.leader) ? "NotLeader" : outcome.reason)
+        return refused(
+          outcome.reason === "Busy" && this.isLeaderUnreachable(outcome.leader) ? "NotLeader" : outcome.reason
+        )
       case "Appended":
         return Effect.succeed(new Uint8Array(0))
       case "Superseded":

@@ -263,7 +263,10 @@ export class PeerFinder {
       .flatMap((book) => Object.entries(book))
       .flatMap(([id, address]) => (id === self.id ? [] : [address]))
     const working = Object.keys(this.storedAddresses).filter((id) => self.hasLeader && connections.isConnected(id))
-    const skipped = [connections.address, ...(this.problems.length > 0 ? [] : working.map((id) => this.storedAddresses[id]))]
+    const skipped = [
+      connections.address,
+      ...(this.problems.length > 0 ? [] : working.map((id) => this.storedAddresses[id]))
+    ]
     const seeds = options.seeds ?? []
     const round = Effect.flatMap(connections.discover?.(seeds) ?? Effect.succeed(seeds), (found) => {
       const addresses = new Set([...known, ...found].filter((address) => !skipped.includes(address)))

@@ -45,13 +45,17 @@ const isRecoveredFrom = (later: Profile, earlier: Profile): boolean =>
   earlier.lineage !== undefined && later.lineage?.predecessors?.includes(earlier.lineage.identity) === true
 
 const isForeign = (self: Profile, other: Profile): boolean =>
-  self.lineage !== undefined && other.lineage !== undefined && !isSameCluster(self, other) && !isRecoveredFrom(self, other)
+  self.lineage !== undefined &&
+  other.lineage !== undefined &&
+  !isSameCluster(self, other) &&
+  !isRecoveredFrom(self, other)
 
 /** True if the cluster of `other` has that member, or waits for its return after a recovery. */
 export const expects = (other: Profile, id: string): boolean =>
   other.lineage !== undefined && (Object.hasOwn(other.addresses, id) || other.lineage.absent?.includes(id) === true)
 
-const restartEmptyAdvice = "move this node's log away, and start the node again. It then copies the data from the others"
+const restartEmptyAdvice =
+  "move this node's log away, and start the node again. It then copies the data from the others"
 
 /** Refuses a log whose cluster has never had any of the other nodes in `members`. */
 export const wrongLog = (self: Profile, members: View["members"]): string | undefined => {
@@ -93,7 +97,8 @@ const overrulingNodes = ({ isStarting, members, others, self }: View): ReadonlyA
   // The configured addresses lead only to another cluster. This node could work with its own cluster, but probably has
   // the wrong log.
   const foreignConfigured = foreign.filter(({ via }) => via !== undefined)
-  if (isStarting && foreignConfigured.length > 0 && ownConfigured.length === 0 && (isAlone || own.length > 0)) return foreignConfigured
+  if (isStarting && foreignConfigured.length > 0 && ownConfigured.length === 0 && (isAlone || own.length > 0))
+    return foreignConfigured
   // This node is a cluster by itself, but another cluster lists it as a member at this very address. So it was that
   // cluster's only founder, has lost its disk, and has begun anew.
   return isAlone ? foreign.filter(({ addresses }) => addresses[self.id] === self.address) : []

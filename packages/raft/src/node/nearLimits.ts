@@ -30,7 +30,10 @@ const nearLimit = Metric.gauge("weft_raft_near_limit", { description: "1 if a no
 
 const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 ** 2)} MB`
 
-const memoryWarning = ({ maxBytes, usedBytes }: Usage, describe: (used: string, max: string) => string): NearLimit | undefined =>
+const memoryWarning = (
+  { maxBytes, usedBytes }: Usage,
+  describe: (used: string, max: string) => string
+): NearLimit | undefined =>
   usedBytes < maxBytes * maxUsedShare
     ? undefined
     : { level: "error", message: describe(megabytes(usedBytes), megabytes(maxBytes)) }

@@ -222,7 +222,9 @@ export class CommandSender {
     }).pipe(Effect.tapError((error) => Effect.sync(() => (wasResponseLost ||= isUnknown(error)))))
     return retryUntilKnown(this.retryWhileBusy(attempt)).pipe(
       Effect.mapError((error) =>
-        wasResponseLost ? new RaftError({ node: error.node, operation: error.operation, reason: new OutcomeUnknown({}) }) : error
+        wasResponseLost
+          ? new RaftError({ node: error.node, operation: error.operation, reason: new OutcomeUnknown({}) })
+          : error
       ),
       Effect.ensuring(Effect.sync(() => session.openSequences.delete(sequence))),
       Effect.catchIf(isRefused("SessionUnknown"), () => {

@@ -115,5 +115,7 @@ export const successor = (
   const candidates = members.filter(Predicate.isNotUndefined)
   const compatibleCount = (candidate: Declaration) => members.filter((member) => isCompatible(member, candidate)).length
   if (agreed === undefined) return candidates.toSorted((a, b) => compatibleCount(b) - compatibleCount(a))[0]
-  return candidates.find((next) => !isSame(next, agreed) && isCompatible(next, agreed) && compatibleCount(next) === members.length)
+  return candidates.find(
+    (next) => !isSame(next, agreed) && isCompatible(next, agreed) && compatibleCount(next) === members.length
+  )
 }

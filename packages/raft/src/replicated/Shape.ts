@@ -193,7 +193,9 @@ const members = (shape: Shape): ReadonlyArray<Shape> => (shape.t === "union" ? s
 /** The literal fields by which `SchemaBinary` tells a struct from the other members of its union. */
 const tagsOf = (member: Shape): ReadonlyArray<Field> => {
   const shape = encodedShape(member)
-  return "fields" in shape ? shape.fields.filter((field) => !field.optional && encodedShape(field.shape).t === "literal") : []
+  return "fields" in shape
+    ? shape.fields.filter((field) => !field.optional && encodedShape(field.shape).t === "literal")
+    : []
 }
 
 /**

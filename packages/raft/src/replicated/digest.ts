@@ -88,7 +88,8 @@ const walkableTypes = /\/(Option|Redacted|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array
 const needsEncoding = memoize((root: SchemaAST.AST): boolean => {
   const found = new Set([root])
   for (const ast of found) {
-    const isOpaque = ast._tag === "Declaration" && structOf(ast) === undefined && !walkableTypes.test(representationOf(ast))
+    const isOpaque =
+      ast._tag === "Declaration" && structOf(ast) === undefined && !walkableTypes.test(representationOf(ast))
     // An inner part needs no encoding of the whole if it can be encoded by itself. That is so for Effect's own types,
     // and for a part with a transformation of its own.
     if (isOpaque && (ast === root || (ast.encoding === undefined && !representationOf(ast).startsWith("effect/"))))

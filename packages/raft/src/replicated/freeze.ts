@@ -118,7 +118,9 @@ const throwingMethods = (names: ReadonlyArray<string>): PropertyDescriptorMap =>
 
 const mapOverrides = throwingMethods(["set", "delete", "clear", "getOrInsert", "getOrInsertComputed"])
 const setOverrides = throwingMethods(["add", "delete", "clear"])
-const dateOverrides = throwingMethods(Object.getOwnPropertyNames(Date.prototype).filter((name) => name.startsWith("set")))
+const dateOverrides = throwingMethods(
+  Object.getOwnPropertyNames(Date.prototype).filter((name) => name.startsWith("set"))
+)
 
 /**
  * Freezes one object, and returns whether that has worked. `Object.freeze` does not stop the methods of a `Map`, `Set`

@@ -127,7 +127,9 @@ const readNextBatches = (
     if (rows === undefined) continue
     const batches = batchesOf(rows)
     // Corrupted pages can form a loop. Stop at the first row that is out of order.
-    const firstOutOfOrder = batches.findIndex(({ first }, at) => (first - (batches[at - 1]?.first ?? from)) * direction <= 0)
+    const firstOutOfOrder = batches.findIndex(
+      ({ first }, at) => (first - (batches[at - 1]?.first ?? from)) * direction <= 0
+    )
     if (firstOutOfOrder === -1) return { batches, ended: rows.length < limit ? "end" : "more" }
     reader.isStructureCorrupted = true
     return { batches: batches.slice(0, firstOutOfOrder), ended: "corruption" }

@@ -44,7 +44,8 @@ export class FrameSocket {
       if (!this.isClosing) listener.frame(payload)
     })
     this.keepAliveTimer = setInterval(() => {
-      if (++this.silentIntervals > maxSilentIntervals) this.close(`no response for ${maxSilentIntervals * keepAliveMillis} ms`)
+      if (++this.silentIntervals > maxSilentIntervals)
+        this.close(`no response for ${maxSilentIntervals * keepAliveMillis} ms`)
       else if (this.isHandshakeDone && !this.isClosing) socket.write(keepAliveFrame)
     }, keepAliveMillis)
     socket.setNoDelay(true)

@@ -86,7 +86,10 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
     case "DTopic":
       return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
-      return singleValueSection(Effect.map(wholeValue(entry), fields)).map((section) => ({ ...section, count: entry.handle.get }))
+      return singleValueSection(Effect.map(wholeValue(entry), fields)).map((section) => ({
+        ...section,
+        count: entry.handle.get
+      }))
     case "DCounterByKey":
       return [countersSection(entry)]
     case "DDoc":
@@ -165,7 +168,10 @@ const rowBy =
 const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => {
   const { handle } = work
   return [
-    { name: "delayed", rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields)))) },
+    {
+      name: "delayed",
+      rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
+    },
     {
       name: "leased",
       rows: () =>

@@ -168,10 +168,11 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
           user: { name: identity, permissions: Option.getOrElse(found, () => noPermissions) },
           isReadOnly
         }))
-  const openAny = (name: string, access: "read" | "write" = "read") => Effect.flatMap(viewer, (v) => open(v, name, access))
+  const openAny = (name: string, access: "read" | "write" = "read") =>
+    Effect.flatMap(viewer, (v) => open(v, name, access))
   const jobs = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DJobs"))
   const map = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DMap"))
-  const jobsAndProcessNames = (name: string) => Effect.all([jobs(name), asServer(processNames)])
+  const withNames = (name: string) => Effect.all([jobs(name), asServer(processNames)])
   const workflow = (name: string, access?: "write") =>
     Effect.flatMap(jobs(name, access), (it) => workflowOf(shared, it))
   const onlyAdministrators =
@@ -181,9 +182,9 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
       Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
     ...reportHandlers(shared, viewer, onlyAdministrators),
     "Admin.jobs": ({ queue, reveal, ...page }) =>
-      Effect.flatMap(jobsAndProcessNames(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
+      Effect.flatMap(withNames(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
     "Admin.job": ({ id, queue, reveal }) =>
-      Effect.flatMap(jobsAndProcessNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
+      Effect.flatMap(withNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
     "Admin.schedules": ({ cursor, queue, reveal }) =>
       Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)).pipe(revealIf(reveal)),
     "Admin.changeJob": ({ action, id, queue }) =>

@@ -143,7 +143,11 @@ const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieN
  * Returns the handler of the login form, which responds to a valid token with a cookie. The cookie is valid for a week,
  * unless that token is revoked or the secret changes before.
  */
-const makeLoginHandler = (authenticator: Authenticator, cookies: ReturnType<typeof makeCookieSigner>, refused: Refused) => {
+const makeLoginHandler = (
+  authenticator: Authenticator,
+  cookies: ReturnType<typeof makeCookieSigner>,
+  refused: Refused
+) => {
   const limit = new LoginLimit()
   return Effect.fnUntraced(function* (request: HttpServerRequest) {
     const form = yield* request.urlParamsBody.pipe(

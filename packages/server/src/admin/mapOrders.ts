@@ -48,7 +48,9 @@ const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Boun
     const given = parse(text)
     // An empty array is not used as the prefix, because it would match every key.
     const parts = Option.all(
-      Array.isArray(given) && given.length > 0 ? given.map((part, i) => decode(partAt(i), part)) : [decodeText(partAt(0))]
+      Array.isArray(given) && given.length > 0
+        ? given.map((part, i) => decode(partAt(i), part))
+        : [decodeText(partAt(0))]
     )
     return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
   }

@@ -93,7 +93,8 @@ export const causeFirst = (failure: string | undefined) => {
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }
 
-const truncateIfPresent = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
+const truncateIfPresent = (json: Responses.Execution["payload"]) =>
+  json === undefined ? undefined : truncateJson(json)
 
 /** Returns a page of executions for the dashboard, with long payloads truncated. */
 export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>

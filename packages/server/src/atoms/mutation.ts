@@ -70,7 +70,12 @@ export const mutationAtom = <P, A, E>(
     const { context, counts, live, pending } = client
     // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.
     const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
-    const pendingCall = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
+    const pendingCall = {
+      updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {},
+      hasFailed: false,
+      handle: call,
+      key
+    }
     pending.add(pendingCall)
     counts.open++
     const fiber = Effect.runForkWith(context)(live.mutate(callEffect, () => void pending.delete(pendingCall)))
@@ -127,5 +132,8 @@ export const mutationAtom = <P, A, E>(
       registry.set(atom, payload)
       return run(Fiber.join(lastCall))
     })
-  return Object.assign(atom, { promise: promiseAtom(Effect.runPromise), promiseExit: promiseAtom(Effect.runPromiseExit) })
+  return Object.assign(atom, {
+    promise: promiseAtom(Effect.runPromise),
+    promiseExit: promiseAtom(Effect.runPromiseExit)
+  })
 }

@@ -230,7 +230,8 @@ export class Access {
     if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
     const { action, prefixes } = checked
     const expected = lockActionAt(key)
-    const arePrefixesWithin = (ranges: ReadonlyArray<KeySpan>) => prefixes.every((each) => isCovered(ranges, keysWithin(each)))
+    const arePrefixesWithin = (ranges: ReadonlyArray<KeySpan>) =>
+      prefixes.every((each) => isCovered(ranges, keysWithin(each)))
     if (expected === undefined) return action.kind !== "unlock" && arePrefixesWithin(this.writable)
     if (action.kind !== expected.kind || key.length !== expected.prefix.length + stampLength) return false
     if (action.kind === "ticket")

@@ -27,7 +27,10 @@ const needsOfCell = (prefix: string): ReadonlyArray<Need> => {
 const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
   const path = decode(node)
   const isPrimitive = tree === mutexTree || tree === electionTree
-  return [{ kind: "lock", tree, path }, ...(isPrimitive ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
+  return [
+    { kind: "lock", tree, path },
+    ...(isPrimitive ? [{ kind: "coordination", name: String(path[0]) } as const] : [])
+  ]
 }
 
 /** Whether the permissions cover what a cleanup action releases or requeues. A server must have written the action. */

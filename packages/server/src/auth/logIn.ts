@@ -47,7 +47,8 @@ const isSameUserAndRoles = ({ roles = [], user }: Identity, other: Identity | un
 
 /** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
 export const logInBy = (login: Implementation<any>, refused: Refused, queue: LoginQueue, watch: WatchSocket) => {
-  const reportInvalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
+  const reportInvalid = (reason: string, message: string) =>
+    Effect.as(refused({ what: "login", reason, message }), undefined)
 
   /**
    * Fails with `Unavailable` when `authenticate` itself has failed. The user is then not logged out, and its client

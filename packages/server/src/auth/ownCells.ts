@@ -52,7 +52,8 @@ const isSessionOrTicket = (key: Key): boolean => key.startsWith(SystemKeys.share
 const writtenBy = (writes: ReadonlyArray<Write>): Written => {
   const written = new Map<Key, Value | undefined>()
   for (const write of writes) {
-    if (write._tag === "Append" && isSessionOrTicket(write.prefix)) written.set(write.prefix + placeholderStamp(write.index), write.value)
+    if (write._tag === "Append" && isSessionOrTicket(write.prefix))
+      written.set(write.prefix + placeholderStamp(write.index), write.value)
     else if ((write._tag === "Set" || write._tag === "Delete") && isSessionOrTicket(write.key))
       written.set(write.key, write._tag === "Set" ? write.value : undefined)
   }

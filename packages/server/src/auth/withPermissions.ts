@@ -77,11 +77,14 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
     Effect.gen(function* () {
       // Check before the read, too, so that the store does no work for a read that is denied anyway.
       const deniedKey =
-        known.access.unreadableKey(request) === undefined ? undefined : (yield* reloadPermissions).access.unreadableKey(request)
+        known.access.unreadableKey(request) === undefined
+          ? undefined
+          : (yield* reloadPermissions).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(storeError(denied(user, deniedKey)))
       // A turn makes other writers wait, so check it against the present permissions. A user without the permission
       // gets no turn, but still gets its read.
-      const turn = request.turn && ((yield* reloadPermissions).access.mayTakeTurn(request.turn) ? request.turn : undefined)
+      const turn =
+        request.turn && ((yield* reloadPermissions).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)
       // The read has also fetched the cell with the permissions. If that is unchanged, `known` is still right. A read
@@ -324,7 +327,8 @@ const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
 ])
 
 const denied = (user: string, key: Key, permission = "permission"): StoreError.Denied => {
-  const [, systemCellAdvice] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
+  const [, systemCellAdvice] =
+    systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
   const [what, advice] = wholeRanges.get(key) ?? [
     formatEntry(key),
     systemCellAdvice ?? `Ask an administrator for ${permission}`

@@ -84,7 +84,10 @@ export const resolveStoreVariable = (store: string): string => {
 }
 
 /** The store of a command without `--store`. */
-export const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_STORE"), resolveStoreVariable), localServerUrl)
+export const defaultStore = Config.withDefault(
+  Config.map(Config.String("WEFT_STORE"), resolveStoreVariable),
+  localServerUrl
+)
 
 /** The options of every command that uses a store. */
 export const target = {

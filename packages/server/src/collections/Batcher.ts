@@ -87,7 +87,10 @@ class BatchedOperation {
 
   noteOutcome(wasWorthIt: boolean): void {
     if (!wasWorthIt) this.paused = this.nextPause
-    this.nextPause = Math.max(pauseLengths.afterRefusal, Math.min(pauseLengths.max, this.nextPause * (wasWorthIt ? 0.5 : 2)))
+    this.nextPause = Math.max(
+      pauseLengths.afterRefusal,
+      Math.min(pauseLengths.max, this.nextPause * (wasWorthIt ? 0.5 : 2))
+    )
   }
 }
 
@@ -156,7 +159,8 @@ class Batcher {
 
   readonly send: Send = (tag, payload, fiber) => {
     const of = this.operations.get(tag)
-    const joined = of !== undefined && this.isBusy(of) && mayJoinBatch(fiber) ? this.join(of, payload, fiber) : undefined
+    const joined =
+      of !== undefined && this.isBusy(of) && mayJoinBatch(fiber) ? this.join(of, payload, fiber) : undefined
     if (joined !== undefined) return joined
     const route = this.open.size === 0 ? undefined : this.sender.routes.get(tag)
     if (route !== undefined && writes(route.mode)) this.flushEarly(route.member)

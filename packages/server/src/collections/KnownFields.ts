@@ -41,7 +41,10 @@ export type Known = typeof Known.Type
 export const knownField = { known: Schema.optionalKey(Known) }
 
 /** Returns a node and its encodings, in the order in which they are applied. */
-const encodingChainOf = (ast: AST): ReadonlyArray<AST> => [ast, ...(ast.encoding ?? []).flatMap(({ to }) => encodingChainOf(to))]
+const encodingChainOf = (ast: AST): ReadonlyArray<AST> => [
+  ast,
+  ...(ast.encoding ?? []).flatMap(({ to }) => encodingChainOf(to))
+]
 
 /** Returns the nodes that describe the JSON of a node, one for each member of a union. */
 const membersOf = (ast: AST, seen = new Set<AST>()): ReadonlyArray<AST> => {

@@ -264,17 +264,20 @@ const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean 
 const unreadableBackoffMillis = 1_000
 
 /** A take parks after it has waited this many lease durations (`LeaseCalls.park`). */
-const leasesUntilParking = 3
+const maxWaitLeases = 3
 
 /**
  * With a `reader`, a wait skips undecodable items. This times the wait out when these items are due for another try.
  */
-const untilUnreadableRetry = <A>(reader: number | undefined, wait: RemoteEffect<Option.Option<A>>): RemoteEffect<Option.Option<A>> =>
+const untilReadRetry = <A>(
+  reader: number | undefined,
+  wait: RemoteEffect<Option.Option<A>>
+): RemoteEffect<Option.Option<A>> =>
   reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
 
 /** Waits without a session until there may be an item. */
 const park = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): RemoteEffect<unknown> =>
-  untilUnreadableRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.park!(reader))))
+  untilReadRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.park!(reader))))
 
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
@@ -327,18 +330,15 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Remote
         () => retryingInOutages(calls.connection, calls.take(id, reader))
       )
       let mustPark = false
-      const startParking = Effect.sync(() => {
+      const parkNow = Effect.sync(() => {
         mustPark = true
         return Option.none<A>()
       })
       const limited =
         calls.park === undefined
           ? take
-          : Effect.timeoutOrElse(take, {
-              duration: leasesUntilParking * session.leaseMillis,
-              orElse: () => startParking
-            })
-      const taken = yield* Effect.exit(restore(orIfLost(session.run(untilUnreadableRetry(reader, limited)), Option.none())))
+          : Effect.timeoutOrElse(take, { duration: maxWaitLeases * session.leaseMillis, orElse: () => parkNow })
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(untilReadRetry(reader, limited)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
@@ -403,7 +403,9 @@ const acknowledgeAndWait = <A, B>(
     return Effect.matchEffect(outages.retry(sent, isOutage), {
       onFailure: (error): Effect.Effect<Outcome, StoreError> => {
         if (hasCode(error, "Dropped")) return Effect.succeed("removed")
-        return commitUnknown === undefined && hasNoSession(error) ? Effect.succeed("lost") : Effect.fail(commitUnknown ?? error)
+        return commitUnknown === undefined && hasNoSession(error)
+          ? Effect.succeed("lost")
+          : Effect.fail(commitUnknown ?? error)
       },
       onSuccess: (isStillLeased) => {
         release()

@@ -58,7 +58,8 @@ const lockLabelPatterns = [
  * Removes the name of a lock or primitive from a label. `/traces` needs no login, and these names are user data, like
  * keys. `toJson` leaves out the ids of jobs for the same reason.
  */
-const withoutNames = (label: string): string => lockLabelPatterns.reduce((text, form) => text.replace(form, "$1$2"), label)
+const withoutNames = (label: string): string =>
+  lockLabelPatterns.reduce((text, form) => text.replace(form, "$1$2"), label)
 
 const jobId = "messaging.message.id"
 

@@ -146,7 +146,10 @@ const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<W
     "an item in flight": [queue.offer(1), forkAndWait(queue.process(() => Effect.never))],
     "a dead letter": [queue.offer(1), Effect.ignore(DQueue.make("it", { value, maxDeliveries: 1 }).process(fail))],
     "a tuple": [space.out([1])],
-    "a tuple in flight": [space.out([1]), forkAndWait(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))],
+    "a tuple in flight": [
+      space.out([1]),
+      forkAndWait(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))
+    ],
     "a job in the outbox": [jobs.pause, jobs.resume, setCell(encode(["it", null, "outbox", "to-1"]), fromCounter(1))],
     "a waiting job": [jobs.add(1)],
     "a delayed job": [jobs.add(1, { delay: "1 day" })],

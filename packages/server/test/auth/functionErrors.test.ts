@@ -45,10 +45,20 @@ const functions = {
     ...voidSignature,
     run: () => Effect.asVoid(accounts.modify("SECRET", (account) => ({ ...account, points: -1 })))
   }),
-  signUp: ServerFunction.make("signUp", { ...voidSignature, run: () => accounts.set("eve", { hash: "HASH", points: 0 }) }),
-  charge: ServerFunction.make("charge", { ...voidSignature, payload: { card: hiddenIn(Sealed) }, run: () => Effect.void }),
+  signUp: ServerFunction.make("signUp", {
+    ...voidSignature,
+    run: () => accounts.set("eve", { hash: "HASH", points: 0 })
+  }),
+  charge: ServerFunction.make("charge", {
+    ...voidSignature,
+    payload: { card: hiddenIn(Sealed) },
+    run: () => Effect.void
+  }),
   find: ServerQuery.make("find", { ...voidSignature, run: () => Effect.asVoid(accounts.get("SECRET!")) }),
-  page: ServerQuery.make("page", { ...voidSignature, run: () => Effect.asVoid(accounts.page({ limit: 1, cursor: "?" })) }),
+  page: ServerQuery.make("page", {
+    ...voidSignature,
+    run: () => Effect.asVoid(accounts.page({ limit: 1, cursor: "?" }))
+  }),
   list: ServerQuery.make("list", { payload: {}, success: Schema.Array(Schema.BigInt), run: () => notes.values() })
 }
 const { charge, find, list, page, signUp, spend } = Collections.remote(functions)
@@ -137,7 +147,11 @@ it("read permission does not reveal errors of a same-named collection in a parti
   ]
   const api = {
     accounts,
-    pay: ServerFunction.make("pay", { ...voidSignature, partition: { of: Bank, by: () => "" }, run: () => partitioned.set("", 0.5) }),
+    pay: ServerFunction.make("pay", {
+      ...voidSignature,
+      partition: { of: Bank, by: () => "" },
+      run: () => partitioned.set("", 0.5)
+    }),
     file: ServerFunction.make("file", { ...voidSignature, store: Archive, run: () => archived.set("", 0.5) })
   }
   const { file, pay } = Collections.remote(api)

@@ -78,12 +78,16 @@ it("an end user gets the reason of a function's or a query's error, and only the
       expect((yield* redactedReason(charge({})))._tag).toBe("InvalidInput")
       // The store finds this overflow only in the commit.
       expect((yield* redactedReason(signUp({ email: "", cents: Number.MAX_SAFE_INTEGER })))._tag).toBe("InvalidInput")
-      expect((yield* Effect.provide(reasonOf(duplicateEmail), Client.layer(app, url, { token }))).message).toContain("victim")
+      expect((yield* Effect.provide(reasonOf(duplicateEmail), Client.layer(app, url, { token }))).message).toContain(
+        "victim"
+      )
 
       for (const reason of ["Unavailable", "LimitExceeded"] as const)
         expect((yield* redactedReason(fail({ reason })))._tag).toBe(reason)
       // Calls and live queries are retried after this reason, so a client would get it only much later.
-      expect((yield* redactedReason(Effect.flip(redactErrors("fail")(failures.CommitUnknown))))._tag).toBe("CommitUnknown")
+      expect((yield* redactedReason(Effect.flip(redactErrors("fail")(failures.CommitUnknown))))._tag).toBe(
+        "CommitUnknown"
+      )
 
       const once = (cents: number) => signUp({ email: "", cents }, { idempotencyKey: "k" })
       yield* asVisitor(once(1))

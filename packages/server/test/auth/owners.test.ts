@@ -118,7 +118,8 @@ const shop = [
 const unlock = Cells.cleanupValue({ kind: "unlock", tree, nodes: shop, holding: [], owner: "", nonce: "" })
 const ticketValue = (sid: string) => new Value(encodeString(sid, 0))
 const append = (prefix: Key, value: Value): Write => ({ _tag: "Append", prefix, index: 0, suffix: "", value })
-const ticketsOfShop = (sid: string) => LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketValue(sid)))
+const ticketsOfShop = (sid: string) =>
+  LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketValue(sid)))
 const lockShop = (sid: string) => [append(LockCells.actionPrefix(sid), unlock), ...ticketsOfShop(sid)]
 
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)

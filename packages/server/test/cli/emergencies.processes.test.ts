@@ -162,7 +162,9 @@ it("lock list shows the locks of all trees, and the host name of a holder", () =
   ))
 
 it("inEnvironment turns a raft: URL into the servers' URL, so that commands start no second node", () => {
-  expect(resolveStoreVariable("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe("weft://10.0.0.1,[::1]")
+  expect(resolveStoreVariable("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe(
+    "weft://10.0.0.1,[::1]"
+  )
   expect(resolveStoreVariable("raft://:secret@?id=d&join=node:7000,other")).toBe("weft://node,other,127.0.0.1")
   expect(resolveStoreVariable("raft:?id=a&path=a.raft")).toBe(localServerUrl)
   expect(resolveStoreVariable("file:a=b:1")).toBe("file:a=b:1")

@@ -114,7 +114,8 @@ const queue = (make: Kind["make"]): Kind => ({
   },
   works: {
     process: (h) => workerGetsReadableValue((handler) => h.process(handler)),
-    takeLeased: (h) => workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased, ({ value }: any) => handler(value))),
+    takeLeased: (h) =>
+      workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased, ({ value }: any) => handler(value))),
     offer: (h) => h.offer("js"),
     offerIfRoom: (h) => h.offerIfRoom("js"),
     offerAll: (h) => h.offerAll(["js"]),
@@ -304,10 +305,13 @@ const kinds: Record<string, Kind> = {
       ]),
     fails: { awaitResult: (h) => h.awaitResult("new") },
     works: {
-      process: (h) => workerGetsReadableValue((handler) => h.process((value: string) => Effect.as(handler(value), "js"))),
+      process: (h) =>
+        workerGetsReadableValue((handler) => h.process((value: string) => Effect.as(handler(value), "js"))),
       worker: (h) => workerGetsReadableValue((handler) => h.worker((value: string) => Effect.as(handler(value), "js"))),
       batchWorker: (h) =>
-        workerGetsReadableValue((handler) => h.batchWorker((all: unknown) => Effect.as(handler(all), ["js"]), { size: 1 })),
+        workerGetsReadableValue((handler) =>
+          h.batchWorker((all: unknown) => Effect.as(handler(all), ["js"]), { size: 1 })
+        ),
       cancel: (h) => h.cancel("waiting"),
       remove: (h) => h.remove("waiting"),
       retry: (h) => h.retry("new"),
@@ -350,9 +354,13 @@ const kinds: Record<string, Kind> = {
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters(),
       process: (h) => workerGetsReadableValue((handler) => h.process([any], handler)),
-      takeLeased: (h) => workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))
+      takeLeased: (h) =>
+        workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))
     },
-    failsOnlyRemotely: { notify: (h, write) => firstAfterWrite(h.notify([any]), write), deadLetters: (h) => h.deadLetters() },
+    failsOnlyRemotely: {
+      notify: (h, write) => firstAfterWrite(h.notify([any]), write),
+      deadLetters: (h) => h.deadLetters()
+    },
     failsOnlyLocally: {
       count: (h) => h.count([any]),
       collect: (h) => h.collect([any], h),

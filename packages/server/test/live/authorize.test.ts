@@ -220,6 +220,9 @@ it("a query authorizes its callers over plain HTTP, too", () =>
       const next = yield* use(Stream.toPull(board.live({})))
       expect([yield* use(board({})), yield* next]).toEqual([1, [1]])
       yield* use(edit("ada", false))
-      expect([yield* Effect.exit(use(board({}))), yield* Effect.exit(next)].map(valueOrErrorTag)).toEqual(["Denied", "Denied"])
+      expect([yield* Effect.exit(use(board({}))), yield* Effect.exit(next)].map(valueOrErrorTag)).toEqual([
+        "Denied",
+        "Denied"
+      ])
     })
   ))

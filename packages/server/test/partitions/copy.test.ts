@@ -117,7 +117,12 @@ it("edits and calls take effect once across two runs of copyFrom, also those who
       const toTwo = Effect.andThen(Two.copyFrom(file("old"), { collections }), serveAll(Two, 1))
       const second = yield* repartition(1, Effect.provide(points.values(), first.context), first.stop, toTwo)
       const inTwo = Effect.map(Effect.provide(Two.all(points.values()), second.context), (all) => all.flat())
-      yield* repartition(2, inTwo, second.stop, Effect.andThen(Three.copyFrom(Two, { collections }), serveAll(Three, 2)))
+      yield* repartition(
+        2,
+        inTwo,
+        second.stop,
+        Effect.andThen(Three.copyFrom(Two, { collections }), serveAll(Three, 2))
+      )
     })
   ))
 

@@ -22,7 +22,9 @@ const commit = (version: number, values: number): Change => ({
 it("changes are split into several messages, and a commit too long for one becomes a Gap", async () => {
   const progress: Change = { _tag: "Progress", version: 7 }
   const all = [commit(1, 1), commit(2, 1), commit(3, 1), commit(4, 3), commit(5, 2), commit(6, 1), progress]
-  const messages = await Effect.runPromise(Stream.runCollect(Stream.chunks(splitIntoMessages(Stream.fromIterable(all)))))
+  const messages = await Effect.runPromise(
+    Stream.runCollect(Stream.chunks(splitIntoMessages(Stream.fromIterable(all))))
+  )
   expect(messages.map((message) => message.map((change) => (change._tag === "Gap" ? "gap" : change.version)))).toEqual([
     [1, 2],
     [3, "gap"],

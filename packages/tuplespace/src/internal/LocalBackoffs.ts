@@ -56,7 +56,7 @@ export class LocalBackoffs<T> {
   }
 
   private fireAt(dueMillis: number): Effect.Effect<unknown> {
-    // A local space uses the process's clock. A sleep of 0 might end before `setTimer` has stored the fiber.
+    // A local space uses its own clock. A sleep of 0 might end before `setTimer` has stored the fiber.
     const sleep = Effect.clockWith((clock) => Effect.sleep(Math.max(1, dueMillis - clock.currentTimeMillisUnsafe())))
     return Effect.flatMap(sleep, () => {
       this.timer = undefined

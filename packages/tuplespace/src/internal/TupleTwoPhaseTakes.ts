@@ -91,7 +91,8 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
       const name = keyOfPlainTemplate(compiled)
       const singlePhaseTake = () => this.runOperation(request, (tx) => byRead(tx, wanted(tx)))
       // Processes that share a file write one at a time, and a second commit would cost a second sync.
-      if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return singlePhaseTake()
+      if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network")
+        return singlePhaseTake()
       const takers = { cells: this.cells, compiled, templates: this.templates }
       const inTwoPhases = (contention: Contention) =>
         Effect.flatMap(this.reserveAndCollect(request, takers, contention), (taken) => {

@@ -358,7 +358,11 @@ class OutcomeUnknown extends Error {
 }
 
 /** Fails if a retry gets `TooOld`: the first write may have committed, and its outcome may have been evicted. */
-const failIfOutcomeEvicted = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
+const failIfOutcomeEvicted = (
+  replies: ReadonlyArray<Reply>,
+  isRetry: boolean,
+  storeLabel: string
+): ReadonlyArray<Reply> => {
   if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
   const message = `${storeLabel} no longer knows a commit whose first response was lost.`
   throw unavailable(message)

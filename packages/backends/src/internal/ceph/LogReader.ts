@@ -172,7 +172,10 @@ export class LogReader {
       },
       this.hasListeners ? announceMillis : announceUnwatchedMillis
     ).unref()
-    const ended = Promise.race([this.cluster.notify(notifiedObject), sleep(notifyTimeoutMillis, undefined, { ref: false })])
+    const ended = Promise.race([
+      this.cluster.notify(notifiedObject),
+      sleep(notifyTimeoutMillis, undefined, { ref: false })
+    ])
     void ended.then((listeners) => {
       this.announcementsInFlight--
       this.hasListeners = listeners !== 0

@@ -108,7 +108,8 @@ export class LogEnds {
 
   /** Like `firstToKeep`, for the limit `recentMillis`. */
   firstByAge(nowMillis: number, recentMillis: number): number | undefined {
-    if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.checkedCommitMillis, nowMillis, recentMillis)) return undefined
+    if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.checkedCommitMillis, nowMillis, recentMillis))
+      return undefined
     // The log is truncated in steps. The rows before `step.end` may go once the later row `step.marginEnd` is older
     // than `recentMillis`.
     const step = LogAge.nextStep<LogPosition>(this)

@@ -93,7 +93,8 @@ export class Writer {
    */
   get isCurrent(): boolean {
     return (
-      this.stopReason === undefined && (this.writers.hasLockedFile || this.now() - this.othersSeenAt > foreignActiveMillis)
+      this.stopReason === undefined &&
+      (this.writers.hasLockedFile || this.now() - this.othersSeenAt > foreignActiveMillis)
     )
   }
 

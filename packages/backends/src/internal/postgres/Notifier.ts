@@ -186,7 +186,8 @@ const listenToChannels = (
     const added = [...channels.all.keys()].filter((name) => !listened.has(name))
     const unused = [...listened].filter((name) => !channels.all.has(name))
     const removed = performance.now() >= (unlistenAtMillis ?? Infinity) ? unused : []
-    unlistenAtMillis = unused.length > removed.length ? (unlistenAtMillis ?? performance.now() + lingerMillis) : undefined
+    unlistenAtMillis =
+      unused.length > removed.length ? (unlistenAtMillis ?? performance.now() + lingerMillis) : undefined
     if (added.length + removed.length > 0) yield* change(added, removed)
     for (const name of removed) listened.delete(name)
     for (const name of added) {
@@ -195,7 +196,9 @@ const listenToChannels = (
       for (const watcher of channels.get(name)) watcher.wake()
     }
     const changed = channels.hasChanged.await
-    yield* unlistenAtMillis === undefined ? changed : Effect.timeoutOption(changed, unlistenAtMillis - performance.now())
+    yield* unlistenAtMillis === undefined
+      ? changed
+      : Effect.timeoutOption(changed, unlistenAtMillis - performance.now())
   })
   return Effect.forever(update)
 }

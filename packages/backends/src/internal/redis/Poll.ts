@@ -66,6 +66,7 @@ export class Poll {
 
   private pollAll(): void {
     for (const [primary, stores] of Map.groupBy(this.stores, (store) => store.primary()))
-      for (let i = 0; i < stores.length; i += maxStoresPerCall) void pollPrimary(primary, stores.slice(i, i + maxStoresPerCall))
+      for (let i = 0; i < stores.length; i += maxStoresPerCall)
+        void pollPrimary(primary, stores.slice(i, i + maxStoresPerCall))
   }
 }

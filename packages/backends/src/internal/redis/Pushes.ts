@@ -102,7 +102,10 @@ export class Pushes {
   async subscribe(interest: Interest): Promise<() => void> {
     if (!this.connection.hasChannels) void this.followByBlocking()
     if (this.ignoresPushes) return () => {}
-    const [, unsubscribe] = await Promise.all([(this.unsubscribeCommon ??= this.subscribeTo(commonSuffix)), this.subscribeTo(nameOf(interest))])
+    const [, unsubscribe] = await Promise.all([
+      (this.unsubscribeCommon ??= this.subscribeTo(commonSuffix)),
+      this.subscribeTo(nameOf(interest))
+    ])
     return unsubscribe
   }
 

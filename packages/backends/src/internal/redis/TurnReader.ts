@@ -116,7 +116,9 @@ export class TurnReader {
    */
   private readonly listen: Effect.Effect<unknown> = Effect.promise(() => {
     const lose = () => void (this.subscription = undefined)
-    return (this.subscription ??= this.options.connection.subscribe(this.channelSuffix, this.onMessage, lose).catch(lose))
+    return (this.subscription ??= this.options.connection
+      .subscribe(this.channelSuffix, this.onMessage, lose)
+      .catch(lose))
   })
 
   private readonly onMessage = (bytes: Buffer): void => {

@@ -255,7 +255,9 @@ class Follower implements Listener {
         // Subscriptions that were made during this read are not in the page, so the follower lacks their commits up to
         // `upTo`. Their streams may be waiting already, and would miss these commits. So they are woken, and read that
         // part of the log by themselves.
-        const lateSubscriptions = [...this.subscriptions].filter((each) => !requestedSubscriptions.has(each) && each.since < page.upTo)
+        const lateSubscriptions = [...this.subscriptions].filter(
+          (each) => !requestedSubscriptions.has(each) && each.since < page.upTo
+        )
         for (const each of lateSubscriptions) each.since = page.upTo
         if (lateSubscriptions.length > 0) this.waiting.wakeAll()
         this.add(log, page)
@@ -309,9 +311,13 @@ export const make = Effect.fnUntraced(function* (
   const joinFollower = Effect.fnUntraced(function* (cursor: Cursor) {
     if (isClosed) return yield* Effect.fail(closedError())
     const { follower, subscriptions } = yield* RcMap.get(followers, generation)
-    const own = yield* Effect.forEach(interestsOf(cursor.request), (each) => RcMap.get(subscriptions, encodeInterest(each)), {
-      concurrency: "unbounded"
-    })
+    const own = yield* Effect.forEach(
+      interestsOf(cursor.request),
+      (each) => RcMap.get(subscriptions, encodeInterest(each)),
+      {
+        concurrency: "unbounded"
+      }
+    )
     return Effect.flatMap(follower.next(cursor, own), ([first, ...rest]) => {
       if (first === undefined) return Cause.done()
       const last = rest.at(-1) ?? first

@@ -15,7 +15,10 @@ interface Entry<A, E> {
 }
 
 /** A number for each object that has been part of a key. */
-const objectIds = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({ ids: new WeakMap<object, number>(), count: 0 }))
+const objectIds = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({
+  ids: new WeakMap<object, number>(),
+  count: 0
+}))
 
 const isData = (value: object): boolean => Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
 

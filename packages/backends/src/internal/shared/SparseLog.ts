@@ -20,7 +20,13 @@ const bytesOf = ({ changes }: CommitRecord): number =>
     0
   )
 
-const emptyCommit: CommitRecord = { _tag: "Commit", version: -1, id: { client: "", sequence: 0 }, atMillis: 0, changes: [] }
+const emptyCommit: CommitRecord = {
+  _tag: "Commit",
+  version: -1,
+  id: { client: "", sequence: 0 },
+  atMillis: 0,
+  changes: []
+}
 
 export class SparseLog {
   /** The log is complete after `start`, up to `version`. */

@@ -83,7 +83,8 @@ describeUnless(withoutStrace(), "power cuts", () => {
               const durable = journal === "wal" ? acks.findLastIndex((_, n) => !isRelaxed(n)) + 1 : acknowledged
               const version = Math.max(0, ...acks.map((line) => Number(line.split(" ")[2])))
               const begun = printed(operations.slice(0, count), "begin").length
-              const isMaintenance = journal === "wal" && begun === acknowledged && isSyncOrFileChange(operations[count - 1]!)
+              const isMaintenance =
+                journal === "wal" && begun === acknowledged && isSyncOrFileChange(operations[count - 1]!)
               if ((count - 1) % stride !== 0 && !isBeforeAck && !isMaintenance) continue
               for (const loss of losses) {
                 fs.rmSync(work, { recursive: true, force: true })

@@ -49,7 +49,11 @@ const countSyncs = (file: string) =>
   })
 
 /** Runs the worker so that the sync of its last commit fails. */
-const runWithFailedSync = (file: string, end: "die" | "close", { at, call }: { readonly call: string; readonly at: number }) =>
+const runWithFailedSync = (
+  file: string,
+  end: "die" | "close",
+  { at, call }: { readonly call: string; readonly at: number }
+) =>
   Effect.gen(function* () {
     const output = yield* trace(file, end, ["-e", `inject=${call}:error=EIO:when=${at}`])
     assert.strictEqual(output.lines.at(-1), "last CommitUnknown", output.stderr)

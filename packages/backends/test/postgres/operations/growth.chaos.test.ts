@@ -130,30 +130,28 @@ withPostgres("PostgreSQL with dead rows", () => {
     })
   )
 
-  it.live(
-    "query plans made for nearly empty tables stay cheap, even if the server disables index scans",
-    () =>
-      Effect.gen(function* () {
-        const turnedOff = { enable_indexscan: "off", enable_tidscan: "off", enable_nestloop: "off" }
-        const { client, pagesOf, server } = yield* counting({ autovacuum: "off", ...turnedOff })
-        const commit = yield* committer(client)
-        let count = 0
-        const transaction = Effect.suspend(() => {
-          const key = `a${count++}`
-          const read = client.store.read({ keys: [key], ranges: [{ start: key, end: "b", limit: 1 }] })
-          return Effect.andThen(read, commit(set(key), set("updated"), { _tag: "Delete", key: `a${count - 2}` }))
-        })
-        yield* transaction
-        yield* ask(server, "analyze weft.cells, weft.log, weft.clients, weft.stores, weft.crash_sentinels")
-        const before = yield* pagesOf(transaction)
-        // They fill 300 pages.
-        yield* ask(
-          server,
-          `insert into weft.cells select id, convert_to('z' || n, 'utf8'), 1, repeat('x', 200)::bytea
-         from weft.stores, generate_series(1, 10000) n`
-        )
-        assert.isAtMost(yield* pagesOf(transaction), before + 50)
+  it.live("query plans made for nearly empty tables stay cheap, even if the server disables index scans", () =>
+    Effect.gen(function* () {
+      const turnedOff = { enable_indexscan: "off", enable_tidscan: "off", enable_nestloop: "off" }
+      const { client, pagesOf, server } = yield* counting({ autovacuum: "off", ...turnedOff })
+      const commit = yield* committer(client)
+      let count = 0
+      const transaction = Effect.suspend(() => {
+        const key = `a${count++}`
+        const read = client.store.read({ keys: [key], ranges: [{ start: key, end: "b", limit: 1 }] })
+        return Effect.andThen(read, commit(set(key), set("updated"), { _tag: "Delete", key: `a${count - 2}` }))
       })
+      yield* transaction
+      yield* ask(server, "analyze weft.cells, weft.log, weft.clients, weft.stores, weft.crash_sentinels")
+      const before = yield* pagesOf(transaction)
+      // They fill 300 pages.
+      yield* ask(
+        server,
+        `insert into weft.cells select id, convert_to('z' || n, 'utf8'), 1, repeat('x', 200)::bytea
+         from weft.stores, generate_series(1, 10000) n`
+      )
+      assert.isAtMost(yield* pagesOf(transaction), before + 50)
+    })
   )
 })
 

@@ -119,7 +119,10 @@ withPostgres("PostgreSQL under load", () => {
         yield* stop
 
         const services = yield* openStore(standby.url)
-        const [balances, entries] = yield* Effect.provide(Effect.all([accounts.values(), timesApplied.entries()]), services)
+        const [balances, entries] = yield* Effect.provide(
+          Effect.all([accounts.values(), timesApplied.entries()]),
+          services
+        )
         const stored = new Map(entries)
         const lost = load.acknowledged.filter((id) => !stored.has(id))
         console.log(

@@ -98,7 +98,8 @@ export class ExportedSchemas {
    */
   textOf(number: number): ValueText | undefined {
     const schema = this.stored.registered[number - 1]
-    if (schema !== undefined && !this.converters.has(number)) this.converters.set(number, new ValueText(descriptionOf(schema)))
+    if (schema !== undefined && !this.converters.has(number))
+      this.converters.set(number, new ValueText(descriptionOf(schema)))
     return this.converters.get(number)
   }
 

@@ -90,7 +90,16 @@ const metadata = {
 type OtherFields = "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
 
 /** An active job is exported as waiting, so it comes right before the waiting jobs. */
-const listsInExportOrder = ["active", "waiting", "delayed", "blocked", "completed", "dead", "cancelled", "used"] as const
+const listsInExportOrder = [
+  "active",
+  "waiting",
+  "delayed",
+  "blocked",
+  "completed",
+  "dead",
+  "cancelled",
+  "used"
+] as const
 
 const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])

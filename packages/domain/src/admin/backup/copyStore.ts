@@ -197,7 +197,10 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
     Stream.paginate(version, () =>
       Effect.map(Effect.andThen(Deferred.succeed(last, version), buffer.waitFor(version)), () => {
         const taken = buffer.take()
-        return [[frameWithoutInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
+        return [
+          [frameWithoutInbox(taken.records)],
+          taken.version < version ? Option.some(version) : Option.none()
+        ] as const
       })
     )
   const inbox = Effect.map(Past.make(backend), (past) =>

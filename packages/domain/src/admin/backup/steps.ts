@@ -80,7 +80,12 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
     if (written.checksum !== summary.checksum) return yield* backupHasChanged()
     yield* steps.cleanUp
   })
-  return { summary, close: provideStore(steps.begin(summary, replace)), fill: provideStore(fill), open: provideStore(steps.finish) }
+  return {
+    summary,
+    close: provideStore(steps.begin(summary, replace)),
+    fill: provideStore(fill),
+    open: provideStore(steps.finish)
+  }
 })
 
 /** Runs a whole restore. That ends all sessions, so its transactions must not check the locks that the caller may hold. */

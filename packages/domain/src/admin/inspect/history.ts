@@ -35,7 +35,10 @@ const newReports = { ...Cells.newReports, limit: 1_024 }
  * function reads only the new reports.
  */
 export const reader = (): ReadHistory => {
-  const cachedSpans = new Map<Cells.Span, { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }>()
+  const cachedSpans = new Map<
+    Cells.Span,
+    { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }
+  >()
   return Effect.fnUntraced(function* (span) {
     const { backend } = (yield* Store).engine
     const nowMillis = yield* storeNow(backend)

@@ -66,7 +66,10 @@ const unexpired = (tx: TxView, items: ReadonlyArray<Item>) => items.filter(({ va
 export const dueMillisOf = (key: Key, prefix: Key): number => Number(decodeFrom(key, prefix.length)[0])
 
 const delayedIn = (tx: TxView, range: Range): ReadonlyArray<Found> =>
-  unexpired(tx, tx.peek(range)).map((item) => ({ ...summarizeItem(item), dueMillis: dueMillisOf(item.key, range.start) }))
+  unexpired(tx, tx.peek(range)).map((item) => ({
+    ...summarizeItem(item),
+    dueMillis: dueMillisOf(item.key, range.start)
+  }))
 
 /**
  * Returns the first ready and delayed item of a queue, its first items in flight, and its first dead letters. The
@@ -91,7 +94,11 @@ export const ofQueue = (name: string): Read =>
 export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" | "dead", Key>>): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.tuples", (tx) => {
-      const [oldest, inFlight, dead] = [firstCellsUnder(keys.tuples, 1), firstCellsUnder(keys.inFlight, limit), firstCellsUnder(keys.dead, limit)]
+      const [oldest, inFlight, dead] = [
+        firstCellsUnder(keys.tuples, 1),
+        firstCellsUnder(keys.inFlight, limit),
+        firstCellsUnder(keys.dead, limit)
+      ]
       const delayed = firstCellsUnder(keys.delayed, 1)
       tx.prefetch([], [oldest, delayed, inFlight, dead])
       return {

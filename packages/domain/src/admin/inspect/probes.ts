@@ -184,7 +184,8 @@ export const probeOfJobs = (name: string): Probe => {
       const controls = stored && storedControls(stored.value)
       const [completed = 0, cancelled = 0, ...open] = counters.map(counterValueOrThrow)
       // The cell may still have a `heldUntilMillis` that is in the past.
-      const isPausedOrHeld = controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
+      const isPausedOrHeld =
+        controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
       if (isPausedOrHeld || open.some((count) => count !== 0)) return undefined
       return { isEmpty: completed + cancelled === 0, jobCounts: { ...noOpenJobs, completed, cancelled } }
     }

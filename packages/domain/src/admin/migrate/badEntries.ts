@@ -45,7 +45,9 @@ export const badEntries = Effect.fnUntraced(function* (
         base.values.onConversion = undefined
       }
     }
-    const nondeterminismErrors = Effect.flatMap(base.store, ({ engine }) => secondConversions.errorsIn(engine.schemaContext))
+    const nondeterminismErrors = Effect.flatMap(base.store, ({ engine }) =>
+      secondConversions.errorsIn(engine.schemaContext)
+    )
     return Effect.zipWith(base.operation("check", checkOnce, opening), nondeterminismErrors, (entries, errors) => [
       ...entries,
       ...errors.map(unreadable)

@@ -92,6 +92,7 @@ export const readPassedChecks = Effect.fnUntraced(function* (
     has: (each) =>
       isInTenant(each) &&
       digests.get(each.collection.name)?.includes(digestOf(each, coverage, engine.schemaContext)) === true,
-    add: (passed) => (passed.some(isInTenant) ? Effect.ignore(recordPassed(passed.filter(isInTenant), coverage)) : Effect.void)
+    add: (passed) =>
+      passed.some(isInTenant) ? Effect.ignore(recordPassed(passed.filter(isInTenant), coverage)) : Effect.void
   }
 })

@@ -190,7 +190,9 @@ export class Retirement {
   private retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.base
     const { history } = registration.readStored(tx)
-    const done = history.retiring.filter((each) => each.revision <= revision && this.unneededNumbers.includes(each.number))
+    const done = history.retiring.filter(
+      (each) => each.revision <= revision && this.unneededNumbers.includes(each.number)
+    )
     registration.writeHistory(tx, {
       ...history,
       retired: [...new Set([...history.retired, ...done.map(({ number }) => number)])],

@@ -143,7 +143,10 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
     if (fence?.state === "closed") return yield* closedByCopy()
     const fencedAtMillis = yield* Effect.onError(copyAndFence(mover, name), () => liftFence(source))
     yield* handOver(mover)
-    return { cells: cellsByPhase.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedAtMillis) }
+    return {
+      cells: cellsByPhase.compare,
+      pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedAtMillis)
+    }
   }).pipe(Effect.scoped)
 
 /**

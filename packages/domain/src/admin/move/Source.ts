@@ -131,10 +131,13 @@ export class Source {
     checks?: ReadonlyArray<ReadCheck>
   ): Effect.Effect<void, StoreError> {
     const writeFence: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
-    return Effect.map(this.commit([writeFence, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
-      this.fence = fence
-      this.fenceVersion = this.version
-    })
+    return Effect.map(
+      this.commit([writeFence, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks),
+      () => {
+        this.fence = fence
+        this.fenceVersion = this.version
+      }
+    )
   }
 
   private commit(writes: ReadonlyArray<Write>, checks: ReadonlyArray<ReadCheck> = []): Effect.Effect<void, StoreError> {

@@ -82,7 +82,8 @@ export class Target {
       if (fence?.state === "moved") {
         const { cells } = yield* source.backend.read({ keys: [Cells.arrivalKey(fence.mover)], ranges: [] })
         if (cells[0] === undefined) return yield* targetInUseError("is the old location of another store")
-      } else if (fence !== undefined && fence.state !== "closed") return yield* targetInUseError("is itself being moved")
+      } else if (fence !== undefined && fence.state !== "closed")
+        return yield* targetInUseError("is itself being moved")
       else if (fence !== undefined) return yield* targetInUseError("is the closed source of `copyFrom`")
       else if (claim !== undefined && claim.move === source.fence?.move) return
       else if (hasMarker) return yield* targetInUseError("has a part of a backup, or of another move")

@@ -92,7 +92,8 @@ export class StoreClock {
     const maxOffset = millis + 1 - sentMillis
     const nearest = Math.min(maxOffset, Math.max(minOffset, this.offset))
     this.offset = Math.abs(nearest - this.offset) > jumpMillis ? (minOffset + maxOffset) / 2 : nearest
-    const isSkewed = this.localWallOffset > maxOffset + maxSkewMillis || this.localWallOffset < minOffset - maxSkewMillis
+    const isSkewed =
+      this.localWallOffset > maxOffset + maxSkewMillis || this.localWallOffset < minOffset - maxSkewMillis
     this.skewMillis = isSkewed ? this.localWallOffset - this.offset : undefined
     if (isSkewed && isFirstWarning(this.localClock, "store")) this.warn(skewInWords(this.localWallOffset - this.offset))
   }
@@ -107,7 +108,9 @@ export class StoreClock {
     let isFollowed = this.followedByClock.get(clock)
     if (isFollowed === undefined) {
       // The clock has our monotonic time if its reading falls between two readings of our own clock.
-      const [before, given, after] = [this.localClock, clock, this.localClock].map((each) => each.monotonicTimeNanosUnsafe())
+      const [before, given, after] = [this.localClock, clock, this.localClock].map((each) =>
+        each.monotonicTimeNanosUnsafe()
+      )
       isFollowed = !isTestClock(clock) && !this.isInTest && before! <= given! && given! <= after!
       this.followedByClock.set(clock, isFollowed)
     }

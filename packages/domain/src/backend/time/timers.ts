@@ -78,7 +78,8 @@ export const sleepUntil = (
     if (millis <= 0) return Effect.void
     const endMillis = monotonicMillis(clock) + millis
     const isSetBack = () => monotonicMillis(clock) + remainingMillis() - endMillis > maxSkewMillis
-    const isOver = () => remainingMillis() <= 0 || isSetBack() || followedClock(capabilities, clock)?.hasJumped() === true
+    const isOver = () =>
+      remainingMillis() <= 0 || isSetBack() || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)
     const end = hasHostTimers(clock) ? Effect.raceFirst(timer, pollUntil(clock, isOver)) : timer
     // A timer may fire a little early, so sleep for the rest. If much more is left, a clock has jumped, and the wait

@@ -271,7 +271,12 @@ export const committedReply = (
 const atVersion = (entries: ReadonlyArray<Entry>, version: Version.Version): ReadonlyArray<Entry> =>
   entries.map(({ cell, key }) => ({ key, cell: { value: cell.value, version } }))
 
-const conflictWithoutKeys = (version: Version.Version): Conflict => ({ _tag: "Conflict", keys: [], ranges: [], version })
+const conflictWithoutKeys = (version: Version.Version): Conflict => ({
+  _tag: "Conflict",
+  keys: [],
+  ranges: [],
+  version
+})
 
 const isTooOld = (state: BatchState, { base, id, seal }: CommitRequest): boolean => {
   const isOfThisEpoch = base <= state.version && Version.epochOf(base) === Version.epochOf(state.version)

@@ -263,7 +263,8 @@ export class Journal {
   delete(key: Key, requeueValue?: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     const { openTake } = this
-    if (openTake !== undefined && requeueValue !== undefined) openTake.cells = pushed(openTake.cells, { key, value: requeueValue })
+    if (openTake !== undefined && requeueValue !== undefined)
+      openTake.cells = pushed(openTake.cells, { key, value: requeueValue })
     const kind = entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none
     this.write(entry, kind, undefined, +isUncounted(entry))
   }
@@ -282,7 +283,10 @@ export class Journal {
     if (!Number.isSafeInteger(delta)) return "overflow"
     const { openTake } = this
     if (openTake !== undefined)
-      openTake.counts = pushed(openTake.counts, opposite === undefined ? { key, delta } : { key: opposite, delta: -delta })
+      openTake.counts = pushed(
+        openTake.counts,
+        opposite === undefined ? { key, delta } : { key: opposite, delta: -delta }
+      )
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     if (entry.kind === WriteKind.set || entry.kind === WriteKind.append) {
       const before = entry.value === undefined ? undefined : toCounter(entry.value)

@@ -13,7 +13,8 @@ import type { Version } from "./Version.ts"
  * Takes don't count, because a transaction can't read what they will move.
  */
 export const leavesPresent = (request: CommitRequest, version: Version, key: Key): boolean => {
-  const writes = request.writes.length > maxScannedWrites ? relevantWrites(request.writes, version, key) : request.writes
+  const writes =
+    request.writes.length > maxScannedWrites ? relevantWrites(request.writes, version, key) : request.writes
   for (let i = writes.length - 1; i >= 0; i--) {
     const write = writes[i]!
     switch (write._tag) {

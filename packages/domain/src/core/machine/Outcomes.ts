@@ -99,7 +99,14 @@ class Client implements ClientView {
   save(): () => void {
     const { sequenceWatermark, versionWatermark, mayHaveBeenEvicted, nextSequence } = this
     const codes = this.codes.slice()
-    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, codes, mayBeBack: mayHaveBeenEvicted, nextSequence })
+    return () =>
+      void Object.assign(this, {
+        sequenceWatermark,
+        versionWatermark,
+        codes,
+        mayBeBack: mayHaveBeenEvicted,
+        nextSequence
+      })
   }
 
   get state(): ClientState {

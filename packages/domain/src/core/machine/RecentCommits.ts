@@ -133,7 +133,9 @@ export class RecentCommits {
     let bytes = 0
     for (let m = 0; m < flatChanges.length; m += changeWidth) {
       bytes +=
-        (flatChanges[m] as Key).length + sizeOf(flatChanges[m + 1] as Value | undefined) + sizeOf(flatChanges[m + 3] as Value | undefined)
+        (flatChanges[m] as Key).length +
+        sizeOf(flatChanges[m + 1] as Value | undefined) +
+        sizeOf(flatChanges[m + 3] as Value | undefined)
     }
     this.pushMultiKey(id, atMillis, bytes, flatChanges)
     for (let m = 0; m < flatChanges.length; m += changeWidth) {
@@ -327,7 +329,11 @@ export class RecentCommits {
     const changes: Array<KeyChange> = []
     for (let m = 0; m < flatChanges.length; m += changeWidth) {
       const before = cellOf(flatChanges[m + 1] as Value | undefined, flatChanges[m + 2] as Version)
-      changes.push({ key: flatChanges[m] as Key, before, after: cellOf(flatChanges[m + 3] as Value | undefined, version) })
+      changes.push({
+        key: flatChanges[m] as Key,
+        before,
+        after: cellOf(flatChanges[m + 3] as Value | undefined, version)
+      })
     }
     return changes
   }

@@ -186,7 +186,8 @@ export class UndoLog<S extends OpenSnapshot> {
     for (let i = 0; neededBytes > this.maxBytes; neededBytes -= freedBytes[i++]!) {
       const snapshot = oldestFirst[i]!
       const { ranges = [allKeys] } = snapshot
-      if (ranges.some((range) => this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced)))) evict(snapshot)
+      if (ranges.some((range) => this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced))))
+        evict(snapshot)
     }
     this.sweep()
   }
@@ -208,7 +209,8 @@ export class UndoLog<S extends OpenSnapshot> {
       const range = keysOfCollection(collection)
       for (const snapshot of snapshots) {
         const isReading = snapshot.ranges?.some(({ end, start }) => start < range.end && range.start < end) !== false
-        if (!isReading && this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced))) evict(snapshot, range)
+        if (!isReading && this.someCellIn(range, (key, replaced) => isVisibleTo(snapshot, key, replaced)))
+          evict(snapshot, range)
       }
       if ((excessBytes -= bytes) <= 0) break
     }

@@ -8,7 +8,8 @@ import { shared } from "../SystemKeys.ts"
 
 const keepAlivePrefixes = [shared.sessions, shared.locks, shared.modeLocks]
 
-const isKeepAliveKey = (key: Key): boolean => key[0] === shared.sessions[0] && keepAlivePrefixes.some((prefix) => key.startsWith(prefix))
+const isKeepAliveKey = (key: Key): boolean =>
+  key[0] === shared.sessions[0] && keepAlivePrefixes.some((prefix) => key.startsWith(prefix))
 
 const isSessionWrite = (write: Write): boolean => write._tag === "Set" && write.key.startsWith(shared.sessions)
 

@@ -274,7 +274,8 @@ class Comparison {
     if (position === "free" || this.found.size > before) return
     if (was === "rows" && is === "wide rows") {
       this.report(path, `its structs now have more than ${maxRowFields} fields, which changes their bytes`)
-    } else if (was !== is || hasLengthPrefix(old) !== hasLengthPrefix(next)) this.report(path, `${elements}: its bytes differ`)
+    } else if (was !== is || hasLengthPrefix(old) !== hasLengthPrefix(next))
+      this.report(path, `${elements}: its bytes differ`)
   }
 
   private compareUnions(oldUnion: Shape, nextUnion: Shape, position: Position, path: string): void {
@@ -308,7 +309,8 @@ class Comparison {
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
         return each !== successor && !isInPlace && mayGetTypeTag(layouts, member, each, old)
       })
-      if (lookalike !== undefined) this.report(path, `the JSON of ${describe(member)} may read as ${describe(lookalike)}`)
+      if (lookalike !== undefined)
+        this.report(path, `the JSON of ${describe(member)} may read as ${describe(lookalike)}`)
     })
   }
 

@@ -18,7 +18,8 @@ const jsonTypeOf = (stored: Shape): string => {
 }
 
 /** Whether the values of a member are their own JSON, which never has a type tag. */
-const isJsonNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
+const isJsonNative = (member: Shape): boolean =>
+  ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
 
 /** NaN and the infinities are written as strings. */
 const mayBeNaN = (stored: Shape): boolean =>

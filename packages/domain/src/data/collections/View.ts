@@ -129,7 +129,9 @@ export const make = <A, R, Id = Store>(
     const missedChange = Latch.makeUnsafe()
     const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
       const checkedCopy = computed
-      return Effect.tap(isCurrent(checkedCopy), (isSame) => (isSame || checkedCopy !== computed ? Effect.void : missedChange.open))
+      return Effect.tap(isCurrent(checkedCopy), (isSame) =>
+        isSame || checkedCopy !== computed ? Effect.void : missedChange.open
+      )
     })
     const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
     const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), toComputedView))

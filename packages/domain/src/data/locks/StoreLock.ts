@@ -184,7 +184,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       )
     let name: string | undefined
     // The name of the lock in reports. It is known once the claims have been expanded.
-    const nameOf = () => (name ??= Array.isArray(cachedNodes) ? lockName(this.name, decode(cachedNodes.at(-1).node)) : undefined)
+    const nameOf = () =>
+      (name ??= Array.isArray(cachedNodes) ? lockName(this.name, decode(cachedNodes.at(-1).node)) : undefined)
     const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
       withLock: (self) =>
         Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),

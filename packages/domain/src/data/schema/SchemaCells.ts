@@ -128,9 +128,7 @@ const groupByCollection = (cells: ReadonlyArray<Item>): ReadonlyMap<string, Stor
     const [, , name, first, subSchema, last] = partsOf(key)
     if (typeof name !== "string") return []
     const inSubSchema = first === true && typeof subSchema === "string"
-    return [
-      { key, value, name, subSchema: inSubSchema ? subSchema : undefined, number: inSubSchema ? last : first }
-    ]
+    return [{ key, value, name, subSchema: inSubSchema ? subSchema : undefined, number: inSubSchema ? last : first }]
   })
   const byName = Map.groupBy(named, ({ name }) => name)
   return new Map(Array.from(byName, ([name, ofName]) => [name, schemasOf(ofName, undefined)]))

@@ -71,7 +71,11 @@ export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): Rea
  * equals one that was fenced off. With `countsReverse`, a reverse migration counts, too: `migrate` then undoes the
  * earlier migration.
  */
-export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verdict>, countsReverse: boolean): boolean =>
+export const isSuccessor = (
+  comparison: Comparison,
+  verdicts: ReadonlyArray<Verdict>,
+  countsReverse: boolean
+): boolean =>
   verdicts
     .filter(({ number }) => comparison.isInUse(number) && !isFenced(comparison.stored.history, number))
     .some(({ reading }) => reading?.how === "migrate" && (countsReverse || reading.migrations[0]!.isBack !== true))

@@ -372,7 +372,8 @@ class SessionWatch {
   private atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
       const { grace } = this.engine
-      const withCloseTimeout = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
+      const withCloseTimeout = <A, E>(step: Effect.Effect<A, E, any>) =>
+        grace.waitUnlessDown(Effect.timeout(step, closeMillis))
       const scan = this.last ?? (yield* withCloseTimeout(this.scan()))
       if (scan === undefined || grace.isOver) return
       const search = this.hasSearchedLeftovers ? Effect.void : withCloseTimeout(this.searchLeftovers(scan))

@@ -126,7 +126,8 @@ export class TimeSlices {
       const millis = this.loop.nowMillis() - slice.beganMillis
       // The heartbeat may get no response: the store is unreachable, or a waiting handler has the connection that it
       // needs. So the handlers wait only for as long as the slice has taken.
-      if (millis > longSliceMillis && this.isHeartbeatDue()) this.cancelHeartbeatWait = this.loop.after(millis, this.release)
+      if (millis > longSliceMillis && this.isHeartbeatDue())
+        this.cancelHeartbeatWait = this.loop.after(millis, this.release)
       else this.release()
     })
   }

@@ -51,7 +51,8 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
-const deliveryEndFor = (tx: TxView, key: Key): DeliveryEnd => (isPlanned(tx, key) ? "cancelled" : { error: sessionEndedMessage })
+const deliveryEndFor = (tx: TxView, key: Key): DeliveryEnd =>
+  isPlanned(tx, key) ? "cancelled" : { error: sessionEndedMessage }
 
 const kinds: Kinds = {
   // Requeues an item of a queue that was being handled.

@@ -165,7 +165,8 @@ export class Messages {
     const stored = { id: reply.id, json: JSON.stringify(reply) }
     return this.mailbox.change(id, (request) =>
       Effect.gen({ self: this }, function* () {
-        const existing = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
+        const existing =
+          reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
         if (existing?.id === reply.id) return undefined
         if (existing !== null || request.exit !== null) return yield* notStored(reply, "another reply already exists")
         if ((yield* this.locks.heldShards([request.shard])).length === 0) {

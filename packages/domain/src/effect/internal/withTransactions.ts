@@ -146,11 +146,10 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
     }),
   withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
     AfterCommit.use((outer) => {
-      const committed = transact(runAttempt(handler), Store, { participant: { aroundWait }, refuse: refuseRepeat }).pipe(
-        independently,
-        Effect.provideService(Store, store),
-        Effect.catchIf(StoreError.is, Effect.die)
-      )
+      const committed = transact(runAttempt(handler), Store, {
+        participant: { aroundWait },
+        refuse: refuseRepeat
+      }).pipe(independently, Effect.provideService(Store, store), Effect.catchIf(StoreError.is, Effect.die))
       // The cast is right: the transaction needs the handler's services except the scope, and has the handler's errors.
       return Effect.flatMap(committed as Effect.Effect<{ value: A; later: Array<Step> }, E, R>, ({ later, value }) => {
         // Send the notifications now, unless another `withTransaction` is around this one. That one then sends them.

@@ -55,7 +55,9 @@ export const latestPagesOf = (sources: ReadonlyArray<StoreShape>, stored: Stored
     return Effect.provideService(ranks, base.store, store)
   }
   const latestOf = Effect.fnUntraced(function* (page: Page) {
-    const cells = page.lines.map((line) => base.items + encodePart(firstChunkKeyOf(page.source.layout.keyOf!(line) as string)))
+    const cells = page.lines.map(
+      (line) => base.items + encodePart(firstChunkKeyOf(page.source.layout.keyOf!(line) as string))
+    )
     const ranks = yield* Effect.forEach(sources, (store) => ranksIn(store, cells), { concurrency: "unbounded" })
     const isLatest = (_: Line, i: number) =>
       sources[ranks.reduce((best, each, index) => (ranksHigher(each[i]!, ranks[best]![i]!) ? index : best), 0)] ===

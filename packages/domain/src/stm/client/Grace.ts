@@ -152,7 +152,9 @@ export class Grace {
   private sleepUntilDeadline(maxMillis: number): Effect.Effect<void> {
     return Effect.suspend(() => {
       const millis = Math.min(maxMillis, this.leftMillis())
-      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.sleepUntilDeadline(maxMillis - millis))
+      return millis <= 0
+        ? Effect.void
+        : Effect.andThen(Effect.sleep(millis), this.sleepUntilDeadline(maxMillis - millis))
     })
   }
 }

@@ -463,8 +463,10 @@ export class SpeculativeReads {
   private forgetResolved({ bytes, effects, sentMillis }: PendingCommit): void {
     this.resolvedWriteCount += Math.max(1, effects.length)
     this.resolvedBytes += bytes
-    const spansTooLong = sentMillis !== undefined && sentMillis - (this.firstSentMillis ??= sentMillis) > maxRememberedMillis
-    if (!spansTooLong && this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
+    const spansTooLong =
+      sentMillis !== undefined && sentMillis - (this.firstSentMillis ??= sentMillis) > maxRememberedMillis
+    if (!spansTooLong && this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes)
+      return
     const open = this.recent.findIndex(({ isResolved }) => !isResolved)
     const resolved = this.recent.splice(0, open < 0 ? this.recent.length : open)
     this.forgottenUpTo = resolved.at(-1)?.position ?? this.forgottenUpTo

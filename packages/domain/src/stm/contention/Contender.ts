@@ -302,13 +302,17 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     addToFootprints(reads, contested, attempt, outdated)
     // Whether the transaction was in the turn queue, and another process has still changed one of the ranges that it
     // has waited for.
-    const lostDespiteTurn = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
+    const lostDespiteTurn =
+      ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can commit. It can after a conflict within this process. It also can
     // if `lostDespiteTurn` holds and the turn has a priority cell, because the other process has learned of that cell
     // from the reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
     const canWinInTurn = turn?.isOpen === true && (outdated.local || (lostDespiteTurn && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.missTurn()
-    const rangesToHeat = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
+    const rangesToHeat = [
+      ...(ticket?.hotRanges ?? []),
+      ...repeated.filter((range) => this.deservesTurn(attempt, range))
+    ]
     const mayWait = this.isWriter && obeysTurns(engine, transaction)
     if (mayWait) for (const range of rangesToHeat) engine.turnQueue.heat(range)
     const hotRanges = mayWait ? this.hotRangesOf(attempt, rangesToHeat) : []
@@ -405,7 +409,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return this.joinTurnQueue(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
   }
 
-  private joinTurnQueue(hotRanges: ReadonlyArray<HotRange>, reads: Reads, lostDespiteTurn = false): Effect.Effect<void> {
+  private joinTurnQueue(
+    hotRanges: ReadonlyArray<HotRange>,
+    reads: Reads,
+    lostDespiteTurn = false
+  ): Effect.Effect<void> {
     const { engine, transaction } = this
     const attempt = transaction.attempt!
     this.releaseAll()
@@ -558,7 +566,12 @@ export const addReads = (reads: Footprint, { journal }: Attempt): void => {
   for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
 }
 
-const addToFootprints = (reads: Footprint, contested: Footprint, attempt: Attempt, { keys, ranges }: OutdatedRead): void => {
+const addToFootprints = (
+  reads: Footprint,
+  contested: Footprint,
+  attempt: Attempt,
+  { keys, ranges }: OutdatedRead
+): void => {
   addReads(reads, attempt)
   for (const { key } of keys) contested.addKey(key)
   for (const { end, start } of ranges) contested.addRange(start, end)

@@ -150,7 +150,9 @@ export class SharedPriority {
       this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
-      const overdue = [...this.seenCells.values()].filter((seenCells) => Number(now - seenCells.sinceNanos) / 1e6 > this.leaseOf(seenCells))
+      const overdue = [...this.seenCells.values()].filter(
+        (seenCells) => Number(now - seenCells.sinceNanos) / 1e6 > this.leaseOf(seenCells)
+      )
       return Effect.forEach(overdue, (other) => this.remove(other.key, other.cell), { discard: true })
     })
   }
@@ -267,7 +269,8 @@ export class SharedPriority {
    */
   private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<void, StoreError> {
     const countEarlier = () =>
-      [...this.seenCells.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
+      [...this.seenCells.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint))
+        .length
     return Effect.gen({ self: this }, function* () {
       for (let polls = 0; ; polls++) {
         // The first poll brings all of `reads` into the read cache. Each later poll keeps that cache up to date, so it

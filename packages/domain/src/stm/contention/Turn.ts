@@ -190,7 +190,9 @@ export class Turn {
         this.isInStore = true
         // The request for the turn also reads the priority cells. Otherwise the members could violate a priority that
         // began during the wait.
-        const reply = yield* withTurnTimeout(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) }))
+        const reply = yield* withTurnTimeout(
+          sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) })
+        )
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
       }

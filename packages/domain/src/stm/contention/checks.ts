@@ -68,9 +68,14 @@ export const beforeCommit = (
     // Estimate how long a transaction with this label would delay a turn if it had no trial run: by its round trips, by
     // a slow body, or by taking part without writing. `TurnQueue.needsTrialRun` uses that cost. One round trip does not
     // count if it has fetched the hot data, because a turn brings that data anyway.
-    const savedRoundTrips = Number(!isMember && (transaction.isOneOperation || turnQueue.hotRangesAmong(fetched).length > 0))
+    const savedRoundTrips = Number(
+      !isMember && (transaction.isOneOperation || turnQueue.hotRangesAmong(fetched).length > 0)
+    )
     const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
-    turnQueue.noteCost(transaction.label, Math.max(transaction.roundTrips - savedRoundTrips, waits, Number(writes.length === 0)))
+    turnQueue.noteCost(
+      transaction.label,
+      Math.max(transaction.roundTrips - savedRoundTrips, waits, Number(writes.length === 0))
+    )
   }
   if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
   if (foreignTurnRange !== undefined) return { _tag: "NeedsTurn", hotRanges: [foreignTurnRange] }

@@ -126,7 +126,9 @@ const textOf = ({
       `It conflicts with writers of ${listed(reads)}.`,
       ...remedies.map((remedy) => `  ${remedy}`)
     ]),
-    ...(conflicts.length > 0 ? [] : [keepsSnapshot ? keepsSnapshotText : "It reads nothing, so no commit makes it run again."])
+    ...(conflicts.length > 0
+      ? []
+      : [keepsSnapshot ? keepsSnapshotText : "It reads nothing, so no commit makes it run again."])
   ].join("\n")
 
 export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> => {

@@ -29,7 +29,8 @@ export class LockCheck implements Participant {
     const check = Effect.suspend(() =>
       attempt.performAlone({
         firstReads:
-          bodyFirstReads && ((tx) => concat(bodyFirstReads(tx), { keys: fences.map(({ actionKey }) => actionKey), ranges: [] })),
+          bodyFirstReads &&
+          ((tx) => concat(bodyFirstReads(tx), { keys: fences.map(({ actionKey }) => actionKey), ranges: [] })),
         opening: undefined,
         run: (tx) => firstLost(tx, fences)
       })

@@ -22,7 +22,11 @@ import {
   startOf
 } from "./samples.ts"
 
-const signaturesOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, whatIsMissed: string) =>
+const signaturesOf = <Kind extends string>(
+  name: string,
+  sampler: () => ReadonlyArray<Sample<Kind>>,
+  whatIsMissed: string
+) =>
   sharedByCopies(
     name,
     () => new FiberSignatures<Kind>(`With this version of Effect, Weft can't notice ${whatIsMissed}, and upgrade Weft.`)

@@ -177,7 +177,8 @@ export class RunLoop<A, E, R> {
   private afterAbort(attempt: Attempt, found: Abort): Continuation<A, R> {
     const { transaction } = this
     transaction.endAttempt()
-    const abortReason = (attempt.abortReason = found._tag === "Conflict" ? this.classifyConflict(attempt, found) : found)
+    const abortReason = (attempt.abortReason =
+      found._tag === "Conflict" ? this.classifyConflict(attempt, found) : found)
     switch (abortReason._tag) {
       case "Conflict":
       case "StaleRead":

@@ -65,7 +65,8 @@ export class CopyAge {
     // Beyond half of `maxAge`, the store is asked. A reader waits for the response only if the whole `maxAge` is over.
     if (Math.abs(startMillis - this.lastCurrentMillis) <= this.maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
-    const isRecent = () => this.lastCurrentMillis >= startMillis - this.maxMillis && this.lastCurrentMillis <= this.now()
+    const isRecent = () =>
+      this.lastCurrentMillis >= startMillis - this.maxMillis && this.lastCurrentMillis <= this.now()
     const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.askStore, () => {
       if (isRecent()) return Effect.void
       return this.error === undefined ? Effect.andThen(this.stateChanged.await, wait) : Effect.fail(this.error)

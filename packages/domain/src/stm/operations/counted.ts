@@ -29,7 +29,11 @@ interface CountedCollection {
 }
 
 /** Starts timing the handler of an item. Returns a function to call once, with the handler's exit. */
-export const beginHandler = (context: Context.Context<never>, { name, store }: CountedCollection, subscription?: string) => {
+export const beginHandler = (
+  context: Context.Context<never>,
+  { name, store }: CountedCollection,
+  subscription?: string
+) => {
   const engine = Context.getOrUndefined(context, store)?.engine
   if (engine?.reporter === undefined) return undefined
   const tally = engine.reporter.breakdown("handler", name, subscription)

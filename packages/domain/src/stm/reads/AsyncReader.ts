@@ -231,7 +231,8 @@ export class AsyncReader implements Reader {
    */
   private storedCell(attempt: AsyncAttempt, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
     const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
-    if (fetched !== undefined && this.tryUseFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
+    if (fetched !== undefined && this.tryUseFetched(attempt, rangeOf(key), fetched.origin, isWritten))
+      return fetched.cell
     if (isWritten) return "unknown"
     const version = this.cacheVersion(attempt)
     const confirmations = this.readCache?.confirmations?.()

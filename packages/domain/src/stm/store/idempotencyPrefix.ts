@@ -83,7 +83,8 @@ const write = (tx: TxView, claim: OwnedPrefix): void => {
  * Gives a store the prefix of its owner, in the commit that writes the owner's marker. `seed` tells apart owners with
  * the same name.
  */
-export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, prefixFor(owner, seed))
+export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void =>
+  write(tx, prefixFor(owner, seed))
 
 /**
  * Like `assignPrefix`, at each opening of a tenant without a directory. `id` is the id of the `Tenants.Service` class.

@@ -48,7 +48,8 @@ const test = (
     )
   )
 
-const errorMessageOf = <R>(call: Effect.Effect<unknown, Error, R>) => Effect.map(Effect.flip(call), ({ message }) => message)
+const errorMessageOf = <R>(call: Effect.Effect<unknown, Error, R>) =>
+  Effect.map(Effect.flip(call), ({ message }) => message)
 
 const tamper = Effect.fnUntraced(function* (location: Service, ...writes: Array<Write>) {
   const { version: base } = yield* location.read({ keys: [], ranges: [] })

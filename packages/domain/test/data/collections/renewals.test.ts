@@ -31,18 +31,20 @@ describe.each<readonly [string, Effect.Effect<boolean, unknown, Store>]>([
   ["an index", hasOne(leases.by.value.entries())],
   ["a body that fails", Effect.flip(Tx.transact(Effect.flip(members.has(1)))).pipe(Effect.map((has) => has === true))]
 ])("%s", (_, isThere) => {
-  it.each(Array.cartesian([false, true], [0, 1, 2]))("finds an entry renewed during a slow read (cache: %s, delayed response: %i)", (hasCache, late) =>
-    simulate(function* () {
-      const open = farStore()
-      const delays: Array<number> = []
-      const [reader, holder] = [yield* open({ hasCache, millis: () => delays.shift() ?? 1 }), yield* open()]
-      yield* holder.run(renew(9000))
-      yield* reader.run(isThere)
-      yield* holder.run(renew(500))
-      delays.push(...Array.replicate(1, 2 * late + 1), 800)
-      yield* Effect.forkChild(Effect.delay(holder.run(renew(9000)), 50))
-      expect(yield* reader.run(isThere)).toBe(true)
-    })
+  it.each(Array.cartesian([false, true], [0, 1, 2]))(
+    "finds an entry renewed during a slow read (cache: %s, delayed response: %i)",
+    (hasCache, late) =>
+      simulate(function* () {
+        const open = farStore()
+        const delays: Array<number> = []
+        const [reader, holder] = [yield* open({ hasCache, millis: () => delays.shift() ?? 1 }), yield* open()]
+        yield* holder.run(renew(9000))
+        yield* reader.run(isThere)
+        yield* holder.run(renew(500))
+        delays.push(...Array.replicate(1, 2 * late + 1), 800)
+        yield* Effect.forkChild(Effect.delay(holder.run(renew(9000)), 50))
+        expect(yield* reader.run(isThere)).toBe(true)
+      })
   )
 
   it.each(["in memory", "on a network"])("sees a renewed entry in a slow transaction %s", (where) =>

@@ -51,7 +51,10 @@ describe.each([
       expect(yield* next.values()).toEqual([before[0], pay(before[1]), before[2]])
     })
   const testNextToField = (name: string, field: AnySchema, extra: unknown) =>
-    testRollingDeploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), { extra, state: "open" })
+    testRollingDeploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), {
+      extra,
+      state: "open"
+    })
 
   for (const [name, sealed] of Object.entries(sealedStrings)) {
     testNextToField(name, Schema.Array(sealed), ["a", "b", "a"])

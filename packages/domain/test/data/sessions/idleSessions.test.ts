@@ -55,7 +55,10 @@ const makeWorld = () => {
       return yield* commitUnknown("The reply was lost.", { client: "", sequence: 0 })
     })
     const read: typeof server.read = (request) =>
-      Effect.andThen(request.ranges.some(isCleanupRangeOfOneSession) ? hooks.onCheck : Effect.void, server.read(request))
+      Effect.andThen(
+        request.ranges.some(isCleanupRangeOfOneSession) ? hooks.onCheck : Effect.void,
+        server.read(request)
+      )
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, commit, read }, { there }), {
       reportInterval: 0,
       commitGracePeriod: 100

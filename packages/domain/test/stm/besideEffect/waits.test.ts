@@ -61,9 +61,7 @@ const accepted: Record<string, Body> = {
     (_, item) => item,
     { concurrent: true }
   ),
-  "Tx.orElse around a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () =>
-    Effect.succeed("tea")
-  ),
+  "Tx.orElse around a take with a time limit": Tx.orElse(Effect.timeout(orders.take, 100), () => Effect.succeed("tea")),
   "a take under the timeout of Tx.transactWith": Effect.orElseSucceed(
     Tx.transactWith(orders.take, { timeout: 100 }),
     () => "tea"

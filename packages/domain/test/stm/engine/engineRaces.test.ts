@@ -76,7 +76,11 @@ test("a validation of the read set also covers what is read while it is in fligh
   assert.strictEqual(attempts, 2)
 })
 
-test("enqueue reports a local conflict if the attempt has read from a commit that has just failed", function* ({ engine, other, run }) {
+test("enqueue reports a local conflict if the attempt has read from a commit that has just failed", function* ({
+  engine,
+  other,
+  run
+}) {
   const results: Array<unknown> = []
   const conflicting = Tx.transact(Effect.andThen(Cells.get("a"), (a) => (a === 0 ? Cells.set("b", 1) : Effect.void)))
   const reader = Effect.gen(function* () {

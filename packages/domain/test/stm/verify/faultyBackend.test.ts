@@ -163,7 +163,8 @@ describe("faults of the change feed", () => {
   }
   it("loseWakeup reports a Gap", async () =>
     expect(await feed("loseWakeup")).toEqual(["Commit 1", "Gap 2", "Commit 3"]))
-  it("cutFeed fails the stream with Unavailable", async () => expect(await feed("cutFeed")).toEqual(["Commit 1", "Unavailable"]))
+  it("cutFeed fails the stream with Unavailable", async () =>
+    expect(await feed("cutFeed")).toEqual(["Commit 1", "Unavailable"]))
   it("delayChange keeps the order", async () =>
     expect(await feed("delayChange")).toEqual(["Commit 1", "Commit 2", "Commit 3"]))
 })

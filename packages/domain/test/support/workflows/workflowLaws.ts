@@ -10,7 +10,17 @@ import * as Workflow from "effect/workflow/Workflow"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
-import { asTimePasses, executions, loggedStep, race, scenario, signal, sleep, transactional, waitUntil } from "./support.ts"
+import {
+  asTimePasses,
+  executions,
+  loggedStep,
+  race,
+  scenario,
+  signal,
+  sleep,
+  transactional,
+  waitUntil
+} from "./support.ts"
 
 const counter = DCounter.make("law-workflow")
 

@@ -173,7 +173,9 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
 describe.each(Object.entries(withGrace))("%s", (_, { add, work }) => {
   const workBriefly = (start: ReturnType<typeof cluster>, handler: Handler) =>
     Effect.scoped(
-      Effect.flatMap(start, (run) => Effect.andThen(Effect.forkScoped(run(work(newSchema, handler))), Effect.sleep(200)))
+      Effect.flatMap(start, (run) =>
+        Effect.andThen(Effect.forkScoped(run(work(newSchema, handler))), Effect.sleep(200))
+      )
     )
 
   test("a worker that stops finishes work that is shorter than its grace period", function* () {

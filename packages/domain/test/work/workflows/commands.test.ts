@@ -32,7 +32,9 @@ law("`list` of failed executions ends, although they fail again and new ones fai
   yield* app.call(Tx.transact(inOrder(...Array.from({ length: 102 }, (_, i) => start(`${i}`)))))
   yield* inOrder(app.work, wait3s)
   const count = WeftWorkflow.list(Law, { state: "failed" }).pipe(
-    Stream.tap(({ id }) => Effect.when(inOrder(WeftWorkflow.resume(Law, id), start(id), wait3s), Effect.succeed(id < "1"))),
+    Stream.tap(({ id }) =>
+      Effect.when(inOrder(WeftWorkflow.resume(Law, id), start(id), wait3s), Effect.succeed(id < "1"))
+    ),
     Stream.runCount
   )
   assert.strictEqual(yield* app.call(count), 102)
@@ -95,7 +97,9 @@ law("a replayed `resume` call gets its recorded result or error", function* ({ l
       onSuccess: (isResumed) => note(`${isResumed}`),
       onFailure: ({ reason }) => note(reason._tag)
     })
-  const app = yield* scenario(() => inOrder(resume("typo"), resume("fails"), signal("go"), other.workflow.resume(other.id)))
+  const app = yield* scenario(() =>
+    inOrder(resume("typo"), resume("fails"), signal("go"), other.workflow.resume(other.id))
+  )
   yield* inOrder(other.work, other.start, wait3s, app.work, app.start, wait3s, other.interrupt, wait3s)
   yield* inOrder(app.send("go"), app.result)
   assert.deepStrictEqual(log, ["InvalidInput", "true", "InvalidInput", "true"])
@@ -146,7 +150,10 @@ law(
     const app = yield* scenario((key) => {
       const id = key.split(" ")[0]!
       // The pause keeps the transaction open after its read.
-      const proceed = Effect.when(inOrder(Tx.outside(Effect.sleep(10)), startAt(id, `${key} next`)), currentExecutions.has(id))
+      const proceed = Effect.when(
+        inOrder(Tx.outside(Effect.sleep(10)), startAt(id, `${key} next`)),
+        currentExecutions.has(id)
+      )
       return inOrder(sleep("day", 120_000), does(`charge ${key}`), transactional("go on", Effect.asVoid(proceed)))
     })
     const cancelsFirst = Effect.fnUntraced(function* (millis: number) {
@@ -160,7 +167,10 @@ law(
     yield* Effect.sleep("5 minutes")
     assert.sameMembers([...new Set(winners)], [true, false])
     assert.notInclude(log.join(), "next")
-    assert.deepStrictEqual([yield* currentExecutions.keys(), (yield* inspect.summaryOf(inspected)).counts.suspended], [[], 0])
+    assert.deepStrictEqual(
+      [yield* currentExecutions.keys(), (yield* inspect.summaryOf(inspected)).counts.suspended],
+      [[], 0]
+    )
   }
 )
 
@@ -172,9 +182,12 @@ law("`resumeFailed` skips an execution that fails again meanwhile", function* ({
   const commit: typeof backend.commit = (requests) =>
     Effect.andThen(Effect.sleep("5 seconds"), backend.commit(requests))
   const slow = yield* openProcess({ ...backend, commit })
-  const [{ resumed }] = yield* Effect.all([slow.run(inspect.resumeFailed(inspected)), Effect.delay(app.resume, 1_000)], {
-    concurrency: 2
-  })
+  const [{ resumed }] = yield* Effect.all(
+    [slow.run(inspect.resumeFailed(inspected)), Effect.delay(app.resume, 1_000)],
+    {
+      concurrency: 2
+    }
+  )
   yield* wait3s
   assert.deepStrictEqual([resumed, log], [0, ["charge", "charge"]])
 })

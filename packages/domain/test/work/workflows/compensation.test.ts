@@ -83,7 +83,9 @@ describe("the journal tracks which steps need compensation", () => {
       `${what} inside a failing withCompensation can't be compensated, and halts the execution`,
       function* ({ does, log, slow, undone }) {
         const part = what === "an earlier step" ? inOrder(slow("book"), failingStep) : Effect.timeout(slow("book"), 100)
-        const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
+        const app = yield* scenario(() =>
+          inOrder(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel"))
+        )
         yield* Effect.all([app.work, app.start, wait3s, wait3s, app.resume, wait3s])
         assert.match((yield* app.job)!.failure!, /can't undo the step "book".*by force/)
         assert.deepStrictEqual([yield* app.state, log.at(-1)], ["failed", "refund"])
@@ -92,7 +94,9 @@ describe("the journal tracks which steps need compensation", () => {
     )
 
   law("withCompensation around Fiber.join stalls until it moves into the fork", function* ({ log, slow, undone }) {
-    let part: WorkflowCode = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
+    let part: WorkflowCode = Effect.flatMap(Effect.forkChild(slow("book")), (fork) =>
+      undone(Fiber.join(fork), "cancel")
+    )
     const app = yield* scenario(() => inParallel(part, failingStep))
     yield* Effect.all([app.work, app.start, wait3s])
     assert.match((yield* app.job)?.failure ?? "it has ended", /forked outside of it/)
@@ -197,32 +201,31 @@ describe("child workflows, steps and queue items", () => {
     })
 
   for (const isUndone of [true, false])
-    law(
-      `a restarted child gets new idempotency keys only if it was compensated: ${isUndone}`,
-      function* ({ undone }) {
-        const keys = new Set<string>()
-        const book = step(
-          "book",
-          Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
-        )
-        const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
-        const both = inOrder(book, executeChild(grandchild))
-        const child = yield* scenario(() => inOrder(isUndone ? undone(both, "cancel") : both, failingStep), { workflow: "Child" })
-        const app = yield* scenario(() => executeChild(child), { halts: true })
-        yield* Effect.all([
-          app.work,
-          child.work,
-          grandchild.work,
-          app.start,
-          wait3s,
-          app.resume,
-          wait3s,
-          app.resume,
-          wait3s
-        ])
-        assert.strictEqual(keys.size, isUndone ? 6 : 2)
-      }
-    )
+    law(`a restarted child gets new idempotency keys only if it was compensated: ${isUndone}`, function* ({ undone }) {
+      const keys = new Set<string>()
+      const book = step(
+        "book",
+        Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
+      )
+      const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
+      const both = inOrder(book, executeChild(grandchild))
+      const child = yield* scenario(() => inOrder(isUndone ? undone(both, "cancel") : both, failingStep), {
+        workflow: "Child"
+      })
+      const app = yield* scenario(() => executeChild(child), { halts: true })
+      yield* Effect.all([
+        app.work,
+        child.work,
+        grandchild.work,
+        app.start,
+        wait3s,
+        app.resume,
+        wait3s,
+        app.resume,
+        wait3s
+      ])
+      assert.strictEqual(keys.size, isUndone ? 6 : 2)
+    })
 
   law("a parent compensates its child only after the grandchild's step ends", function* ({ log, slow, undone }) {
     const grandchild = yield* scenario(() => inOrder(slow("pack"), signal("never")), { workflow: "Grandchild" })
@@ -374,7 +377,10 @@ describe("invalid workflows are refused", () => {
   const refused = [
     [/can't wait for the signal "yes"/, transactional("asks", inOrder(adds, signal("yes")))],
     [/NothingToWaitFor/, transactional("waits", Tx.retry)],
-    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(inOrder(adds, failingStep), { times: 1 }))]
+    [
+      /can't be retried inside one transaction/,
+      transactional("outer", Activity.retry(inOrder(adds, failingStep), { times: 1 }))
+    ]
   ] as const
   for (const [message, part] of refused)
     law(`a misused transactional step fails and writes nothing: ${message.source}`, function* () {

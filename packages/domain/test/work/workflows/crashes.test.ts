@@ -36,7 +36,9 @@ const reserve = transactional(
 
 const order = (child: Effect.Effect<unknown, unknown, any>) =>
   Effect.gen(function* () {
-    yield* Workflow.withCompensation(loggingStep("charge"), () => Effect.andThen(sleep("bank", 1_500), loggingStep("refund")))
+    yield* Workflow.withCompensation(loggingStep("charge"), () =>
+      Effect.andThen(sleep("bank", 1_500), loggingStep("refund"))
+    )
     // The stock arrives long before the time limit, but after a crash the next worker may start later than that limit.
     const reserved = race(Effect.as(sleep("limit", 6_000), false), Effect.as(reserve, true))
     if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? loggingStep("release") : Effect.void))))
@@ -48,7 +50,12 @@ const order = (child: Effect.Effect<unknown, unknown, any>) =>
   })
 
 /** The valid logs of a failed order: some first steps, and then their compensations. */
-const compensatedLogs = ["", " charge refund", " charge reserve release refund", " charge reserve pack unpack release refund"]
+const compensatedLogs = [
+  "",
+  " charge refund",
+  " charge reserve release refund",
+  " charge reserve pack unpack release refund"
+]
 
 /** More commits than the first process makes for an order. */
 const maxCommits = 30
@@ -66,7 +73,9 @@ const runWithCrash = Effect.fnUntraced(function* (decision: string, crashAt: num
         if (commits >= crashAt) return yield* deadProcessError
         const outcomes = yield* backend.commit(requests)
         if (++commits === interruptAt) yield* Deferred.succeed(mayInterrupt, undefined)
-        return commits < crashAt ? outcomes : yield* Effect.andThen(Deferred.succeed(crashed, undefined), deadProcessError)
+        return commits < crashAt
+          ? outcomes
+          : yield* Effect.andThen(Deferred.succeed(crashed, undefined), deadProcessError)
       })
   })
   const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })

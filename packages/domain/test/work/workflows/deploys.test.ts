@@ -15,7 +15,9 @@ for (const where of ["function", "compensations"] as const)
   law(`a stopping worker finishes a step of the workflow's ${where}, and starts no other`, function* ({ log, slow }) {
     const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
     const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
-    const app = yield* scenario(() => (where === "function" ? inOrder(...steps) : inOrder(...undone, failingStep)), { grace })
+    const app = yield* scenario(() => (where === "function" ? inOrder(...steps) : inOrder(...undone, failingStep)), {
+      grace
+    })
     const { stop } = yield* app.work
     yield* Effect.all([app.start, wait3s])
     assert.isBelow(yield* millisOf(stop), 3_000)

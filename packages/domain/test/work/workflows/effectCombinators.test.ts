@@ -60,7 +60,9 @@ law("a detached fork starts no step during compensation", function* ({ does, log
 })
 
 law("an endless retry around one signal halts the execution at maxJournalEntries", function* () {
-  const app = yield* scenario(() => Activity.retry(inOrder(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
+  const app = yield* scenario(() => Activity.retry(inOrder(signal("go"), Effect.fail("no")), {}), {
+    maxJournalEntries: 20
+  })
   yield* Effect.all([app.send("go"), app.work, app.start, wait3s])
   assert.match((yield* app.job)!.failure!, /more than 20 times.*add the index/)
   yield* Effect.all([app.interrupt, Effect.exit(app.result)])
@@ -83,9 +85,12 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
     law(
       `a child started in a ${kind} step is interrupted when its branch loses a race after ${millis} ms`,
       function* ({ does, log, undone }) {
-        const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
-          workflow: "Child"
-        })
+        const child = yield* scenario(
+          () => inOrder(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")),
+          {
+            workflow: "Child"
+          }
+        )
         const start = make("start", child.workflow.execute({ key: "a" }, { discard: true }))
         const loses = race(inOrder(start, signal("never")), sleep("limit", millis))
         const app = yield* scenario(() => inOrder(loses, sleep("rest", 30_000)))
@@ -128,7 +133,9 @@ law("a transactional step restarts a child that is still being interrupted", fun
     workflow: "Child"
   })
   const again = transactional("again", child.workflow.execute({ key: "a" }, { discard: true }))
-  const app = yield* scenario(() => inOrder(race(executeChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
+  const app = yield* scenario(() =>
+    inOrder(race(executeChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000))
+  )
   yield* Effect.all([app.work, child.work, app.result])
   assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })

@@ -254,7 +254,11 @@ describe("compensations", () => {
       const log: Array<string> = []
       let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
       const app = yield* scenario(() =>
-        Effect.all([undo(Effect.andThen(signal("back"), loggedStep(log, "release"))), undo(loggedStep(log, "refund")), rest])
+        Effect.all([
+          undo(Effect.andThen(signal("back"), loggedStep(log, "release"))),
+          undo(loggedStep(log, "refund")),
+          rest
+        ])
       )
       yield* Effect.all([app.work, app.start, app.reaches("suspended")])
       rest = mended === "returns" ? Effect.void : loggedStep(log, "ship")

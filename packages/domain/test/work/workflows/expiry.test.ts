@@ -93,7 +93,10 @@ it.live("a partly expired execution keeps its result and its parents, but loses 
 
 it.live("`removeExecution` deletes all pending signals, however many there are", () =>
   Effect.gen(function* () {
-    yield* Effect.andThen(storeEndedExecution, inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry])))
+    yield* Effect.andThen(
+      storeEndedExecution,
+      inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry]))
+    )
     yield* removeExecution(executions, ref)
     assert.deepStrictEqual(yield* Effect.all([inbox.size, results.size]), [0, 0])
   }).pipe(inMemory)
@@ -102,7 +105,12 @@ it.live("`removeExecution` deletes all pending signals, however many there are",
 it.live("a restarted child does not expire, keeps signals sent after its end, and drops its interrupt", () =>
   Effect.gen(function* () {
     const send = (name: string) => Tx.transact(executions.signal(ref, name, null, 60_000))
-    yield* Effect.all([storeEndedExecution, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])
+    yield* Effect.all([
+      storeEndedExecution,
+      send("to no child"),
+      executions.setParents(ref, [parent], parent),
+      send("late")
+    ])
     yield* inbox.set([...ref, "interrupt", ""], entry)
     yield* Tx.transact(executions.startChild(ref, payload, parent, { state: "stopped", child: ref }))
     yield* expireSome(executions, keepMillis)

@@ -62,7 +62,9 @@ law("a run records its timer and the awaited signal before it lends its slot", f
 })
 
 law("a repeated step name fails the execution, although a parallel loop keeps running", function* ({ does }) {
-  const app = yield* scenario(() => inOrder(longJournal, inParallel(pollingLoop(Effect.void, 5_000), inOrder(does("a"), does("a")))))
+  const app = yield* scenario(() =>
+    inOrder(longJournal, inParallel(pollingLoop(Effect.void, 5_000), inOrder(does("a"), does("a"))))
+  )
   yield* Effect.all([app.work, app.start, wait3s])
   assert.strictEqual(yield* app.state, "failed")
 })

@@ -11,7 +11,8 @@ import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, step } from "../../support/workflows/support.ts"
 import { inOrder, wait3s, failingStep, law, type WorkflowCode, resumeWith } from "./laws.ts"
 
-const errorOf = (self: WorkflowCode) => Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
+const errorOf = (self: WorkflowCode) =>
+  Effect.map(Effect.flip(Effect.sandbox(self)), (cause) => String(Cause.squash(cause)))
 
 law("`list` returns all executions in a state, and only those of its engine", function* () {
   const body = (key: string) => (key === "a" ? failingStep : signal("go"))

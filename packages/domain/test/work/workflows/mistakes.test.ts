@@ -75,7 +75,10 @@ const mistakes: Record<string, readonly [WorkflowCode, RegExp]> = {
   "Effect.retry": [Effect.retry(failingStep, { times: 1 }), /Effect\.retry.*Activity\.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
-  "a repeated time limit that loses": [inOrder(sleep("nap", 100), Effect.raceFirst(emptyStep, sleep("nap", 100))), /twice/]
+  "a repeated time limit that loses": [
+    inOrder(sleep("nap", 100), Effect.raceFirst(emptyStep, sleep("nap", 100))),
+    /twice/
+  ]
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
   law(`${what} halts the execution, and an interrupt compensates it`, function* ({ does, log, undone }) {

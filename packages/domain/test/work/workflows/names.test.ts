@@ -34,19 +34,22 @@ const contexts: Record<string, (wait: WorkflowCode, i: number) => WorkflowCode> 
 }
 for (const [where, inContext] of Object.entries(contexts)) {
   for (const suspends of [false, true])
-    law(`a loop can't receive a signal twice in ${where}${suspends ? ", with a replay" : ""}`, function* ({ does, log }) {
-      let nameOf = (_: number) => "payment"
-      const iteration = (i: number) =>
-        inOrder(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
-      const app = yield* scenario(() => inOrder(iteration(0), iteration(1)))
-      yield* Effect.all([app.work, app.start, app.send("payment"), wait3s, app.resume, wait3s])
-      assert.match((yield* app.job)!.failure!, /received the signal "payment" already.*add the index/)
-      nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
-      yield* Effect.all([app.resume, wait3s])
-      assert.deepStrictEqual([yield* app.state, log], ["suspended", ["book 0"]])
-      yield* Effect.all([app.send("payment 1"), app.result])
-      assert.deepStrictEqual(log, ["book 0", "book 1"])
-    })
+    law(
+      `a loop can't receive a signal twice in ${where}${suspends ? ", with a replay" : ""}`,
+      function* ({ does, log }) {
+        let nameOf = (_: number) => "payment"
+        const iteration = (i: number) =>
+          inOrder(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
+        const app = yield* scenario(() => inOrder(iteration(0), iteration(1)))
+        yield* Effect.all([app.work, app.start, app.send("payment"), wait3s, app.resume, wait3s])
+        assert.match((yield* app.job)!.failure!, /received the signal "payment" already.*add the index/)
+        nameOf = (i) => (i === 0 ? "payment" : `payment ${i}`)
+        yield* Effect.all([app.resume, wait3s])
+        assert.deepStrictEqual([yield* app.state, log], ["suspended", ["book 0"]])
+        yield* Effect.all([app.send("payment 1"), app.result])
+        assert.deepStrictEqual(log, ["book 0", "book 1"])
+      }
+    )
 
   law(`two parallel branches receive the same signal in ${where}, one much later`, function* () {
     const late = inOrder(sleep("nap", 5_000), inContext(signal("go"), 1))
@@ -114,7 +117,10 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Workf
   },
   "one deadline in parallel races": (work) => {
     const races = (limit: WorkflowCode) =>
-      inOrder(inParallel(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
+      inOrder(
+        inParallel(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))),
+        step("close", work("close"))
+      )
     return {
       refused: races(sleep("limit", 10_000)),
       advice: "fork the wait once",

@@ -66,7 +66,8 @@ const declined = (name: string, times = 1) =>
     Effect.suspend(() => (times-- > 0 ? Effect.fail(`${name} is declined`) : Effect.void))
   )
 /** Adds a fallback for `card`. The fallback has the patch "wallet", whose new step fails once. */
-const orWallet = (card: WorkflowCode) => Effect.catch(card, () => ifPatched("wallet", { step: "ship" }, declined("wallet")))
+const orWallet = (card: WorkflowCode) =>
+  Effect.catch(card, () => ifPatched("wallet", { step: "ship" }, declined("wallet")))
 const halts = { halts: true }
 
 for (const [what, pay] of Object.entries<() => WorkflowCode>({
@@ -113,8 +114,16 @@ law("a bypassed patch inside a step stalls until `resume --step` waives it", fun
 
 law("repeating a `resume --step` does not waive a patch by accident", function* ({ does, log }) {
   const [hint, old] = [Effect.ignore(declined("hint")), inOrder(declined("pay 1"), does("pay 2"))]
-  const app = yield* startRelease(inOrder(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old), halts)
-  yield* inOrder(app.deploy(inOrder(hint, old)), resumeWith(app, "pay 1"), wait3s, Effect.ignore(resumeWith(app, "pay 1")))
+  const app = yield* startRelease(
+    inOrder(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old),
+    halts
+  )
+  yield* inOrder(
+    app.deploy(inOrder(hint, old)),
+    resumeWith(app, "pay 1"),
+    wait3s,
+    Effect.ignore(resumeWith(app, "pay 1"))
+  )
   assert.include(yield* app.failure, 'without the patch "approve"')
   assert.deepStrictEqual(log, [])
 })
@@ -156,27 +165,30 @@ for (const what of ["step", "interrupt", "detached child"] as const)
   })
 
 for (const suspends of [false, true])
-  law(`a typo in 'before' halts after one new step${suspends ? ", which suspends" : ""}`, function* ({ does, log, undone }) {
-    const month = (i: number, prefix?: string) => {
-      const fee = inParallel(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
-      const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
-      return inOrder(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
+  law(
+    `a typo in 'before' halts after one new step${suspends ? ", which suspends" : ""}`,
+    function* ({ does, log, undone }) {
+      const month = (i: number, prefix?: string) => {
+        const fee = inParallel(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
+        const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
+        return inOrder(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
+      }
+      const year = (prefix?: string) => inOrder(...[1, 2, 3, 4].map((i) => month(i, prefix)))
+      const app = yield* startRelease(year())
+      yield* inOrder(
+        app.send("month 1"),
+        app.send("month 2"),
+        wait3s,
+        app.deploy(year("month-")),
+        app.resume,
+        wait3s,
+        app.resume
+      )
+      assert.match(yield* app.failure, /has failed.*patch "fee 1".*step "charge 2".*signal month-1/)
+      yield* inOrder(app.deploy(year("month ")), app.send("month 3"), app.send("month 4"), app.resume, app.result)
+      assert.deepStrictEqual(log, ["fee 1", "fee 4"])
     }
-    const year = (prefix?: string) => inOrder(...[1, 2, 3, 4].map((i) => month(i, prefix)))
-    const app = yield* startRelease(year())
-    yield* inOrder(
-      app.send("month 1"),
-      app.send("month 2"),
-      wait3s,
-      app.deploy(year("month-")),
-      app.resume,
-      wait3s,
-      app.resume
-    )
-    assert.match(yield* app.failure, /has failed.*patch "fee 1".*step "charge 2".*signal month-1/)
-    yield* inOrder(app.deploy(year("month ")), app.send("month 3"), app.send("month 4"), app.resume, app.result)
-    assert.deepStrictEqual(log, ["fee 1", "fee 4"])
-  })
+  )
 
 for (const what of ["begins a step", "suspends", "fails"] as const)
   law(
@@ -185,7 +197,11 @@ for (const what of ["begins a step", "suspends", "fails"] as const)
       const old = inOrder(undone(does("book"), "cancel"), signal("go"))
       const app = yield* startRelease(old)
       yield* app.deploy(
-        inOrder(ifPatched("fee", { step: "typo" }, does("fee")), old, what === "fails" ? Effect.fail("no") : does("ship"))
+        inOrder(
+          ifPatched("fee", { step: "typo" }, does("fee")),
+          old,
+          what === "fails" ? Effect.fail("no") : does("ship")
+        )
       )
       yield* what === "suspends" ? app.resume : app.send("go")
       assert.include(yield* app.failure, 'had already finished the step "book"')
@@ -196,7 +212,12 @@ for (const what of ["begins a step", "suspends", "fails"] as const)
   )
 
 const [book, ship] = [step("book", Effect.void), step("ship", Effect.void)]
-const replaced = ifPatched("post", { step: "ship" }, inOrder(step("post", Effect.void), step("track", Effect.void)), ship)
+const replaced = ifPatched(
+  "post",
+  { step: "ship" },
+  inOrder(step("post", Effect.void), step("track", Effect.void)),
+  ship
+)
 
 for (const [what, code] of Object.entries<WorkflowCode>({
   "runs in parallel": inParallel(replaced, book),

@@ -136,7 +136,10 @@ law("`before` matches child workflows by key, even with slashes in their names a
 law("`patched` fails if any key in `before` is ambiguous, because an earlier child has it too", function* () {
   const child = yield* scenario(() => Effect.void, { workflow: "Child" })
   yield* child.work
-  const code = inOrder(child.workflow.execute({ key: "A17" }), patched("check", { before: { step: "pay", child: "A17" } }))
+  const code = inOrder(
+    child.workflow.execute({ key: "A17" }),
+    patched("check", { before: { step: "pay", child: "A17" } })
+  )
   assert.include(yield* runReleases(code), '"NAME/A17"')
 })
 
@@ -149,7 +152,10 @@ law("`patched` is false if the child in `before` was started without being await
 
 law("old code stalls at a short sleep inside a step, if a taken patch names that sleep", function* ({ does, log }) {
   const old = inOrder(go1, step("outer", inOrder(sleep("nap", 10), does("pay"))))
-  assert.include(yield* runReleases(inOrder(patched("check", { before: { sleep: "nap" } }), old), old), "without the patch")
+  assert.include(
+    yield* runReleases(inOrder(patched("check", { before: { sleep: "nap" } }), old), old),
+    "without the patch"
+  )
   assert.deepStrictEqual(log, [])
 })
 

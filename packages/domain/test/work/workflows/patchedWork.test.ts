@@ -42,7 +42,10 @@ for (const kind of ["child", "item"] as const) {
       const bill = (yield* startConsumers([]))[kind]
       let isNew = false
       const month = (i: number) => {
-        const patchedMail = Effect.when(does(`mail ${i}`), patched(`mail ${i}`, { before: { [kind]: `${prefix}bill/${i}` } }))
+        const patchedMail = Effect.when(
+          does(`mail ${i}`),
+          patched(`mail ${i}`, { before: { [kind]: `${prefix}bill/${i}` } })
+        )
         return inOrder(isNew ? patchedMail : Effect.void, bill(`bill/${i}`), sleep(`month ${i}`, 10_000))
       }
       const app = yield* scenario(() => Effect.forEach([1, 2, 3], month, { discard: true }))
@@ -99,7 +102,10 @@ for (const [what, [before, payout]] of Object.entries(guardedWork))
   })
 
 law("an old worker stalls on a taken patch, and a new worker takes over", function* ({ log, does, elsewhere }) {
-  const failingPatch = Effect.when(inOrder(signal("verdict"), failingStep), patched("verdict", { before: { step: "pay" } }))
+  const failingPatch = Effect.when(
+    inOrder(signal("verdict"), failingStep),
+    patched("verdict", { before: { step: "pay" } })
+  )
   const [old, next] = [yield* scenario(() => does("pay")), yield* scenario(() => inOrder(failingPatch, does("pay")))]
   const { stop } = yield* next.work
   yield* Effect.all([next.start, wait3s, stop, old.work, old.send("verdict"), Effect.sleep("100 seconds")])
@@ -121,7 +127,11 @@ law("if a worker stops in new step B, old code does not run step A that B replac
  * Runs the code `first` until it waits, deploys `second`, and sends the signal "go" or an interrupt. Returns the state
  * of the execution.
  */
-const afterDeploy = Effect.fnUntraced(function* (first: WorkflowCode, second: WorkflowCode, trigger: "go" | "interrupt" = "go") {
+const afterDeploy = Effect.fnUntraced(function* (
+  first: WorkflowCode,
+  second: WorkflowCode,
+  trigger: "go" | "interrupt" = "go"
+) {
   let code = first
   const app = yield* scenario(() => code)
   yield* Effect.all([app.work, app.start, wait3s])
@@ -181,7 +191,10 @@ for (const [what, around] of [
   })
 
   law(`old code stalls inside a ${what} if it lacks a patch that was taken there`, function* ({ log, does }) {
-    yield* afterDeploy(around(inOrder(patchedMail(log, { step: "pay" }), signal("go"))), around(inOrder(signal("go"), does("pay"))))
+    yield* afterDeploy(
+      around(inOrder(patchedMail(log, { step: "pay" }), signal("go"))),
+      around(inOrder(signal("go"), does("pay")))
+    )
     assert.deepStrictEqual(log, ["mail"])
   })
 }
@@ -223,7 +236,11 @@ law("`patched` is false if the workflow already awaits the next item, in an exte
 law("a patch taken in a completed compensation does not stall the next compensation", function* ({ does }) {
   const book = (name: string, first: WorkflowCode) =>
     Workflow.withCompensation(does(name), () => Effect.orDie(inOrder(first, sleep("nap", 10))))
-  const code = inOrder(book("hotel", signal("go")), book("flight", patched("new", { before: { sleep: "nap" } })), failingStep)
+  const code = inOrder(
+    book("hotel", signal("go")),
+    book("flight", patched("new", { before: { sleep: "nap" } })),
+    failingStep
+  )
   assert.strictEqual(yield* afterDeploy(code, code), "ended")
 })
 

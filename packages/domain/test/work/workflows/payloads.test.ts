@@ -29,9 +29,14 @@ const Salary = Workflow.make("Salary", { payload: { cents: Encrypted }, error: S
 const approved = DurableDeferred.make("approved")
 const approval = DurableDeferred.await(approved)
 const salary = (cents: number) => withVault(Salary.execute({ cents }))
-const startSalary = (cents: number, detached = false) => withVault(Salary.execute({ cents }, { discard: true, detached }))
+const startSalary = (cents: number, detached = false) =>
+  withVault(Salary.execute({ cents }, { discard: true, detached }))
 
-const startPayroll = Effect.fnUntraced(function* (parent: () => WorkflowCode, child: (cents: number) => WorkflowCode, halts = false) {
+const startPayroll = Effect.fnUntraced(function* (
+  parent: () => WorkflowCode,
+  child: (cents: number) => WorkflowCode,
+  halts = false
+) {
   const app = yield* scenario(parent, { halts })
   const executionId = yield* Salary.executionId({ cents: 0 })
   const token = DurableDeferred.tokenFromExecutionId(approved, { workflow: Salary, executionId })

@@ -82,7 +82,10 @@ law("a child refuses a new payload after an outage has stalled its step", functi
   assert.include(yield* app.correct, 'the step "pay"')
 })
 
-for (const [what, wait] of Object.entries<WorkflowCode>({ "a short sleep": sleep("nap", 10), "a timer": Effect.sleep(1_500) }))
+for (const [what, wait] of Object.entries<WorkflowCode>({
+  "a short sleep": sleep("nap", 10),
+  "a timer": Effect.sleep(1_500)
+}))
   law(`a child refuses a new payload if a step may have run unrecorded after ${what}`, function* () {
     const app = yield* startParentAndChild(inOrder(wait, step("pay", outage)))
     yield* inOrder(runs.pause, wait3s, wait3s, app.interrupt, runs.resume)

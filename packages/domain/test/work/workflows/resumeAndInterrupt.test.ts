@@ -17,7 +17,10 @@ const flaky = (log: Array<string>, name: string, failures = 1) =>
     Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
   )
 
-const startParentAndChild = Effect.fnUntraced(function* (body: () => WorkflowCode, options?: { readonly keep: number }) {
+const startParentAndChild = Effect.fnUntraced(function* (
+  body: () => WorkflowCode,
+  options?: { readonly keep: number }
+) {
   const child = yield* scenario(body, { ...options, workflow: "Child" })
   const parent = yield* scenario(() => executeChild(child), { ...options, halts: true })
   yield* Effect.all([parent.work, child.work, parent.start, wait3s])
@@ -115,7 +118,8 @@ describe("a resume", () => {
   const forms: Record<string, (charge: WorkflowCode, other: WorkflowCode) => WorkflowCode> = {
     "is rethrown after a refund": (charge, other) => Effect.tapError(charge, () => other),
     "is rethrown after a finalizer": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
-    "is rethrown after a race": (charge, other) => Effect.tapError(charge, () => inOrder(race(other), sleep("nap", 1_500))),
+    "is rethrown after a race": (charge, other) =>
+      Effect.tapError(charge, () => inOrder(race(other), sleep("nap", 1_500))),
     "interrupts a branch that has a finalizer": (charge, other) =>
       inParallel(
         charge,
@@ -184,9 +188,12 @@ describe("a resume", () => {
     law(`requires --step if another step has run since the failure, in a ${where}`, function* ({ does, log }) {
       const body = Effect.catch(flaky(log, "card"), () => inOrder(does("invoice"), Effect.fail("no")))
       const child = yield* scenario(() => body, { workflow: "Child" })
-      const app = yield* scenario(() => ({ function: body, step: step("outer", body), child: executeChild(child) })[where], {
-        halts: true
-      })
+      const app = yield* scenario(
+        () => ({ function: body, step: step("outer", body), child: executeChild(child) })[where],
+        {
+          halts: true
+        }
+      )
       const halted = where === "child" ? child : app
       yield* Effect.all([app.work, child.work, app.start, wait3s, Effect.exit(app.resume), wait3s])
       assert.match((yield* halted.job)!.failure!, /--step .*card/)

@@ -173,7 +173,10 @@ const limited = Effect.raceFirst(signal("go"), sleep("limit", hour))
  * Cases in which the last step has a compensation. An interrupt that is in time compensates that step. If it is too
  * late, the execution succeeds.
  */
-const lastSteps: Record<string, readonly [book: WorkflowCode, around: (booking: WorkflowCode) => WorkflowCode, isUndone: boolean]> = {
+const lastSteps: Record<
+  string,
+  readonly [book: WorkflowCode, around: (booking: WorkflowCode) => WorkflowCode, isUndone: boolean]
+> = {
   sleeps: [step("book", nap), (booking) => booking, true],
   "gets a signal": [step("book", limited), (booking) => booking, true],
   "misses its deadline": [slowly, (booking) => Effect.raceFirst(booking, sleep("deadline", 30_000)), true],
@@ -211,7 +214,9 @@ for (const [what, wait] of Object.entries<WorkflowCode>({
   })
 
 law("an interrupt ends an execution with a duplicate step name and a sleeping step", function* ({ does, log, undone }) {
-  const app = yield* scenario(() => inParallel(undone(step("book", nap), "cancel"), inOrder(does("twice"), does("twice"))))
+  const app = yield* scenario(() =>
+    inParallel(undone(step("book", nap), "cancel"), inOrder(does("twice"), does("twice")))
+  )
   yield* inOrder(app.work, app.start, wait3s, app.interrupt)
   yield* Effect.sleep(70_000)
   assert.deepStrictEqual([yield* app.state, log], ["ended", ["twice", "cancel"]])

@@ -69,7 +69,9 @@ law("replaying a sent interrupt does not rerun the target's failed compensation"
 law("a replay does not resend a signal to a new execution that reuses the target's key", function* ({ does, log }) {
   const other = yield* scenario(() => inOrder(DurableDeferred.await(approval), does("pay")), { workflow: "Other" })
   const token = DurableDeferred.tokenFromExecutionId(approval, { workflow: other.workflow, executionId: other.id })
-  const app = yield* scenario(() => inOrder(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go")))
+  const app = yield* scenario(() =>
+    inOrder(DurableDeferred.succeed(approval, { token, value: undefined }), signal("go"))
+  )
   yield* inOrder(other.work, other.start, app.work, app.start, other.result)
   yield* inOrder(other.call(WeftWorkflow.remove(other.workflow, other.id)), other.start, app.send("go"), wait3s)
   assert.deepStrictEqual(log, ["pay"])

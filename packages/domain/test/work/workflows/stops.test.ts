@@ -26,7 +26,9 @@ const millisToStop = (fiber: Fiber.Fiber<unknown, unknown>) =>
 
 for (const seconds of [8, 60])
   law(`six workers with handlers of ${seconds} seconds stop within one grace period`, function* ({ log, note }) {
-    const work = Effect.orDie(inOrder(note("begins"), Effect.sleep(seconds * 1_000), ended.add(1))) as Effect.Effect<void>
+    const work = Effect.orDie(
+      inOrder(note("begins"), Effect.sleep(seconds * 1_000), ended.add(1))
+    ) as Effect.Effect<void>
     const [names, keys] = [
       ["a", "b"],
       ["1", "2", "3"]

@@ -39,7 +39,8 @@ const stageSettledWithReceiver = 2
 /** The sender asks for votes to found a cluster. In place of an identity, the stamp has the hash of its first members. */
 const stageFounding = 3
 
-const foundingStamp = (s: State): number => hashOfVoters(s.configurations.inForce.configuration) * stageCount + stageFounding
+const foundingStamp = (s: State): number =>
+  hashOfVoters(s.configurations.inForce.configuration) * stageCount + stageFounding
 
 const asksForVote = ({ _tag }: Message): boolean => _tag === "Vote" || _tag === "PreVote"
 

@@ -22,7 +22,8 @@ const checkInbox = Effect.fnUntraced(function* (context: CheckContext, collectio
     { concurrency: 2 }
   )
   const waitedMillis = oldest === undefined ? 0 : context.nowMillis - oldest.addedMillis
-  const overdueError = (message: string, advice: string) => overdue(message, { level: "error", detail: `${advice}. ${seeInboxList}` })
+  const overdueError = (message: string, advice: string) =>
+    overdue(message, { level: "error", detail: `${advice}. ${seeInboxList}` })
   return problemsAbout(
     { subject: "inbox", collection },
     refused[0] && {
@@ -34,9 +35,15 @@ const checkInbox = Effect.fnUntraced(function* (context: CheckContext, collectio
     },
     oldest &&
       !isKnown &&
-      overdueError("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
+      overdueError(
+        "SQL has added jobs for an unknown queue",
+        "Check the name in the call of add_job, or start a worker"
+      ),
     isLate(waitedMillis, usualWaitIn(context, collection)) &&
-      overdueError(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker is relaying them. Check that one is running")
+      overdueError(
+        `jobs from SQL are ${minutes(waitedMillis)} late`,
+        "No worker is relaying them. Check that one is running"
+      )
   )
 })
 
@@ -63,5 +70,8 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))
   const found = yield* Effect.forEach(readable, (name) => checkInbox(context, name, known.has(name)), manyConcurrently)
-  return [...found.flat(), ...problemsAbout({ subject: "inbox" }, isTruncated && viewer.user === undefined && tooManyQueues)]
+  return [
+    ...found.flat(),
+    ...problemsAbout({ subject: "inbox" }, isTruncated && viewer.user === undefined && tooManyQueues)
+  ]
 })

@@ -179,7 +179,11 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
     (yield* SpaceStatus.hasTakers(collection))
   for (const { total } of offers) {
     if (!isStarved && context.past.of("take", collection, total.job) === undefined) continue
-    const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, minBacklogTuples)
+    const versions = yield* SpaceStatus.versionsOf(
+      collection,
+      offers.length > 1 ? total.job : undefined,
+      minBacklogTuples
+    )
     if (versions.length < minBacklogTuples) continue
     const late = yield* checkLateItem(context, collection, { version: versions[0]! }, "tuple", total.job)
     problems.push(...problemsAbout({ subject: "space", collection, name: total.job || undefined }, late))

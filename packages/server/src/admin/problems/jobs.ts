@@ -249,7 +249,9 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
     )
   // Avoid reporting the same cause twice. `reportedJobs` has the active jobs that the problem of a schedule names
   // already.
-  const reportedJobs = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [activeJobOfSchedule(facts, name!)] : [])))
+  const reportedJobs = new Set(
+    problems.flatMap(({ list, name }) => (list === "active" ? [activeJobOfSchedule(facts, name!)] : []))
+  )
   // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
   const queueLevelProblems = problemsAbout({ subject: "job", collection }, ...(yield* checkQueue(facts, "job")))

@@ -189,14 +189,20 @@ const latencyOf = ({ recent, total }: Track, nowMillis: number) => {
   // `total` includes the latest calls. If the latest calls are the slowest, this rank gives the 75th percentile of the
   // earlier calls.
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
-  return { job: total.job, calls: latest.calls, median, before: median < slowThresholds.times * before ? undefined : before }
+  return {
+    job: total.job,
+    calls: latest.calls,
+    median,
+    before: median < slowThresholds.times * before ? undefined : before
+  }
 }
 
 const describeEarlierLatency = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
 
 export const checkSlow = (track: Track, nowMillis: number): Finding | undefined => {
   const latency = latencyOf(track, nowMillis)
-  if (latency?.before === undefined || latency.calls < slowThresholds.calls || latency.median < slowThresholds.millis) return undefined
+  if (latency?.before === undefined || latency.calls < slowThresholds.calls || latency.median < slowThresholds.millis)
+    return undefined
   return overdue(`calls take ${roughly(latency.median)}`, { detail: describeEarlierLatency(latency.before) })
 }
 
@@ -223,7 +229,9 @@ export const checkStopped = (track: Track | undefined, nowMillis: number): Findi
   const { firstMillis, gapMillis, lastMillis } = track.total.course
   const gaps = gapsOf(track).toSorted((a, b) => a - b)
   const median = gaps[gaps.length >> 1]!
-  const typicalGaps = gaps.filter((gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regularity.deviation * median))
+  const typicalGaps = gaps.filter(
+    (gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regularity.deviation * median)
+  )
   if (typicalGaps.length < Math.max(regularity.days, gaps.length / 2)) return undefined
   // A subject whose calls span less than five days may be one that pauses at weekends. So allow it a weekend.
   const minSilenceMillis = lastMillis - firstMillis < 5 * dayMillis ? weekendMillis : hourMillis

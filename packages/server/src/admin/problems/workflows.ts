@@ -36,7 +36,10 @@ const manyDefects = tolerances.transaction.faults
 const signalWaits = { least: 5, firstMillis: 3 * dayMillis }
 
 /** Reports an execution that waits without a time limit, and for far longer than other executions did. */
-const checkLongWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
+const checkLongWait = Effect.fnUntraced(function* (
+  { nowMillis, past, queue, sample }: JobFacts,
+  found: Workflows.Found
+) {
   const track = past.of("signal", queue.name)
   const usual = (track?.total.calls ?? 0) < signalWaits.least ? undefined : usualRun(track)
   const withoutTimeout = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)

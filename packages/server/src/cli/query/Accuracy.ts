@@ -126,7 +126,11 @@ export const arithmetic = (operator: "+" | "-" | "*" | "/" | "%", a: Accuracy, b
   const roundsOnce = areWhole || (isMultiplicative && isPowerOfTwo(b)) || (operator === "*" && isPowerOfTwo(a))
   return resultOf([a, b], {
     ...(operator === "/"
-      ? { kind: "quotient", keepsWholes: isExactIfWhole(a) && isExactAsDouble(b), wholeDigits: a.wholeDigits - b.wholeDigits }
+      ? {
+          kind: "quotient",
+          keepsWholes: isExactIfWhole(a) && isExactAsDouble(b),
+          wholeDigits: a.wholeDigits - b.wholeDigits
+        }
       : { isWhole: areWhole }),
     isNearest: roundsOnce && areNearest([a, b]),
     keepsTies: operator !== "%" && ((a.keepsTies && b.isConstant) || (b.keepsTies && a.isConstant)),

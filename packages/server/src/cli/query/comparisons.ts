@@ -57,7 +57,10 @@ class PlanWalk {
   }
 
   columnsOf(operator: Node): Columns {
-    return this.registerColumns(operator["table_index"], isView(operator) ? this.columnsOfView(operator) : this.columnsOfOperator(operator))
+    return this.registerColumns(
+      operator["table_index"],
+      isView(operator) ? this.columnsOfView(operator) : this.columnsOfOperator(operator)
+    )
   }
 
   private columnsOfView({ children: [scan], expressions }: Node): Columns {
@@ -100,7 +103,10 @@ class PlanWalk {
         return this.columnsOfGroups(operator, scope)
       case "LOGICAL_WINDOW":
       case "LOGICAL_UNNEST": {
-        const added = expressions.map((each: Node) => ({ ...accuracyOf(each, scope), isConstant: hasEmptyWindow(each) }))
+        const added = expressions.map((each: Node) => ({
+          ...accuracyOf(each, scope),
+          isConstant: hasEmptyWindow(each)
+        }))
         return [...input, ...this.registerColumns(operator["window_index"] ?? operator["unnest_index"], added)]
       }
       case "LOGICAL_UNION":
@@ -156,10 +162,14 @@ class PlanWalk {
       const a = accuracyOf(condition.left, both)
       if (!condition.right) continue
       const b = accuracyOf(condition.right, this.scopeOf(right))
-      const isParameter = this.outerColumns.get(a) === b || this.outerColumns.get(b) === a || (a === b && this.outerColumns.has(a))
+      const isParameter =
+        this.outerColumns.get(a) === b || this.outerColumns.get(b) === a || (a === b && this.outerColumns.has(a))
       if (!isParameter || condition.comparison !== "COMPARE_NOT_DISTINCT_FROM") compare(a, b, both)
     }
-    const [first, second] = [projectColumns(left, join["left_projection_map"]), projectColumns(right, join["right_projection_map"])]
+    const [first, second] = [
+      projectColumns(left, join["left_projection_map"]),
+      projectColumns(right, join["right_projection_map"])
+    ]
     if (/SEMI|ANTI/.test(join["join_type"])) return join["join_type"].startsWith("RIGHT") ? second : first
     return [...first, ...(join["join_type"] === "MARK" ? [exact] : second)]
   }
@@ -169,7 +179,9 @@ class PlanWalk {
     const columns = isParameters ? this.parameterColumns(definition) : this.columnsOf(definition)
     this.ctes.set(index, columns)
     // Outside its subquery, a parameter is an ordinary column again.
-    return this.columnsOf(body).map((each) => (isParameters && columns.includes(each) ? this.outerColumns.get(each)! : each))
+    return this.columnsOf(body).map((each) =>
+      isParameters && columns.includes(each) ? this.outerColumns.get(each)! : each
+    )
   }
 
   private parameterColumns({ children: [rows], groups }: Node): Columns {

@@ -179,7 +179,8 @@ export const accuracyOf = (expression: Node, scope: Scope): Accuracy => {
   // AND and OR have no type in the plan.
   if (kind.startsWith("CONJUNCTION_")) return exact
   const [first = exact, ...others] = operands
-  if (kind.startsWith("COMPARE_") || searchFunctions.test(name)) for (const other of others) compare(first, other, scope)
+  if (kind.startsWith("COMPARE_") || searchFunctions.test(name))
+    for (const other of others) compare(first, other, scope)
   if (name === "sign" && !first.keepsSign) scope.refuse("compare")
   if (groupingFunctions.test(name)) groupBy([first], scope)
   if (/AGGREGATE|WINDOW/.test(kind)) checkClauses(expression, operands, scope)

@@ -47,7 +47,9 @@ const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): 
   for (const select of nodes.filter((node) => node["type"] === "SELECT_NODE")) {
     const [from, inner] = [tableNamesIn(select["from_table"]), nodesOf({ ...select, cte_map: null })]
     const hasUnknownSource = from.some((name) => !tables.some((table) => foldCase(table.name) === name))
-    for (const { columns, name: table } of tables.filter(({ name }) => hasUnknownSource || from.includes(foldCase(name)))) {
+    for (const { columns, name: table } of tables.filter(
+      ({ name }) => hasUnknownSource || from.includes(foldCase(name))
+    )) {
       const isUsed =
         ({ name }: Column) =>
         (node: Node) =>
@@ -89,7 +91,10 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   if (asText !== undefined) return asText
   await connection.run("ROLLBACK")
   const isNamed = ({ name }: Column) => words.has(foldCase(name))
-  return tables.map((table) => ({ table, needed: mayUseAllColumns(nodes) ? table.columns : table.columns.filter(isNamed) }))
+  return tables.map((table) => ({
+    table,
+    needed: mayUseAllColumns(nodes) ? table.columns : table.columns.filter(isNamed)
+  }))
 }
 
 /** The maximum number of tables that an error names. */

@@ -57,8 +57,14 @@ export const options = {
     Flag.map((origins) => (origins.length === 0 ? undefined : origins))
   ),
   token,
-  adminTokens: watchedFile("admin-tokens", "Additional administrator tokens, as `weft token create --file` writes them"),
-  users: watchedFile("users", "User tokens, in the same format. Users have the permissions that an administrator grants"),
+  adminTokens: watchedFile(
+    "admin-tokens",
+    "Additional administrator tokens, as `weft token create --file` writes them"
+  ),
+  users: watchedFile(
+    "users",
+    "User tokens, in the same format. Users have the permissions that an administrator grants"
+  ),
   cert: watchedFile("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
   key: watchedFile("tls-key", "The certificate's private key, as PEM"),
   ca: watchedFile("tls-ca", "The CAs that sign client certificates, as PEM. Others are refused"),

@@ -60,7 +60,8 @@ export const resuming = <P, A, E>(
       const now = steadyMillis(clock)
       // Usually an element ends an outage. But a stream without `keepsTrying` may have no element for hours. So for
       // such a stream, each broken connection begins a new outage.
-      if (outageStartMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageStartMillis = now
+      if (outageStartMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause)))
+        outageStartMillis = now
       if (!(keepsTrying && hasBegun) && now - outageStartMillis > timeoutMillis()) return false
       if (!isResponse(cause)) return denialOf(cause) === undefined
       const refusal = transientRefusal(cause)

@@ -117,7 +117,10 @@ class Failover<L extends Link> {
     const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
     // After timeouts, only every second attempt gets more time. The short ones notice sooner that an outage has ended.
     const scaledConnectMillis = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? factorAfterTimeout : 1)
-    return { ...timeouts, connectMillis: Math.max(scaledConnectMillis, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
+    return {
+      ...timeouts,
+      connectMillis: Math.max(scaledConnectMillis, roundTripsToOpen * (this.current?.roundTripMillis ?? 0))
+    }
   }
 
   /**

@@ -81,7 +81,9 @@ const connect = (
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
   }).pipe(
     Effect.tap(onProgress),
-    Effect.flatMap((socket) => Effect.map(introduce(socket, token, onProgress), (state) => ({ ...state, server, socket })))
+    Effect.flatMap((socket) =>
+      Effect.map(introduce(socket, token, onProgress), (state) => ({ ...state, server, socket }))
+    )
   )
 
 /** OpenSSL reports a server without TLS as one with a wrong version number. */

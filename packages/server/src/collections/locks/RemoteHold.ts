@@ -92,7 +92,10 @@ const endRequest = ({ kind, release }: Queue, { id, remote, session }: Requester
   session.settle(Effect.map(pinnedTo(remote, release({ kind, id })), () => session.requests.release(id)))
 
 /** The releases of each connection that have no response yet. */
-const pendingReleases = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
+const pendingReleases = sharedByCopies(
+  "releasing",
+  () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>()
+)
 
 /** Sends the release of the lock that a request has acquired. */
 export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
@@ -131,7 +134,12 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
  * retry. When the time is over, the client asks once more whether the lock is free. Otherwise a request with a limit
  * shorter than a round trip could never get even a free lock.
  */
-const askWithDeadline = <A>(connection: OwnConnection, ask: SendRequest<A>, request: LockRequest, deadline: RequestDeadline) =>
+const askWithDeadline = <A>(
+  connection: OwnConnection,
+  ask: SendRequest<A>,
+  request: LockRequest,
+  deadline: RequestDeadline
+) =>
   Effect.timeoutOrElse(beginWait(connection, ask(request)), {
     duration: deadline.leftMillis,
     orElse: () =>
@@ -241,7 +249,12 @@ const take = <G extends Grant>(queue: Queue, ask: SendRequest<G>, options: Optio
   )
 
 /** Waits for a lock. Call this in an uninterruptible region. */
-export const acquire = <G extends Grant>(queue: Queue, ask: SendRequest<G>, options: Lock.RequestOptions, restore: Restore) =>
+export const acquire = <G extends Grant>(
+  queue: Queue,
+  ask: SendRequest<G>,
+  options: Lock.RequestOptions,
+  restore: Restore
+) =>
   // `getOrThrow` is safe, because only a request with `ifFree` can end without a lock.
   Effect.map(take(queue, ask, { ...options, ifFree: false, restore }), Option.getOrThrow)
 

@@ -69,7 +69,11 @@ const modeLock = <M extends string>(
       // pending releases. A mode may be compatible only while some other mode is held, and a holder that has already
       // released its lock must not count for that.
       const questionIfFree = { mode, weight, held: modes.map(() => [0, 0] as const) }
-      return anyLock(lockQueue, (fields) => afterReleases(connection, askWith([answer(functions, questionIfFree)])(fields)), asked)
+      return anyLock(
+        lockQueue,
+        (fields) => afterReleases(connection, askWith([answer(functions, questionIfFree)])(fields)),
+        asked
+      )
     },
     // The cast from strings to `M` is safe, because the server refuses a lock that is in use with other modes.
     status: afterReleases(connection, send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]

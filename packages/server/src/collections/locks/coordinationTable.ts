@@ -41,7 +41,13 @@ export const coordinationTable = (d: CoordinationDescription) => {
     lock: rpc("wait", { name, isShared: Schema.Boolean, ...requestFields }, OptionalGrant, by("lock"), requesting),
     take: rpc("wait", { ...semaphore, weight: Schema.Number, ...requestFields }, OptionalGrant, by("take"), requesting),
     available: rpc("read", semaphore, Schema.Int, by("available"), withOwnPermissions),
-    lockMode: rpc("wait", { ...modes, ...modeRequest }, Schema.Result(OptionalGrant, Question), by("lockMode"), requesting),
+    lockMode: rpc(
+      "wait",
+      { ...modes, ...modeRequest },
+      Schema.Result(OptionalGrant, Question),
+      by("lockMode"),
+      requesting
+    ),
     modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnPermissions),
     release: releaseCall(),
     countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { permission: "own" }),

@@ -64,7 +64,9 @@ export const greet = <A>(
 /** Tells a client again and again to wait for its login. Fails when the client has left. */
 export const keepWaiting = (socket: Duplex, intervalMillis: number): Effect.Effect<never, StoreError.Reason> => {
   const tell = Effect.sync(() => send(linesOf(socket), FromServer, { isWaiting: true }))
-  const disconnected = Effect.andThen(readLine(socket), () => Effect.fail(notWeftError("it did not wait for the response")))
+  const disconnected = Effect.andThen(readLine(socket), () =>
+    Effect.fail(notWeftError("it did not wait for the response"))
+  )
   return Effect.raceFirst(disconnected, Effect.forever(Effect.delay(tell, intervalMillis)))
 }
 

@@ -34,7 +34,8 @@ export const withVersionNotices = (
   const lastSentVersions = new Map<number, Version>()
   const add = (clientId: number) =>
     Effect.map(protocol.clientIds, (open) => {
-      if (lastSentVersions.size > 2 * open.size) for (const id of lastSentVersions.keys()) if (!open.has(id)) lastSentVersions.delete(id)
+      if (lastSentVersions.size > 2 * open.size)
+        for (const id of lastSentVersions.keys()) if (!open.has(id)) lastSentVersions.delete(id)
       lastSentVersions.set(clientId, 0)
     })
   return {

@@ -154,7 +154,11 @@ export class AdminRpcs extends RpcGroup.make(
    * One step of a search in the keys, indexes and values of a map. A step reads at most about 1,000 entries, so a caller
    * stops a search by asking for no further step.
    */
-  rpcWithPayload("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Responses.SearchStep),
+  rpcWithPayload(
+    "Admin.searchEntries",
+    { collection, text: Schema.NonEmptyString, cursor, reveal },
+    Responses.SearchStep
+  ),
   /**
    * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
    * or by their keys. `search` is a prefix of the key or index key.
@@ -173,7 +177,11 @@ export class AdminRpcs extends RpcGroup.make(
     Responses.Rows
   ),
   /** Returns whether there was such a row. */
-  rpcWithPayload("Admin.change", { collection, section: Schema.String, id, action: Responses.RowAction }, Schema.Boolean),
+  rpcWithPayload(
+    "Admin.change",
+    { collection, section: Schema.String, id, action: Responses.RowAction },
+    Schema.Boolean
+  ),
   rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a

@@ -47,7 +47,8 @@ const isWrite = (write: Write): boolean => {
   }
 }
 
-const isTurnNumber = (turnNumber = 0): boolean => isNaturalNumber(turnNumber) && turnNumber >= 0 && turnNumber < maxClientTurns
+const isTurnNumber = (turnNumber = 0): boolean =>
+  isNaturalNumber(turnNumber) && turnNumber >= 0 && turnNumber < maxClientTurns
 
 const isTurn = ({ client, keys, turnNumber }: TurnRequest): boolean =>
   isTurnNumber(turnNumber) &&

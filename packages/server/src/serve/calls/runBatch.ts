@@ -200,7 +200,11 @@ const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) =
  * Returns a function that refuses two writes of one key, because streams would show them as one change. The client
  * never batches keys with equal JSON, but only the server knows the stored form of a key.
  */
-const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: SingleCall, schema: Schema.Constraint | undefined) => {
+const requiringDistinctKeys = (
+  store: StoreKey<any>,
+  { batchBy }: SingleCall,
+  schema: Schema.Constraint | undefined
+) => {
   if (typeof batchBy !== "string" || schema === undefined) return () => Effect.void
   const keys = new KeyOf(schema, "a batch")
   return (payloads: ReadonlyArray<any>): AnyEffect => {

@@ -69,7 +69,9 @@ export const withoutDefects = <A, R>(
 ): Effect.Effect<A, StoreError, R> =>
   Effect.catchCause(call, (cause) => {
     const died = defectOf(cause)
-    return died === undefined ? Effect.failCause(Cause.map(cause, closedAsUnavailable)) : failAsStoreError(name, died, commit)
+    return died === undefined
+      ? Effect.failCause(Cause.map(cause, closedAsUnavailable))
+      : failAsStoreError(name, died, commit)
   })
 
 /** Turns a defect into `ServerDefect`. For the calls of an application, which should see a bug as a bug. */

@@ -99,7 +99,10 @@ export const redactErrors = (label: string): RedactErrors => {
     const shown = withoutDetails(label, error)
     if (shown === undefined) return Effect.succeed(error)
     const { _tag, message } = error.reason
-    return Effect.as(logRefusal({ what: "call", reason: _tag, who: label, message: message + formatFrames(cause) }), shown)
+    return Effect.as(
+      logRefusal({ what: "call", reason: _tag, who: label, message: message + formatFrames(cause) }),
+      shown
+    )
   }
 }
 
@@ -117,6 +120,7 @@ export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => 
         Effect.logDebug(`${label} failed`, cause ?? error),
         Effect.orElseSucceed(maySee(error), () => false)
       ),
-      (maySeeDetails) => (maySeeDetails ? Effect.andThen(logIfBug(error, cause), Effect.fail(error)) : Effect.flip(redact(error, cause)))
+      (maySeeDetails) =>
+        maySeeDetails ? Effect.andThen(logIfBug(error, cause), Effect.fail(error)) : Effect.flip(redact(error, cause))
     )
 }

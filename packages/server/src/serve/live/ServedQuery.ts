@@ -130,10 +130,13 @@ export class ServedQuery {
         Effect.suspend(() => this.query.locatePartition?.(input) ?? Effect.undefined),
         open
       )
-      return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.failOnPartitionDefect), (found) => ({
-        run: found === undefined ? ended : Effect.provideContext(ended, found),
-        partition: found && Context.get(found, Store)
-      }))
+      return Effect.map(
+        Effect.catchDefect(Effect.catch(services, this.failForCaller), this.failOnPartitionDefect),
+        (found) => ({
+          run: found === undefined ? ended : Effect.provideContext(ended, found),
+          partition: found && Context.get(found, Store)
+        })
+      )
     })
   }
 

@@ -190,7 +190,8 @@ export class SharedQuery {
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
     const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewSubscriberMillis : defaultLifetimeMillis)
-    if (result.text?.statusPrefix === errorPrefix || this.nowMillis() - this.endedMillis > maxAge) this.invalidate(result)
+    if (result.text?.statusPrefix === errorPrefix || this.nowMillis() - this.endedMillis > maxAge)
+      this.invalidate(result)
   }
 
   /**

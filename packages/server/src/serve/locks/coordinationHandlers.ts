@@ -16,7 +16,13 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import { requirePermissions, whileAllowed } from "../../auth/permitted.ts"
-import type { Latch, LockHandlers, Named, RequestEffect, SynchronizerHandlers } from "../../collections/locks/handlerTypes.ts"
+import type {
+  Latch,
+  LockHandlers,
+  Named,
+  RequestEffect,
+  SynchronizerHandlers
+} from "../../collections/locks/handlerTypes.ts"
 import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
 import { grantOf } from "./requestHandlers.ts"
 
@@ -81,7 +87,12 @@ const lockHandlers = (description: CoordinationMember, all: Coordination.Coordin
         )
       ),
     available: (p) =>
-      call(["semaphore"], p, false, (serverTool) => all.semaphore(p.name, { permits: (serverTool ?? p).permits }).available),
+      call(
+        ["semaphore"],
+        p,
+        false,
+        (serverTool) => all.semaphore(p.name, { permits: (serverTool ?? p).permits }).available
+      ),
     lockMode: (p) =>
       call(["modes"], p, true, (serverTool) =>
         untilQuestion((ask) => {
@@ -90,7 +101,12 @@ const lockHandlers = (description: CoordinationMember, all: Coordination.Coordin
         })
       ),
     modeStatus: (p) =>
-      call(["modes"], p, false, (serverTool) => all.modes(p.name, serverTool?.modes ?? modesFrom(p.modes, [], () => {})).status)
+      call(
+        ["modes"],
+        p,
+        false,
+        (serverTool) => all.modes(p.name, serverTool?.modes ?? modesFrom(p.modes, [], () => {})).status
+      )
   }
 }
 
@@ -110,12 +126,17 @@ const untilQuestion = <A>(
   })
   // `ask` is called in the middle of a synchronous operation, which must not be interrupted. So yield first.
   const stopped = Effect.andThen(Effect.andThen(Deferred.await(asked), Effect.yieldNow), Effect.interrupt)
-  return Effect.flatMap(Effect.exit(Effect.raceFirst(decided, stopped)), (exit): RequestEffect<Result.Result<A, Question>> =>
-    first === undefined ? Effect.map(exit, Result.succeed) : Effect.succeed(Result.fail(first))
+  return Effect.flatMap(
+    Effect.exit(Effect.raceFirst(decided, stopped)),
+    (exit): RequestEffect<Result.Result<A, Question>> =>
+      first === undefined ? Effect.map(exit, Result.succeed) : Effect.succeed(Result.fail(first))
   )
 }
 
-const synchronizerHandlers = (description: CoordinationMember, all: Coordination.Coordination<any>): SynchronizerHandlers => {
+const synchronizerHandlers = (
+  description: CoordinationMember,
+  all: Coordination.Coordination<any>
+): SynchronizerHandlers => {
   const { maxWaiters, store } = description
   const call = guardedCallOf(description)
   const elections = Lock.make(electionTree, { store, maxWaiters })
@@ -138,7 +159,8 @@ const synchronizerHandlers = (description: CoordinationMember, all: Coordination
           all.barrier(p.name, { parties: (serverTool ?? p).parties }).await
         )
       ),
-    waiting: (p) => call(["barrier"], p, false, (serverTool) => all.barrier(p.name, { parties: (serverTool ?? p).parties }).waiting),
+    waiting: (p) =>
+      call(["barrier"], p, false, (serverTool) => all.barrier(p.name, { parties: (serverTool ?? p).parties }).waiting),
     lead: (p) =>
       call(["election"], p, true, () => {
         const options = { owner: p.owner }

@@ -47,7 +47,10 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
   const tree = Lock.make(name, { store, maxWaiters })
   const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
 
-  const withPaths = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>): RequestEffect<A> => {
+  const withPaths = <A>(
+    keys: Claims<Key>,
+    use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>
+  ): RequestEffect<A> => {
     let bytes = 0
     const claims = mapClaims(name, keys, (key) => {
       const path = bytes > maxTicketBytes || key.length > maxTicketBytes ? [null] : partsOf(key)
@@ -58,7 +61,10 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
     return bytes > maxTicketBytes ? Effect.fail(tooDeep(bytes)) : use(claims)
   }
 
-  const ifAllowed = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>): RequestEffect<A> =>
+  const ifAllowed = <A>(
+    keys: Claims<Key>,
+    use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>
+  ): RequestEffect<A> =>
     withPaths(keys, (claims) =>
       whileAllowed(
         [...claims.read, ...claims.write].map(needOf),

@@ -71,7 +71,8 @@ export class PartitionWatch {
   /** Counts a live query that starts or stops following the partition. */
   countQuery(change: 1 | -1): void {
     this.liveQueryCount += change
-    if (this.liveQueryCount > 0) this.periodicProbing ??= this.owner.fork(Effect.forever(Effect.delay(this.startProbing, liveQueryProbeMillis)))
+    if (this.liveQueryCount > 0)
+      this.periodicProbing ??= this.owner.fork(Effect.forever(Effect.delay(this.startProbing, liveQueryProbeMillis)))
     else {
       this.periodicProbing?.interruptUnsafe()
       this.periodicProbing = undefined
@@ -85,7 +86,9 @@ export class PartitionWatch {
   call<A, E, R>(call: Effect.Effect<A, E, R>, isRead = false): Effect.Effect<A, E | StoreError, R> {
     const probingIfSlow = Effect.suspend(() => {
       if (this.slowCallTimer !== undefined) return call
-      const slowCallTimer = (this.slowCallTimer = this.owner.fork(Effect.delay(this.startProbing, this.owner.timeouts.checkMillis)))
+      const slowCallTimer = (this.slowCallTimer = this.owner.fork(
+        Effect.delay(this.startProbing, this.owner.timeouts.checkMillis)
+      ))
       slowCallTimer.addObserver(() => (this.slowCallTimer = undefined))
       return Effect.onExitPrimitive(call, () => void slowCallTimer.interruptUnsafe())
     })
@@ -118,7 +121,9 @@ export class PartitionWatch {
     const probingOnFailure = Effect.tapError(reads, (error) => (isSuspect(error) ? this.startProbing : Effect.void))
     const probeWhileSlow = Effect.forever(Effect.delay(this.startProbing, this.owner.timeouts.checkMillis))
     const abortable = Effect.andThen(Effect.raceFirst(this.down.await, probeWhileSlow), Effect.fail(partitionDownError))
-    return Effect.suspend(() => (this.isDown ? Effect.fail(partitionDownError) : Effect.raceFirst(probingOnFailure, abortable)))
+    return Effect.suspend(() =>
+      this.isDown ? Effect.fail(partitionDownError) : Effect.raceFirst(probingOnFailure, abortable)
+    )
   }
 
   /** Begins to probe until the partition responds, unless it is probing already. */
@@ -133,8 +138,15 @@ export class PartitionWatch {
           ? Effect.andThen(noteDown, Effect.delay(probeUntilResponse, backoffMillis))
           : Effect.void
     )
-    const markDownAfterTimeout = Effect.andThen(Effect.replicateEffect(Effect.sleep(checkMillis), checksPerSilence), noteDown)
-    this.owner.fork(Effect.map(Effect.raceFirst(probeUntilResponse, Effect.andThen(markDownAfterTimeout, Effect.never)), () => this.setDown(false)))
+    const markDownAfterTimeout = Effect.andThen(
+      Effect.replicateEffect(Effect.sleep(checkMillis), checksPerSilence),
+      noteDown
+    )
+    this.owner.fork(
+      Effect.map(Effect.raceFirst(probeUntilResponse, Effect.andThen(markDownAfterTimeout, Effect.never)), () =>
+        this.setDown(false)
+      )
+    )
   })
 
   private setDown(isDown: boolean): void {

@@ -43,7 +43,9 @@ export const salvage = (store: string, to: string, tempSuffix: string): Maintena
     corrupted.presence.leave()
     const start = () => Maintenance.createWithModeOf(tempFile, from)
     const found = Maintenance.makeCopy(tempFile, start, (copy) => {
-      const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) => text.replaceAll(scratchFile, from))
+      const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) =>
+        text.replaceAll(scratchFile, from)
+      )
       return { ...Maintenance.integrity(copy), corruptions }
     })
     Maintenance.replaceFile(tempFile, to)
@@ -106,7 +108,8 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   copy.beginImmediate()
   // Goes through the rows of the table, and not through its index, which may be corrupted. The index is not needed,
   // because each block contains its own keys.
-  for (const rowid of readableRows(queryValue, "blocks", 0)) put(tryRead(() => corrupted.blockInRow(rowid).entries()) ?? [])
+  for (const rowid of readableRows(queryValue, "blocks", 0))
+    put(tryRead(() => corrupted.blockInRow(rowid).entries()) ?? [])
   // The latest changes may be only in the log. But a change in these rows may also be older than the cell that the
   // blocks have, so only newer changes are applied.
   const flushedTo = tryRead(() => corrupted.flushedTo()) ?? 0

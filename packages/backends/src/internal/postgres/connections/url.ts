@@ -90,7 +90,10 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
  * Returns the ways to connect that a URL allows, in the order in which to try them. `undefined` for an unknown
  * `sslmode`.
  */
-export const tlsOptionsToTry = (url: URL, certificates: Certificates | undefined): ReadonlyArray<TlsOption> | undefined => {
+export const tlsOptionsToTry = (
+  url: URL,
+  certificates: Certificates | undefined
+): ReadonlyArray<TlsOption> | undefined => {
   const { hostname, searchParams } = url
   const verifyFull = { ...certificates }
   // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with a private CA,

@@ -116,7 +116,8 @@ export class JointConnection implements DriverConnection {
     noRows?: A
   ): Effect.Effect<A, SqlError> {
     const nested = noRows === undefined ? null : nestedControl.exec(texts[0]!)
-    if (nested !== null && noRows !== undefined) return Effect.as(this.handleSavepoint(nested[1]!, Number(nested[2])), noRows)
+    if (nested !== null && noRows !== undefined)
+      return Effect.as(this.handleSavepoint(nested[1]!, Number(nested[2])), noRows)
     const control = texts.map(transactionControlOf).find((keyword) => keyword !== undefined)
     if (control === undefined) return this.attempt.run(self)
     return Effect.fail(

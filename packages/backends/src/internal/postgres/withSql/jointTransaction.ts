@@ -37,7 +37,8 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     if (attemptOf(fiber) !== undefined && JointConnection.is(open?.[0])) return Tx.transactWith(body, options)
     const withoutSqlTransaction = Context.omit(client.transactionService)
     const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nestingKey) => {
-      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nestingKey, Semaphore.makeUnsafe(1))
+      const withOwnNesting = (context: Context.Context<never>) =>
+        Context.add(context, nestingKey, Semaphore.makeUnsafe(1))
       const external = {
         // Effect lets nested SQL transactions run one at a time, by a semaphore in the context. `Savepoints.ts` orders
         // concurrent branches, too. With both mechanisms, two branches could deadlock. So each branch gets a
@@ -54,7 +55,9 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
         Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(guardedBody, commit, client, store))
       return transactExternally(attempt, key, { ...options, external })
     })
-    return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => withoutSqlTransaction(context))
+    return open === undefined
+      ? run
+      : Effect.updateContext(run, (context: Context.Context<any>) => withoutSqlTransaction(context))
   })
 
 const spanAttributes = [["db.system.name", "postgresql"]] as const

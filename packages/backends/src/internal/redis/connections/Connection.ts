@@ -129,7 +129,8 @@ export class Connection {
   /** Runs a script that the server already has, with the keys of the store. */
   run(script: Script, argument: Buffer): Promise<Buffer> {
     let head = this.encodedPrefixes.get(script)
-    if (head === undefined) this.encodedPrefixes.set(script, (head = headOf(["EVALSHA", script.sha, ...this.keyArguments])))
+    if (head === undefined)
+      this.encodedPrefixes.set(script, (head = headOf(["EVALSHA", script.sha, ...this.keyArguments])))
     return this.evaluate({ head, last: argument })
   }
 
@@ -149,7 +150,16 @@ export class Connection {
    * nothing.
    */
   async awaitEntries(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
-    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(maxBlockMillis), "STREAMS", this.changesKey, after]
+    const command = [
+      "XREAD",
+      "COUNT",
+      String(count),
+      "BLOCK",
+      String(maxBlockMillis),
+      "STREAMS",
+      this.changesKey,
+      after
+    ]
     try {
       const blocked = this.options.route.primary().block(command, maxBlockMillis)
       if (blocked === undefined) this.onPolling()

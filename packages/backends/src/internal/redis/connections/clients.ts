@@ -131,7 +131,10 @@ interface UserClientSettings {
 
 /** The settings with which the user has created a client or a cluster. */
 export const userClientSettings = (userClient: OwnClient): UserClientSettings => {
-  const { _options, options } = userClient as { readonly options?: UserClientSettings; readonly _options?: UserClientSettings }
+  const { _options, options } = userClient as {
+    readonly options?: UserClientSettings
+    readonly _options?: UserClientSettings
+  }
   return options ?? _options ?? {}
 }
 

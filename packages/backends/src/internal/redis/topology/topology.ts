@@ -121,12 +121,16 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
 }
 
 const fromUserClient = async (own: OwnClient, options: Options): Promise<Topology> => {
-  if (Clients.userClientKind(own) !== "server") return connectCluster(Clients.copyOfCluster(await loadDriver(), own), options)
+  if (Clients.userClientKind(own) !== "server")
+    return connectCluster(Clients.copyOfCluster(await loadDriver(), own), options)
   // The package is loaded only to recognize the classes of its errors. It may be missing, which does no harm here.
   await loadRedis().catch(ignore)
   const create = () => Clients.copyOfClient(own)
   refuseOldClient(create())
-  const topology = await fromSingleServer({ label: "the Redis server of the given client", kind: "server", create }, options)
+  const topology = await fromSingleServer(
+    { label: "the Redis server of the given client", kind: "server", create },
+    options
+  )
   if (topology !== undefined) return topology
   throw new Refusal("misaddressed", "The server is a node of a cluster. Pass a client from createCluster.")
 }
@@ -145,7 +149,10 @@ const fromSentinels = async (redis: typeof Redis, name: string, options: Options
   })
   await sentinels.start()
   const open = () => sentinels.client()
-  return { ...singlePrimaryTopology(open(), open, () => sentinels.close()), failoverMillis: () => sentinels.failoverMillis }
+  return {
+    ...singlePrimaryTopology(open(), open, () => sentinels.close()),
+    failoverMillis: () => sentinels.failoverMillis
+  }
 }
 
 const sentinelUrl = (url: string, { sentinelPassword = "", sentinelTls, sentinelUsername = "" }: Options): string => {

@@ -104,7 +104,10 @@ const register = (on: OnPostgres): void => {
         }
         const place = locationAt(on.url())
         const transactions = Array.from({ length: count }, (_, i) => [`${i} of ${place.namespace}`, fateOf(i)] as const)
-        return Effect.provide(Effect.scoped(assertJobsMatchRows(on, { place, client, way, transactions })), storeLayer(place))
+        return Effect.provide(
+          Effect.scoped(assertJobsMatchRows(on, { place, client, way, transactions })),
+          storeLayer(place)
+        )
       })
 }
 

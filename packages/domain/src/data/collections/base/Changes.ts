@@ -150,7 +150,9 @@ export interface Snapshot<out K, out V> {
 /** What `follow` emits. */
 export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
-type WithoutCommitInfo<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
+type WithoutCommitInfo<C> = C extends unknown
+  ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis">
+  : never
 
 /** How an entry at `version` differs from what the stream has last reported for it. It may combine several commits. */
 export type Difference<K, V> = WithoutCommitInfo<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>

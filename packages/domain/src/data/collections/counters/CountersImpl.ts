@@ -151,7 +151,9 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const head = Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
       // The addition is committed. An error of this read, such as `Unavailable`, would tell the caller that nothing was
       // written. So it is dropped, and the caller gets the error below.
-      const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, sumSearchMillis), Option.none))
+      const first = Option.getOrUndefined(
+        yield* Effect.orElseSucceed(Effect.timeout(head, sumSearchMillis), Option.none)
+      )
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!
       const message = `The addition to ${formatEntry(count)} was committed, but its response was lost, and the store does not report the sum. Don't add again. \`get\` returns the current value`

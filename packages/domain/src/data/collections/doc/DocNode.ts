@@ -81,7 +81,8 @@ export class DocNode {
 
   /** Whether the Schema stores this value of a required leaf by leaving it out. */
   isLeftOut(value: unknown, context: SchemaContext): boolean {
-    const written = this.wrapperStruct && runSchema(Schema.encodeUnknownEffect(this.wrapperStruct)({ field: value }), context)
+    const written =
+      this.wrapperStruct && runSchema(Schema.encodeUnknownEffect(this.wrapperStruct)({ field: value }), context)
     return written?._tag === "Success" && !("field" in written.value)
   }
 

@@ -31,7 +31,8 @@ export const decodeOnce = <V>(
   if (cache?.base === base && cache.values.has(value)) return Result.succeed(cache.values.get(value) as V)
   const read = base.values.decodeOrError(tx, value, cellKey)
   if (Result.isFailure(read) || value.codec === base.codec) return read
-  if (cache?.base !== base || cache.values.size === maxKeptValues) decodedByAttempt.set(tx, (cache = { base, values: new Map() }))
+  if (cache?.base !== base || cache.values.size === maxKeptValues)
+    decodedByAttempt.set(tx, (cache = { base, values: new Map() }))
   cache.values.set(value, read.success)
   return read
 }

@@ -130,7 +130,9 @@ const fieldOf = (value: AST, name: string, isFirst: boolean, label: string): Fie
   const types = typesAt(value, path)
   if (types.length === 0)
     throw new RangeError(`The ${label} names ${JSON.stringify(name)}, which is not a field of the values`)
-  const elementTypes = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentTypesOf) : [type]))
+  const elementTypes = types.flatMap((type) =>
+    isList(type) ? [...type.elements, ...type.rest].flatMap(presentTypesOf) : [type]
+  )
   // Several members of a union may have a field of the same type.
   const distinct = new Map(elementTypes.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))
   const isNullable = !isFirst && mayLack(value, path)

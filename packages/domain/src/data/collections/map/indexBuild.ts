@@ -131,7 +131,9 @@ const buildRun = Effect.fnUntraced(function* (
  * has ended would keep all processes that start in the next second from making progress.
  */
 export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>) {
-  const builds = yield* map.operation((tx) => unfinishedBuilds(tx, map, indexes).map(({ index }) => resumeBuild(tx, map, index)))
+  const builds = yield* map.operation((tx) =>
+    unfinishedBuilds(tx, map, indexes).map(({ index }) => resumeBuild(tx, map, index))
+  )
   if (builds.length === 0) return false
   yield* buildRun(map, builds, maxBuildItems, thenYield)
   return yield* map.operation((tx) => unfinishedBuilds(tx, map, indexes).length > 0)
@@ -141,7 +143,12 @@ export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: 
  * Acquires the leases of the builds that no other process runs. If other processes run all builds, waits until a lease
  * ends, or their progress differs from `lastCounts`. Also returns the number of indexed entries of each build.
  */
-const acquireBuilds = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, lastCounts: ReadonlyMap<Index, number>) => {
+const acquireBuilds = (
+  tx: TxView,
+  map: Indexes,
+  indexes: ReadonlyArray<Index>,
+  lastCounts: ReadonlyMap<Index, number>
+) => {
   const all = unfinishedBuilds(tx, map, indexes)
   const counts = new Map(all.map(({ index, stored }) => [index, stored?.count ?? 0]))
   const free = all.filter(({ stored }) => endOfOtherLease(tx, stored) === undefined).map(({ index }) => index)

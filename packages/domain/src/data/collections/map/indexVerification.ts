@@ -112,7 +112,9 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   let unfinished = yield* readUnfinished
   // The checksums serve to find surplus cells. A total needs none: it has one share per entry, so it can't have too
   // many.
-  const checksums = new Map(unfinished.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
+  const checksums = new Map(
+    unfinished.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : []))
+  )
   // If an index is known to differ, ignore its cursor. The cursor may be past the entries that show the difference.
   const startOf = (index: Index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")
   let [after = ""] = unfinished.map(startOf).sort()
@@ -124,10 +126,14 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
     yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
   })
   const surplusOf = (index: Index, expected: Checksums) => {
-    const from = startOf(index).startsWith(secondPhasePrefix) ? startOf(index).slice(secondPhasePrefix.length) : undefined
+    const from = startOf(index).startsWith(secondPhasePrefix)
+      ? startOf(index).slice(secondPhasePrefix.length)
+      : undefined
     return surplusPages(map, index, expected, pace, from).pipe(
       Stream.takeUntil(({ result }) => result.length > 0),
-      Stream.tap(({ next, result }) => (next && result.length === 0 ? report(index, secondPhasePrefix + next) : Effect.void)),
+      Stream.tap(({ next, result }) =>
+        next && result.length === 0 ? report(index, secondPhasePrefix + next) : Effect.void
+      ),
       Stream.flatMap(({ result }) => Stream.fromArray(result)),
       Stream.runCollect
     )
@@ -265,7 +271,12 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
  * Stops using an index that differs from this process's code. This process has already written to it, so it records in
  * the store that the index may not match any other code either.
  */
-const disableIndex = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
+const disableIndex = Effect.fnUntraced(function* (
+  map: Indexes,
+  index: Index,
+  declared: Declared<any, any>,
+  entrySuffix: Key
+) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
   yield* tryToRecord(map, (tx) => map.registry.setRefuted(tx, index.id, declared.fingerprintIn(tx).code, entrySuffix))
   const { engine }: StoreShape = yield* map.base.store

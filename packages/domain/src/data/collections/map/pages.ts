@@ -88,12 +88,19 @@ export const planPage = (
   const maxEntries = Math.min(untilCursor === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
   const cursorAfter = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
   return {
-    cells: { ...remainingRange(remainingRange(range, from, isDown), until, !isDown), limit: maxEntries + 1, reverse: isDown },
+    cells: {
+      ...remainingRange(remainingRange(range, from, isDown), until, !isDown),
+      limit: maxEntries + 1,
+      reverse: isDown
+    },
     pageOf: (found) => {
       const entries = found.slice(0, maxEntries)
-      const forwardCursor = found.length > maxEntries ? cursorAfter(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })
+      const forwardCursor =
+        found.length > maxEntries ? cursorAfter(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })
       const backwardCursor = from && encodeCursor({ key: from.key, isDown: !isDown })
-      const split = entries.length > splitFactor * limit && { splitAt: cursorAfter(entries[(entries.length >> 1) - 1]!) }
+      const split = entries.length > splitFactor * limit && {
+        splitAt: cursorAfter(entries[(entries.length >> 1) - 1]!)
+      }
       return isDown === reverse
         ? { entries, next: forwardCursor, previous: backwardCursor, ...split }
         : { entries: entries.toReversed(), next: backwardCursor, previous: forwardCursor, ...split }

@@ -66,12 +66,16 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
     tx.prefetch(keys, [])
     return keys.map((key) => [key.slice(index.staleFlags.length), tx.versionOf(key)] as const)
   }
-  yield* forEachPage(map, index.staleFlags, pace, versionsOf, (found) => found.forEach((each) => staleFlags.set(...each)))
+  yield* forEachPage(map, index.staleFlags, pace, versionsOf, (found) =>
+    found.forEach((each) => staleFlags.set(...each))
+  )
   if (staleFlags.size === 0) return
   const removableFlags = new Set(staleFlags.keys())
   const remove = (tx: TxView, cells: ReadonlyArray<Item>) =>
     isReady(tx) ? index.removeFlagged(tx, cells, staleFlags) : []
-  yield* forEachPage(map, index.cells, pace, remove, (kept) => kept.forEach((staleFlag) => removableFlags.delete(staleFlag)))
+  yield* forEachPage(map, index.cells, pace, remove, (kept) =>
+    kept.forEach((staleFlag) => removableFlags.delete(staleFlag))
+  )
   yield* inBatches(map, [...removableFlags], pace, (tx, some) => {
     if (!isReady(tx) || tx.epoch !== epoch) return false
     tx.prefetch(

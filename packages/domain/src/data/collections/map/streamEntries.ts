@@ -50,7 +50,8 @@ interface Position {
 export const streamEntries = <I, K, V>(source: EntrySource<I, K, V>, range: Range<I> | undefined): Entries<K, V> =>
   Stream.unwrap(
     Effect.withFiber((fiber) => {
-      if (attemptOf(fiber) !== undefined) return Effect.succeed(streamPages(source, range, keeperInTransaction(source, range)))
+      if (attemptOf(fiber) !== undefined)
+        return Effect.succeed(streamPages(source, range, keeperInTransaction(source, range)))
       return Effect.succeed(source.scan?.(range) ?? streamPages(source, range, keeperOutsideTransaction(source, range)))
     })
   )
@@ -85,7 +86,10 @@ const streamPages = <I, K, V, State>(
 }
 
 /** For a stream inside a transaction. Later pages must not see what the transaction writes while the stream runs. */
-const keeperInTransaction = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): SnapshotKeeper<FrozenRanges> => ({
+const keeperInTransaction = <I>(
+  source: EntrySource<I, any, any>,
+  range: Range<I> | undefined
+): SnapshotKeeper<FrozenRanges> => ({
   runFirst: (read) => read,
   stateOf: (tx) => new FrozenRanges(tx, source.cellsOf(tx, range)),
   keep: (frozen) =>

@@ -255,7 +255,8 @@ export class GroupTakes<A> {
     const storeService = shapeOf(fiber, this.base)
     if (storeService === undefined) return undefined
     let group = this.byEngine.get(storeService.engine)
-    if (group === undefined) this.byEngine.set(storeService.engine, (group = new GroupTake(storeService, this.base.store)))
+    if (group === undefined)
+      this.byEngine.set(storeService.engine, (group = new GroupTake(storeService, this.base.store)))
     return group
   }
 }

@@ -69,10 +69,13 @@ export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseT
     label: `Queue ${JSON.stringify(base.name)}`,
     take: (tx, count, session, reader) => {
       const items = find(tx, count, reader)
-      const knownUnreadable = reader === undefined ? undefined : items.find(({ value }) => isUnreadableFor(value, reader))
+      const knownUnreadable =
+        reader === undefined ? undefined : items.find(({ value }) => isUnreadableFor(value, reader))
       if (knownUnreadable !== undefined) unreadable.leave(tx, knownUnreadable, reader)
       // `isPrepared` says that there is no item to deliver yet. The caller commits, and takes again.
-      return items.length > 0 && knownUnreadable === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
+      return items.length > 0 && knownUnreadable === undefined
+        ? deliver(tx, items, session, reader)
+        : [{ isPrepared: true }]
     },
     awaitItem: (tx, _, reader) => void find(tx, 1, reader),
     twoPhase: { twoPhaseTakes, collect: deliver },

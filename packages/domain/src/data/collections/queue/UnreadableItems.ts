@@ -47,7 +47,8 @@ export class UnreadableItems {
   leave(tx: TxView, item: Item, reader: number | undefined): void {
     this.cells.setAside(tx, item)
     const cacheKey = forReader(tx.store, reader)
-    if (!this.skipCursor.has(cacheKey)) this.skipCursor.set(cacheKey, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
+    if (!this.skipCursor.has(cacheKey))
+      this.skipCursor.set(cacheKey, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
   /** Like `QueueCells.nextAvailable`, without the skipped items. `hasMore` says that it has not read all due items. */

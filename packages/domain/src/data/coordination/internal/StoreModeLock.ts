@@ -141,7 +141,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, store, maxWaiters } = this
     return this.request(mode, options, (requester, fields) =>
       Effect.flatMap(
-        enqueue(store, `${queue.label}.request`, requester, this.enqueueStepOf(requester, fields), [modeOps.frontOf(queue)]),
+        enqueue(store, `${queue.label}.request`, requester, this.enqueueStepOf(requester, fields), [
+          modeOps.frontOf(queue)
+        ]),
         (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
           const held = this.toHeld(requester, queued.stamp, fields)

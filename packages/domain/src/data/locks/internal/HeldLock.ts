@@ -59,7 +59,13 @@ export class HeldLock<Id> extends HeldRequest<Id> {
    */
   private readonly localWaiter: LocalWaiter | undefined
 
-  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock, localWaiter?: LocalWaiter) {
+  constructor(
+    target: LockTarget<Id>,
+    session: Sessions.Session,
+    stamp: Key,
+    cleanup: Unlock,
+    localWaiter?: LocalWaiter
+  ) {
     const label = `lock tree "${target.tree}"`
     super(
       { label, store: target.store, engine: target.engine, session, stamp, owner: cleanup.owner },

@@ -30,7 +30,8 @@ type AST = SchemaAST.AST
 type Options = Pick<SchemaAST.ParseOptions, "onExcessProperty">
 
 /** Like `Schema.encodeUnknownOption`, but `None` only means that the caller must ask Effect. */
-export const encodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionParserOf(SchemaAST.flip(ast), options)
+export const encodeOption = ({ ast }: Schema.Constraint, options?: Options) =>
+  optionParserOf(SchemaAST.flip(ast), options)
 
 /** Like `Schema.decodeUnknownOption`, but `None` only means that the caller must ask Effect. */
 export const decodeOption = ({ ast }: Schema.Constraint, options?: Options) => optionParserOf(ast, options)
@@ -173,7 +174,10 @@ class Compiler {
 
   /** Declines a value whose parser needs a fiber, because it may read a `Context.Reference` of the caller. */
   private effectParser(ast: AST): Parser {
-    const parse = SchemaParser.decodeUnknownEffect(Schema.make<Schema.Codec<unknown>>(withoutOwnChecks(ast)), this.options)
+    const parse = SchemaParser.decodeUnknownEffect(
+      Schema.make<Schema.Codec<unknown>>(withoutOwnChecks(ast)),
+      this.options
+    )
     return (input) => {
       const exit = parse(input)
       if (!Exit.isExit(exit)) return decline()

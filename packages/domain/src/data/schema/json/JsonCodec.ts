@@ -342,7 +342,9 @@ const withTypeTag = (ast: AST, name: string): AST => {
 }
 
 const withExactZone = <A extends AST>(ast: A): A =>
-  effectTypeOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
+  effectTypeOf(ast) === "DateTimeZoned"
+    ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } })
+    : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
 /**

@@ -218,7 +218,9 @@ class Bulk<A> {
     tx.prefetch([...keys, ...(where === undefined ? [] : cells.valueKeys(some.map(({ job }) => job)))], [])
     const present = keys.flatMap((key) => {
       const job = foundAt(tx, cells, criteria, key)
-      return job === undefined || !this.applies(job) || this.arrivedAfterStart(tx, cursor, key, job) ? [] : [{ key, job }]
+      return job === undefined || !this.applies(job) || this.arrivedAfterStart(tx, cursor, key, job)
+        ? []
+        : [{ key, job }]
     })
     const jobs = present.map(({ job }) => job)
     const testResults = testValues(queue, tx, jobs, where)
@@ -281,7 +283,9 @@ class Bulk<A> {
       // no version yet, so its times decide.
       const isMatch =
         isChild &&
-        (tx.hasWritten(key) ? !this.arrivedAfterStart(tx, cursor, key, job) : !this.isCommittedAfter(tx, key, cursor.version))
+        (tx.hasWritten(key)
+          ? !this.arrivedAfterStart(tx, cursor, key, job)
+          : !this.isCommittedAfter(tx, key, cursor.version))
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
     })
     const jobs = matches.map(({ job }) => job)
@@ -314,7 +318,9 @@ class Bulk<A> {
       if (state === undefined) return cursor
       const { cells } = this.queue
       const read = (limit: number) =>
-        this.operation((tx) => readStretch(tx, cells, this.search.criteria, { ...this.remainingRange(cursor, state), limit }))
+        this.operation((tx) =>
+          readStretch(tx, cells, this.search.criteria, { ...this.remainingRange(cursor, state), limit })
+        )
       const stretch = yield* inSmallSteps(cursor.limit, read)
       const found = stretch.found.filter(({ job }) => this.applies(job))
       const { changed, last, putOff, unreadable } =

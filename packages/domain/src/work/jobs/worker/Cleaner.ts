@@ -44,7 +44,8 @@ export interface CleanerSettings {
   readonly keepCounts: KeepCounts
 }
 
-const retentionFor = (stored: ReadonlyArray<Retention>, state: Retention["state"]) => stored.find((it) => it.state === state)
+const retentionFor = (stored: ReadonlyArray<Retention>, state: Retention["state"]) =>
+  stored.find((it) => it.state === state)
 
 /** Returns how long a worker keeps the jobs of a state: by its own option, or by the newest worker's if that is longer. */
 const keptUnder = (stored: ReadonlyArray<Retention>, [state, millis]: Kept): Kept => [

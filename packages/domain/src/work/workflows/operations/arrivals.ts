@@ -91,7 +91,8 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
       )
     return Option.some(yield* run.outcome(offer ?? { kind: "signal", name: storedNameOf(run, name) }, signal))
   }
-  if (name.startsWith(prefixes.race)) return yield* inTransaction ? enterRaceInTransaction(label) : enterRace(run, signal)
+  if (name.startsWith(prefixes.race))
+    return yield* inTransaction ? enterRaceInTransaction(label) : enterRace(run, signal)
   const entry = run.journal.get("signal", name)
   return entry === undefined ? Option.none() : Option.some(yield* run.decode(label, signal, entry))
 })

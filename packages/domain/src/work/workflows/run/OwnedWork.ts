@@ -115,7 +115,9 @@ export class OwnedWork {
   refusedBy(text: string): Halt["refused"] {
     const named = this.refusals.find((it) => it.text === text)
     const alike = this.refusals.filter((it) => it.child[0] === named?.child[0] && it.difference === named.difference)
-    return named && { difference: named.difference, children: alike.slice(0, maxKeptPayloads).map(({ child }) => child) }
+    return (
+      named && { difference: named.difference, children: alike.slice(0, maxKeptPayloads).map(({ child }) => child) }
+    )
   }
 
   /**

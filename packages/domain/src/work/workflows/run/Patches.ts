@@ -112,7 +112,10 @@ export class Patches {
       return this.misplaced.hasSuspect(fiber) && !this.begun.hasLabel(label) ? this.refuseMisplaced(fiber) : Effect.void
     })
     if (this.unreached.size === 0) return reach
-    return Effect.andThen(Effect.provideService(this.stallIfPatchMissing(label), WorkflowInstance, this.run.instance), reach)
+    return Effect.andThen(
+      Effect.provideService(this.stallIfPatchMissing(label), WorkflowInstance, this.run.instance),
+      reach
+    )
   }
 
   /** Stops the execution as failed if this fiber has taken a patch whose `before` is wrong. */

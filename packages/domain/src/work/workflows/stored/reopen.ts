@@ -115,7 +115,8 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
   if (chosen === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
-    for (const label of isInDoubt ? succeeded : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
+    for (const label of isInDoubt ? succeeded : [])
+      choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
     const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step made it fail"
     return {
       text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that must run again`,

@@ -164,5 +164,10 @@ const resumeSeenFailure = Effect.fnUntraced(function* (
  * is repeated after a conflict may find a later one.
  */
 export const resume = Effect.fnUntraced(function* (executions: Executions, ref: Ref, request: Request = {}) {
-  return yield* resumeSeenFailure(executions, ref, request, request.failureId ?? (yield* readFailureId(executions, ref)))
+  return yield* resumeSeenFailure(
+    executions,
+    ref,
+    request,
+    request.failureId ?? (yield* readFailureId(executions, ref))
+  )
 })

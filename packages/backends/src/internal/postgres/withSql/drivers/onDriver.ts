@@ -25,7 +25,9 @@ type AnyEffect = Effect.Effect<any, any, any>
  * The driver and the `query` of the attempt that a fiber is in. A nested `transactOn` with that driver joins the
  * attempt.
  */
-const CurrentDriver = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>("weft/PostgresTx/Open")
+const CurrentDriver = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>(
+  "weft/PostgresTx/Open"
+)
 
 const external = {
   contextOfBranch: (context: Context.Context<never>) => context,
@@ -61,7 +63,10 @@ const runAttempt = <T>(
     const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(run)))
     const prepared = Effect.gen(function* () {
       yield* store.inTime("BEGIN", transaction.begin())
-      const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), CurrentDriver, { driver, query })
+      const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), CurrentDriver, {
+        driver,
+        query
+      })
       // The body may have stopped waiting for a query that is still running. Wait for it here, because the commit has a
       // time limit, and this wait must not count towards it.
       yield* attempt.idle.await

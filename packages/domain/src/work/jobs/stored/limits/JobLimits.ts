@@ -20,7 +20,8 @@ export interface StartLimits {
   readonly rate: { readonly max: number; readonly perMillis: number } | undefined
 }
 
-const hasLimit = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
+const hasLimit = ({ maxActive, rate }: StartLimits): boolean =>
+  maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
 export class JobLimits {
   /**

@@ -89,7 +89,10 @@ export const deliverSignal = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   const stepsWithHeadStart = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (stepsWithHeadStart[0] !== undefined) {
     const inner = waits.filter(({ coroutine }) => coroutine.step !== undefined)
-    return startWork(run, [...stepsWithHeadStart, ...inner]) ?? waitUntil(run, headStartEnd(run, stepsWithHeadStart[0], wait, entry.at))
+    return (
+      startWork(run, [...stepsWithHeadStart, ...inner]) ??
+      waitUntil(run, headStartEnd(run, stepsWithHeadStart[0], wait, entry.at))
+    )
   }
   // A fiber that waits in memory may wake up and ask for an earlier signal, which must be delivered first.
   const mayBeOvertaken = waitsInMemory(run, wait.coroutine.step) && hasUndelivered(run, entry.at)

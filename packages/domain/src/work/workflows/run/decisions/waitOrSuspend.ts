@@ -104,6 +104,7 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
   return (
-    stay ?? (isPinned(run) || lendsSlotUntil(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
+    stay ??
+    (isPinned(run) || lendsSlotUntil(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
   )
 }

@@ -11,7 +11,17 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { unavailableError, overloadedError, onAllCalls, type Fault, onStage, open, type Scenario, type Stage, commitUnknownError } from "./stage.ts"
+import {
+  unavailableError,
+  overloadedError,
+  onAllCalls,
+  type Fault,
+  onStage,
+  open,
+  type Scenario,
+  type Stage,
+  commitUnknownError
+} from "./stage.ts"
 import type { Step } from "./table.ts"
 
 interface ConsumerType<H = any> {
@@ -74,7 +84,8 @@ const consumerTypes: Record<string, ConsumerType> = {
   messages: {
     handle: DTopic.make("messages", { value }),
     put: (h, n) => h.publish(n),
-    next: (h: DTopic.DTopic<number>, onReceive) => Stream.runForEach(h.messages(), (message) => handler(onReceive)(message.value)),
+    next: (h: DTopic.DTopic<number>, onReceive) =>
+      Stream.runForEach(h.messages(), (message) => handler(onReceive)(message.value)),
     isStream: true
   }
 }
