@@ -1,7 +1,7 @@
 /**
  * Takers in several processes empty one tuple space (`bag`), and each task must be taken once. Under contention they
- * use two-phase takes: append a ticket, then take the tuple at that ticket's position (step 19 of TUPLES.md). The store
- * is 1 ms away, in simulated time.
+ * use two-phase takes: append a ticket, then take the tuple at that ticket's position ("Two-phase take" in TUPLES.md).
+ * The store is 1 ms away, in simulated time.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

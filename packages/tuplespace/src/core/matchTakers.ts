@@ -3,7 +3,7 @@
  * in order of arrival. Each gets the oldest matching tuple that no earlier taker would get.
  *
  * A ticket stands for a waiting taker. Stamps give the age of tickets and tuples: a smaller one is older. They compare
- * as strings. Numbers in brackets are steps of the algorithm in docs/internals/TUPLES.md.
+ * as strings. Names in brackets are operations of the algorithm in docs/internals/TUPLES.md.
  */
 
 interface Stamped {
@@ -25,9 +25,9 @@ export interface Pair<Ticket, Tuple> {
 }
 
 /**
- * [12] Returns the tuple that each of these tickets gets. The result also has the pairs of the earlier tickets that had
- * to be served first. Before a ticket gets its oldest match, the earlier tickets that match the same tuple get theirs.
- * So the result is the same as if all tickets were served in order, although most of them are never read.
+ * [Lookup] Returns the tuple that each of these tickets gets. The result also has the pairs of the earlier tickets that
+ * had to be served first. Before a ticket gets its oldest match, the earlier tickets that match the same tuple get
+ * theirs. So the result is the same as if all tickets were served in order, although most of them are never read.
  */
 export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
   reader: SpaceReader<Ticket, Tuple>,
@@ -63,7 +63,7 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
 }
 
 /**
- * [9] Serves `max` takes with equal templates without waiting. Returns their oldest matches, and stops at the first
+ * [Take] Serves `max` takes with equal templates without waiting. Returns their oldest matches, and stops at the first
  * tuple that another taker waits for. The remaining takes must queue even if younger matches are free, because the
  * other taker may leave the older tuple to them after all.
  */
@@ -77,7 +77,7 @@ export const oldestUpToAwaited = <Tuple>(
   return free
 }
 
-/** [9] Returns the oldest match that no taker waits for, for a take that doesn't wait. */
+/** [Take] Returns the oldest match that no taker waits for, for a take that doesn't wait. */
 export const oldestUnawaited = <Tuple>(
   matches: Iterable<Tuple>,
   isAwaited: (tuple: Tuple) => boolean
@@ -87,7 +87,7 @@ export const oldestUnawaited = <Tuple>(
 }
 
 /**
- * [8] Returns whether a waiting reader must be shown a tuple that was added at `version`. It has already looked at all
- * tuples up to its `snapshot`.
+ * [Read] Returns whether a waiting reader must be shown a tuple that was added at `version`. It has already looked at
+ * all tuples up to its `snapshot`.
  */
 export const isNewFor = (version: number, snapshot: number): boolean => version > snapshot

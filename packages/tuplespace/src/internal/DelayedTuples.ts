@@ -1,5 +1,5 @@
 /**
- * The tuples of a space in a store that wait for the end of a backoff (step 20 in docs/internals/TUPLES.md).
+ * The tuples of a space in a store that wait for the end of a backoff ("Backoff" in docs/internals/TUPLES.md).
  *
  * Such a tuple is stored under its due time, and has no index entries. So searches cost the same however many tuples
  * back off. From its due time on, searches merge it with the matches of the index, and a take removes it where it is.

@@ -1,6 +1,6 @@
 /**
  * A process's in-memory view of a tuple space, built from its change feed: the tickets of all waiting takers, and the
- * new tuples that match them. From it, the process can tell without a read which taker should get which tuple (step 11
+ * new tuples that match them. From it, the process can tell without a read which taker should get which tuple ("Follow"
  * in docs/internals/TUPLES.md).
  *
  * A *pair* is a ticket with the tuple that its taker should get. `WaitingTakes.ts` feeds this class, and asks it for

@@ -1,5 +1,5 @@
 /**
- * Adds an index to a tuple space in a store when a template first needs it (step 2 in docs/internals/TUPLES.md).
+ * Adds an index to a tuple space in a store when a template first needs it ("Index" in docs/internals/TUPLES.md).
  *
  * An index finds tuples by their values in certain fields. A bit mask says which: those where the template has a plain
  * value. The first template with a new mask registers it, and then all existing tuples are indexed.

@@ -1,5 +1,5 @@
 /**
- * Reads which indexes a tuple space in a store has (step 2 in docs/internals/TUPLES.md). An index finds tuples of one
+ * Reads which indexes a tuple space in a store has ("Index" in docs/internals/TUPLES.md). An index finds tuples of one
  * length (arity) by their values in certain fields. A bit mask says which fields: the mask 0b101 stands for the first
  * and the third. The store has one cell for each index. Each transaction that needs the indexes has these cells in its
  * read set, so it never commits with an outdated list.

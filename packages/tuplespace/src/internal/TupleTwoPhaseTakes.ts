@@ -1,5 +1,6 @@
 /**
- * Lets takers in several processes take from one space without conflicts (step 19 in docs/internals/TUPLES.md).
+ * Lets takers in several processes take from one space without conflicts ("Two-phase take" in
+ * docs/internals/TUPLES.md).
  *
  * A take normally reads the oldest matches and deletes them. After a conflict with another process, it switches to two
  * phases: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are ordinary

@@ -1,8 +1,8 @@
 /**
  * The takes of one process that wait in one space. Decides when a take is offered a tuple, and when it must read the
- * store (steps 11 and 12 in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` passes in the changes and the
- * results of lookups. The *feed* is the store's stream of changes. A *lookup* is a read that finds out from the store
- * itself which tuple a ticket should get. A *pair* is a ticket with that tuple.
+ * store ("Follow" and "Lookup" in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` passes in the changes and
+ * the results of lookups. The *feed* is the store's stream of changes. A *lookup* is a read that finds out from the
+ * store itself which tuple a ticket should get. A *pair* is a ticket with that tuple.
  *
  * | state | meaning | what follows |
  * | --- | --- | --- |

@@ -24,7 +24,10 @@ interface Space<T> {
 
 export type Pair<T> = matchTakers.Pair<FoundTicket, Found<T>>
 
-/** [12] Returns the pairs of the tickets with these keys, and of the earlier ones that they depend on. Writes nothing. */
+/**
+ * [Lookup] Returns the pairs of the tickets with these keys, and of the earlier ones that they depend on. Writes
+ * nothing.
+ */
 export const plan = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
   cells: Space<T>,
@@ -82,9 +85,9 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * [16] Removes those of these tickets that have no cleanup action. No end of a session would remove them, so each would
- * hold back a tuple forever. Such a ticket can exist because the salvage of a damaged store has lost its session, or
- * because a writer of the space has forged it. Returns the keys that are gone.
+ * [Cleanup] Removes those of these tickets that have no cleanup action. No end of a session would remove them, so each
+ * would hold back a tuple forever. Such a ticket can exist because the salvage of a damaged store has lost its session,
+ * or because a writer of the space has forged it. Returns the keys that are gone.
  */
 export const removeOrphans = (tx: TxView, tickets: ReadonlyArray<FoundTicket>): ReadonlyArray<Key> => {
   const cleanupKeyOf = ({ content, stamp }: FoundTicket) => takesPrefix(content.sid) + stamp

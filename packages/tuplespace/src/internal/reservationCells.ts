@@ -1,5 +1,5 @@
 /**
- * The steps of a two-phase take for `TupleTwoPhaseTakes.ts`, each within one transaction (step 19 in
+ * The steps of a two-phase take for `TupleTwoPhaseTakes.ts`, each within one transaction ("Two-phase take" in
  * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
  * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
  */
