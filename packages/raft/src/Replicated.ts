@@ -18,8 +18,8 @@
  * arguments only. For the time and for random numbers, it uses its first argument, the `Draft`. If it fails or throws,
  * its caller gets the error, and the state stays as it was.
  *
- * States are immutable, so a failed command costs nothing, and a state that you have read never changes. The price is a
- * copy of what a command changes. For large states use `HashMap`, or the structures of `Objects.ts`.
+ * States are immutable, so a failed command needs no rollback, and a state that you have read never changes. The price
+ * is a copy of what a command changes. For large states use `HashMap`, or the structures of `Objects.ts`.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -97,7 +97,7 @@ export const define = <State, const C extends Commands>(options: Options<State, 
 
 /**
  * Marks an object that a new version of an application adds to its cluster. Its commands are refused until all members
- * support that code version.
+ * support `version`, a version of the application's replicated code.
  */
 export const since = <State, C extends Commands>(
   version: number,
@@ -105,10 +105,11 @@ export const since = <State, C extends Commands>(
 ): Definition<State, C> => ({ ...definition, since: version })
 
 /**
- * Returns the state of an object, which later commands do not change. Never modify it. Default `linearizable`.
+ * Returns the state of an object, which later commands do not change. Never modify it. The default consistency is
+ * `linearizable`.
  *
- * - Errors: `RaftError`, for example `Refused` or `Stopped`. A `local` read has none. It dies if the node has
- *   stopped because its state differs from that of the majority.
+ * - Errors: `RaftError`, for example `Refused` or `Stopped`. A `local` read has none, but it fails with a defect if
+ *   the node has stopped because its state differs from that of the majority.
  * - Conflicts: none.
  */
 export interface Read<out State> {
@@ -135,7 +136,7 @@ type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
  *
  * - Errors: those that the command declares, and `RaftError`. After `Refused`, `InvalidPayload` and `CommandFailed`,
  *   the state is unchanged. After `OutcomeUnknown`, the command may have taken effect. `Stopped` means that this node
- *   has stopped.
+ *   has stopped. The handles of `all` may also fail with `NotApplied`, after which the command has taken effect.
  * - Conflicts: none. All nodes apply all commands in one order.
  * - Cost: for each command, an entry in the log and a round trip from the leader to a majority. Every node runs it.
  */
@@ -250,8 +251,8 @@ export const make = <const Objects extends Definitions>(
 
 /**
  * Creates a new cluster from the log of one stopped node, as `Recovery.recover` does. Use it after a majority of the
- * logs is lost or wrong. Takes the options with which the node starts, even if it runs in a thread. Afterwards, start
- * that node as before, and the others with empty logs. **Commands that only the other nodes had are gone.**
+ * logs is lost or wrong. Takes the options with which the node starts, also for a `ReplicatedThread`. Afterwards,
+ * start that node as before, and the others with empty logs. **Commands that only the other nodes had are gone.**
  *
  * - Errors: `LogStorageError`. `RaftError` if the log is empty or incomplete, or if a majority is still running. In
  *   each case, nothing changes.

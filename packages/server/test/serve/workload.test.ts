@@ -48,7 +48,14 @@ it.each(["read", "write", "wait", "keepAlive"] as const)(
 )
 
 it("a call counts towards maxCalls while its partition is still being determined", () => {
-  const target = { name: "pay", call: "pay", isWrite: true, store: undefined, waits: true, watchOf: () => Effect.never }
+  const target = {
+    name: "pay",
+    call: "pay",
+    isWrite: true,
+    store: undefined,
+    waits: true,
+    circuitBreakerOf: () => Effect.never
+  }
   const pay = guards({ maxCalls: 2 }).call("pay", target, () => Effect.void)
   // The limits use a client only as a key.
   const call = { client: {}, headers: {} } as Call

@@ -5,6 +5,8 @@
  * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat waited for the response to the
  * previous heartbeat, two round trips would have to fit into a lease. So a heartbeat is sent every quarter of a lease,
  * without waiting for earlier responses. Each may then take almost three quarters of a lease.
+ *
+ * CPU-bound handlers run in time slices (`TimeSlices.ts`), and pause while a heartbeat is due, so they can't starve it.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -30,41 +32,42 @@ export class Renewals implements Heartbeats {
   /**
    * When the last acknowledged heartbeat was sent. `unacknowledged` has the times at which the later ones were sent.
    */
-  private acknowledgedMillis: number
+  private acknowledgedAtMillis: number
   private unacknowledged: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */
-  private wakeMillis: number
-  private blockedMillis = 0
+  private wakeAtMillis: number
+  private maxLagMillis = 0
 
   constructor(options: Options) {
     this.options = options
     this.periodMillis = options.leaseMillis / 4
-    this.acknowledgedMillis = options.sinceMillis
-    this.wakeMillis = this.now()
+    this.acknowledgedAtMillis = options.sinceMillis
+    this.wakeAtMillis = this.now()
   }
 
   private now(): number {
     return monotonicMillis(this.options.clock)
   }
 
-  readonly isDue = (): boolean => this.now() - this.acknowledgedMillis >= this.periodMillis
+  /** Whether a heartbeat should be sent, or waits for its response. */
+  readonly isDue = (): boolean => this.now() - this.acknowledgedAtMillis >= this.periodMillis
 
   /**
    * Whether no heartbeat was acknowledged for a lease. After a pause of the process, this is true even before `run` has
    * noticed it.
    */
-  isOverdue(): boolean {
-    return this.now() - this.acknowledgedMillis >= this.options.leaseMillis
+  isLeaseExpired(): boolean {
+    return this.now() - this.acknowledgedAtMillis >= this.options.leaseMillis
   }
 
   /** Returns the longest time for which the event loop has kept a heartbeat waiting, in milliseconds. */
   longestBlock(): number {
-    return Math.max(this.blockedMillis, this.now() - this.wakeMillis)
+    return Math.max(this.maxLagMillis, this.now() - this.wakeAtMillis)
   }
 
   /** When the lease is over, unless a heartbeat is acknowledged. */
   private endMillis(): number {
-    const end = this.acknowledgedMillis + this.options.leaseMillis
+    const end = this.acknowledgedAtMillis + this.options.leaseMillis
     if (!this.options.retriesAfterPause) return end
     return Math.max(end, (this.unacknowledged[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
   }
@@ -75,7 +78,7 @@ export class Renewals implements Heartbeats {
    */
   run<R>(
     heartbeat: Effect.Effect<boolean, never, R>,
-    firstMillis = this.acknowledgedMillis + this.periodMillis
+    firstMillis = this.acknowledgedAtMillis + this.periodMillis
   ): Effect.Effect<void, never, R> {
     return outsideTimeSlices(
       Effect.withFiber((fiber) => {
@@ -83,7 +86,7 @@ export class Renewals implements Heartbeats {
         const send = (sentMillis: number) =>
           Effect.map(heartbeat, (isAcknowledged) => {
             if (!isAcknowledged) return
-            this.acknowledgedMillis = Math.max(this.acknowledgedMillis, sentMillis)
+            this.acknowledgedAtMillis = Math.max(this.acknowledgedAtMillis, sentMillis)
             this.unacknowledged = this.unacknowledged.filter((millis) => millis > sentMillis)
             slices?.noteHeartbeat()
           })
@@ -100,14 +103,14 @@ export class Renewals implements Heartbeats {
     return Effect.gen({ self: this }, function* () {
       for (let nextMillis = firstMillis; ;) {
         const dueMillis = Math.min(nextMillis, this.endMillis())
-        this.blockedMillis = this.longestBlock()
-        this.wakeMillis = Math.max(dueMillis, this.now())
+        this.maxLagMillis = this.longestBlock()
+        this.wakeAtMillis = Math.max(dueMillis, this.now())
         yield* Effect.sleep(Math.max(0, dueMillis - this.now()))
-        this.blockedMillis = this.longestBlock()
+        this.maxLagMillis = this.longestBlock()
         const now = this.now()
         // A timer may fire a little early. It still counts as due.
         const reached = Math.max(now, dueMillis)
-        this.wakeMillis = Number.POSITIVE_INFINITY
+        this.wakeAtMillis = Number.POSITIVE_INFINITY
         if (reached >= this.endMillis()) return
         if (reached < nextMillis) continue
         nextMillis = now + this.periodMillis

@@ -174,7 +174,7 @@ class OpenSession extends SessionEnd implements Session {
 
   uniqueName = (): Key => encodePart(this.#names++)
 
-  mayHaveExpired = (): boolean => this.renewals.isOverdue()
+  mayHaveExpired = (): boolean => this.renewals.isLeaseExpired()
 
   readonly longestBlock: Effect.Effect<number> = Effect.sync(() => this.renewals.longestBlock())
 }

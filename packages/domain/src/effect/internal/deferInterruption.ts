@@ -14,15 +14,15 @@ export const deferInterruption = Effect.fnUntraced(function* (
 ): Effect.fn.Return<void, never, Scope.Scope> {
   const fiber = yield* Effect.fiber
   const stopping = Latch.makeUnsafe()
-  const deferred: Array<() => void> = []
-  const stopIntercepting = interceptInterruptions(fiber, (by, interrupt) => {
-    if (by === fiber.id) return interrupt()
-    deferred.push(interrupt)
+  const pendingInterrupts: Array<() => void> = []
+  const stopIntercepting = interceptInterruptions(fiber, (interruptorId, interrupt) => {
+    if (interruptorId === fiber.id) return interrupt()
+    pendingInterrupts.push(interrupt)
     stopping.openUnsafe()
   })
   const endGrace = Effect.sync(() => {
     stopIntercepting()
-    for (const interrupt of deferred.splice(0)) interrupt()
+    for (const interrupt of pendingInterrupts.splice(0)) interrupt()
   })
   yield* Effect.addFinalizer(() => endGrace)
   yield* Effect.forkScoped(Effect.andThen(stopping.await, Effect.delay(endGrace, graceMillis)))

@@ -24,7 +24,7 @@ const faultTags: ReadonlySet<unknown> = new Set([
 const builtInErrors: ReadonlySet<unknown> = new Set([Error, RangeError, SyntaxError, TypeError])
 
 /** Whether a wait for data or for a lock has reached its caller's timeout, while the store was healthy. */
-export const isEndOfWait = (error: unknown): boolean => {
+export const isWaitTimeout = (error: unknown): boolean => {
   const timeout = isTagged(error, "LockError") && hasProperty(error, "reason") ? error.reason : error
   const isTimeout = isTagged(timeout, "TransactionTimeout") || isTagged(timeout, "LockTimeout")
   return isTimeout && hasProperty(timeout, "wasWaiting") && timeout.wasWaiting === true
@@ -37,7 +37,7 @@ export const isEndOfWait = (error: unknown): boolean => {
 const isUnexpected = (error: unknown): boolean => {
   if (StoreError.is(error))
     return !isDenial(error) && error.reason._tag !== "NotUnique" && error.reason._tag !== "Closed"
-  if (isEndOfWait(error)) return false
+  if (isWaitTimeout(error)) return false
   return hasProperty(error, "_tag") ? faultTags.has(error._tag) : builtInErrors.has(error?.constructor)
 }
 

@@ -1,6 +1,8 @@
 /**
- * What a server does around each call of a collection: it refuses overload (`Workload.ts`), checks the permissions of
- * users, and turns defects into typed errors.
+ * The middleware around each call of a collection. A *guard* wraps one handler: it applies admission control
+ * (`Workload.ts`) and backpressure, gives the handler its permission check, and turns defects into typed errors.
+ *
+ * A `Permit` is a concurrency slot in a lane (`Lane.ts`). It has nothing to do with permissions.
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -34,12 +36,13 @@ export interface Call {
   readonly requestId?: RequestId | undefined
   /** The span in which the client has made the call. */
   readonly remoteParentSpan?: ExternalSpan | undefined
-  /** Only for a call that its client wants in order. */
+  /** Set if the call must commit in the order in which its client sent it (`PipelinedCall.ts`). */
   readonly pipelined?: PipelinedCall | undefined
 }
 
+/** Describes the operation that a guard wraps. */
 interface GuardedTarget extends Target {
-  /** Whether the operation only reads, so that a call can be repeated. */
+  /** Whether a call has no side effects, so that the server may discard its result and run it again. */
   readonly isRepeatable?: boolean | undefined
   /** Set if each call of the operation is a batch. Returns the number of calls in the batch. */
   readonly sizeOf?: ((payload: any) => number) | undefined
@@ -48,24 +51,24 @@ interface GuardedTarget extends Target {
   /**
    * Whether the operation uses a partition or another store, so that it can run while the server's own store is down.
    */
-  readonly isApart?: boolean | undefined
+  readonly usesOtherStore?: boolean | undefined
   /**
    * Set if the operation runs in partitions. Returns the circuit breaker of a call's partition. Returns `undefined` if
    * the call has no partition, in which case the handler refuses the call.
    */
-  readonly watchOf?: ((payload: any) => Effect.Effect<PartitionWatch | undefined, never, any>) | undefined
+  readonly circuitBreakerOf?: ((payload: any) => Effect.Effect<PartitionWatch | undefined, never, any>) | undefined
 }
 
 /**
  * Wraps the handler of an operation. `target` is `undefined` if its calls need no permission.
  *
- * The guard does not check the permission by itself. The handler must wrap its work in `permit`, which does. So a
- * retried call can get its stored result without the permission.
+ * The handler must wrap its work in `authorize`, which checks the permission. The guard leaves that to the handler, so
+ * that a retried call can get its stored result even if the permission has since been revoked.
  */
 type Guard<S> = (
   name: string,
   target: GuardedTarget | undefined,
-  handler: (payload: unknown, call: Call, permit: (run: S) => S) => S
+  handler: (payload: unknown, call: Call, authorize: (run: S) => S) => S
 ) => (payload: unknown, call: Call) => S
 
 /** Returns the lane of a call. Nothing is known of a call without a target, so it counts as one that may wait. */
@@ -76,7 +79,8 @@ const laneOf = (target: Target | undefined): LaneName => {
 }
 
 /**
- * Whether this is a user's call that only reads. It then runs with `IsYielding`, so that it never makes writers wait.
+ * Whether this is a user's call that needs only the read permission. It then runs with low priority (`IsYielding`), so
+ * that it never makes writers wait.
  */
 const isReadByUser = (caller: Caller, target: Target | undefined): boolean =>
   caller._tag !== "Administrator" && target?.isReading === true
@@ -111,18 +115,20 @@ export interface Guards {
   readonly withPermit: (name: string, client: object, user: string | undefined, store: string) => WithPermit
 }
 
-const permitOf = (caller: Caller, target: GuardedTarget | undefined) => (run: Effect.Effect<any, StoreError, any>) => {
-  if (target === undefined) return run
-  const checked = permitted(caller, target, run)
-  return target.isApart === true ? Effect.andThen(requireKnownPermissions(needsOf(target)), checked) : checked
-}
+const authorizerOf =
+  (caller: Caller, target: GuardedTarget | undefined) => (run: Effect.Effect<any, StoreError, any>) => {
+    if (target === undefined) return run
+    const checked = permitted(caller, target, run)
+    return target.usesOtherStore === true ? Effect.andThen(requireKnownPermissions(needsOf(target)), checked) : checked
+  }
 
-const streamPermitOf =
+const streamAuthorizerOf =
   (caller: Caller, target: GuardedTarget | undefined) => (run: Stream.Stream<any, StoreError, any>) => {
     if (target === undefined) return run
     const checked = permittedStream(caller, target, run)
-    // A stream reads a stored permission for each chunk anyway, but nothing in it would notice that a login has ended.
-    if (target.isApart !== true || caller._tag !== "EndUser") return checked
+    // A stream on another store keeps running while the server's own store is down, and then misses forced disconnects.
+    // So an end user's login is confirmed for each chunk. Stored permissions are read for each chunk anyway.
+    if (target.usesOtherStore !== true || caller._tag !== "EndUser") return checked
     const known = requireKnownPermissions(needsOf(target))
     return Stream.mapArrayEffect(checked, (elements) => Effect.as(known, elements))
   }
@@ -134,21 +140,21 @@ const streamPermitOf =
 const admit = <A>(
   workload: Workload,
   work: Work,
-  findWatch: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
-  isRead: boolean,
+  findBreaker: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
+  isRepeatable: boolean,
   start: (lane: Lane, permit: Permit) => Effect.Effect<A, StoreError, any>
 ): Effect.Effect<A, StoreError, any> => {
-  if (findWatch === undefined) return workload.call(work, start)
-  const found = workload.call({ ...work, lane: "wait", store: "unknown" }, () => findWatch)
-  return Effect.flatMap(found, (watch) =>
-    watch === undefined
+  if (findBreaker === undefined) return workload.call(work, start)
+  const found = workload.call({ ...work, lane: "wait", store: "unknown" }, () => findBreaker)
+  return Effect.flatMap(found, (breaker) =>
+    breaker === undefined
       ? workload.call(work, start)
-      : watch.call(workload.call({ ...work, store: watch.key }, start), isRead)
+      : breaker.call(workload.call({ ...work, store: breaker.key }, start), isRepeatable)
   )
 }
 
 /** Returns the function that describes a call to the limits. A call that names no store counts as one for `Store`. */
-const workDescriber = (workload: Workload) => {
+const makeWorkOf = (workload: Workload) => {
   const connections = new WeakMap<ServerClient, InFlight>()
   return (name: string, lane: LaneName, store: Work["store"], { user }: Caller, payload: unknown, call: Call): Work => {
     let connection = connections.get(call.client)
@@ -171,54 +177,59 @@ export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
   const pipelines = new Pipelines()
   const reportError = reportDenial(refusals())
-  const workOf = workDescriber(workload)
+  const workOf = makeWorkOf(workload)
   return {
     withPermit: liveQueryLimiter(workload),
     call: (name, target, handler) => {
       const lane = laneOf(target)
-      const isRead = target?.isRepeatable === true
+      const isRepeatable = target?.isRepeatable === true
       const guarded = (payload: unknown, call: Call) => {
-        const counted = Effect.withFiber((fiber) => {
+        const admitted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const one = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const singleCall = workOf(name, lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
-          const work = calls === 1 ? one : { ...one, weight: calls, calls }
-          const called = admit(workload, work, target?.watchOf?.(payload), isRead, (callLane, permit) => {
-            const begun = handler(payload, call, permitOf(caller, target))
-            const handled = isReadByUser(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
-            if (target?.kind !== "function") return handled
+          const work = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
+          const findBreaker = target?.circuitBreakerOf?.(payload)
+          const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
+            const body = handler(payload, call, authorizerOf(caller, target))
+            const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
+            if (target?.kind !== "function") return run
             if (call.pipelined !== undefined) {
+              // While a slow earlier call of its pipeline blocks it, the lane doesn't count it as running.
               call.pipelined.whileHeldUp = (wait) => callLane.whileHeldUp(permit, fiber, wait)
+              // If the pipeline's calls conflict instead, the queueing time of those in the lane's queue starts over.
               call.pipelined.onEarly = () => callLane.restartTime(permit)
             }
             // The server can't know beforehand whether a function waits for data. If it does, it frees its slot in the
             // lane and in its pipeline, because a call behind it may bring that data.
-            return Effect.provideService(handled, OnWait, () => {
+            return Effect.provideService(run, OnWait, () => {
               callLane.leave(permit, fiber)
               call.pipelined?.noteWait(fiber)
             })
           })
-          if (caller._tag === "Administrator") return called
-          return Effect.tapError(called, (error) => Effect.replicateEffect(reportError(error), calls))
+          if (caller._tag === "Administrator") return response
+          return Effect.tapError(response, (error) => Effect.replicateEffect(reportError(error), calls))
         })
-        return withoutDefects(name, respondWhenRead(counted, isRead))
+        // Backpressure: the call waits while the client has too many unread responses.
+        return withoutDefects(name, respondWhenRead(admitted, isRepeatable))
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
-        const order = isRead || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
-        // Calls in partitions are not ordered, except mutations: partitions share no pipeline entry that could keep the
-        // order.
-        const handled =
-          order === undefined || (target?.watchOf !== undefined && !order.isMutation)
+        const order =
+          isRepeatable || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
+        // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the
+        // last committed call (`pipelineEntries.ts`), and partitions share no cell.
+        const response =
+          order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
             ? guarded(payload, call)
             : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
-        if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, handled)
-        return lane === "keepAlive" ? untraced(handled) : handled
+        if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, response)
+        return lane === "keepAlive" ? untraced(response) : response
       }
     },
     stream: (name, target, handler) => (payload, call) => {
       const opened = Effect.map(currentCaller, (caller) => {
-        const elements = Stream.suspend(() => handler(payload, call, streamPermitOf(caller, target)))
+        const elements = Stream.suspend(() => handler(payload, call, streamAuthorizerOf(caller, target)))
         const work = workload.stream(
           workOf(name, "wait", target?.storeKey, caller, payload, call),
           caller._tag === "Administrator" ? elements : Stream.tapError(elements, reportError)

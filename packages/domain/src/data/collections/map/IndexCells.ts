@@ -339,7 +339,7 @@ export class IndexCells<K, V> {
 
   /**
    * Updates the index for an entry that changes from `old` to `next`. `after` has the index cells of `next`. If the
-   * entry claims unique keys, this first calls `beforeClaim` with their cells, and then checks them. Throws
+   * entry claims unique keys, this first calls `beforeUniqueCheck` with their cells, and then checks them. Throws
    * `StoreError` (`NotUnique`) if another entry has one of them.
    */
   update(
@@ -348,7 +348,7 @@ export class IndexCells<K, V> {
     old: Value | undefined,
     next: Value | undefined,
     after: EntryCells,
-    beforeClaim: (cellKey: Key, cells: ReadonlyArray<Key>) => void
+    beforeUniqueCheck: (cellKey: Key, cells: ReadonlyArray<Key>) => void
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
     const known = this.isUnique ? this.cellsToRead(tx, cellKey, old) : this.cellsOf(tx, cellKey, old)
@@ -364,7 +364,7 @@ export class IndexCells<K, V> {
     const added = [...after].filter((cell) => !hasCells || !before.has(cell))
     const claimed = this.uniqueAmong(added)
     if (claimed.length > 0) {
-      beforeClaim(cellKey, claimed)
+      beforeUniqueCheck(cellKey, claimed)
       for (const cell of claimed) {
         const other = this.otherHolder(tx, cell, entrySuffix)
         if (other !== undefined) throw this.notUnique(entrySuffix, other)
@@ -457,7 +457,7 @@ export class IndexCells<K, V> {
   }
 
   /** Fetches what `update` of a unique index reads to remove the cells of some stored entries. */
-  prefetchOwn(tx: TxView, items: ReadonlyArray<Item>): void {
+  prefetchOldCells(tx: TxView, items: ReadonlyArray<Item>): void {
     const own = items.flatMap(({ key: cellKey, value }) => {
       const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, value), () => noCells)
       return this.uniqueAmong(cells).map((cell) => ({ cell, entrySuffix: this.suffixOf(cellKey) }))

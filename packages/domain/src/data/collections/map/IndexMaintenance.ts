@@ -144,7 +144,7 @@ export class IndexMaintenance {
 
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
-    return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
+    return outsideTransactions(findProblems(this.indexes.forMigrationCheck(), verification))
   }
 
   /** The problems that `untilReady` has found, and that must keep a release from starting. */
@@ -165,7 +165,7 @@ export class IndexMaintenance {
     const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.succeed(false)
     const open = indexes.base.operation("open", () => {})
-    return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
+    return open.pipe(Effect.andThen(indexes.ignoreDenied(indexes.untilComplete(indexes.declared))), Effect.as(true))
   }
 
   /**
@@ -196,7 +196,7 @@ export class IndexMaintenance {
       for (const { id, isUsed } of this.listIn(tx))
         if (isUsed) indexes.registry.amend(tx, id, { mayHaveFlaws: undefined })
     })
-    return indexes.ifAllowed(Effect.andThen(clearMayHaveFlaws, this.drainPending))
+    return indexes.ignoreDenied(Effect.andThen(clearMayHaveFlaws, this.drainPending))
   }
 
   /**
@@ -227,12 +227,12 @@ export class IndexMaintenance {
    * process that starts later then verifies them.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
-    const { complete, registry } = this.indexes
+    const { buildAll, registry } = this.indexes
     const putOldIndexesOnTrial = this.indexes.operation((tx) => {
       for (const { id, isUsed } of this.listIn(tx))
         if (!isUsed && registry.isBeforeMigration(tx, id)) registry.amend(tx, id, { isOnTrial: true })
     })
-    return outsideTransactions(Effect.andThen(complete, putOldIndexesOnTrial))
+    return outsideTransactions(Effect.andThen(buildAll, putOldIndexesOnTrial))
   }
 
   /**
@@ -244,7 +244,7 @@ export class IndexMaintenance {
     return Effect.gen({ self: this }, function* () {
       // A new generation is verified, too. An interrupted call with other code may have built a part of it.
       for (let [open, replaced] = [indexes.declared, 0]; open.length > 0; replaced++) {
-        yield* indexes.complete
+        yield* indexes.buildAll
         const used = yield* indexes.operation((tx) =>
           open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
         )

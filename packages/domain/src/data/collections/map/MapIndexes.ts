@@ -3,14 +3,19 @@
  *
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRegistry.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
- * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
- * was there before, it also sets a *stale flag*, because its old cells may be left.
+ * only marks the entry as *pending*, with a `todo` cell, and the next reader of that generation *catches up*: it
+ * indexes the pending entries. If the entry was there before, the writer also sets a *stale flag*, because its old
+ * cells may be left. Garbage collection removes these (`staleCells.ts`).
  *
  * A total (a maintained aggregate) counts as an index here. Only its cells are different (`TotalCells.ts`): each entry
- * has a *share*, a cell that says what the entry has added to the total.
+ * has a *share*, a cell with the entry's contribution to the total.
  *
- * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index. `of` is the function of an index that
- * gives an entry's index keys.
+ * The store can't compare code, so a process verifies that its *key extractor* (the option `of` of an index) gives the
+ * stored index keys (`indexVerification.ts`). `verified` says how many entries it has compared: none, a sample, or all.
+ * Code that fails the verification is recorded as *refuted*. A *flaw* is a stored entry that violates an index, such as
+ * a duplicate in a unique index.
+ *
+ * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index.
  */
 import * as Effect from "effect/Effect"
 import { isDenial, isTooLarge } from "../../../backend/errors.ts"
@@ -51,20 +56,20 @@ import type { EntryCells } from "./IndexedEntry.ts"
 import * as Entries from "./indexEntries.ts"
 import type { Work } from "./indexPass.ts"
 import { type Declared, IndexRegistry } from "./IndexRegistry.ts"
-import { type Chosen, newVersionError, verifyRest, verifySample } from "./indexVerification.ts"
+import { type UsedIndexes, newVersionError, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
 import { openCells, sweepIfNoted, TotalCounters } from "./TotalCells.ts"
 
 /**
- * How many entries at each end of the map a process checks, to see whether its own `of` gives the stored index keys.
- * Comparing the text of `of` is not enough, because a function that it calls may have changed.
+ * How many entries at each end of the map a process checks, to see whether its key extractor gives the stored keys.
+ * Comparing the extractor's source text is not enough, because a function that it calls may have changed.
  */
 const sampleItems = 16
 
 /**
- * While another release writes to the map, stale cells keep appearing, so the search for them would run all the time.
- * After each search, the process therefore pauses this many times as long as the search took.
+ * While another release writes to the map, stale cells keep appearing, so garbage collection would never stop.
+ * After each pass, the process therefore pauses this many times as long as the pass took.
  */
 const pauseFactor = 4n
 
@@ -99,6 +104,7 @@ export class MapIndexes<K, V> {
   private readonly totals: ReadonlyArray<string>
   private readonly byStore = new WeakMap<object, StoreState<K, V>>()
   private readonly declarations: Declarations<K, V>
+  /** The initializer that runs before the first `operation` on a store. It checks the map's Schema. */
   private readonly opening: Opening<any>
 
   constructor(
@@ -150,8 +156,8 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Waits until the index `name` is built and up to date. Without a name, waits for the unique indexes, which a write needs. If
-   * the caller is in a transaction, that transaction then restarts, because its snapshot is from before the build.
+   * Waits until the index `name` is built and up to date. Without a name, waits for the unique indexes, which a write
+   * needs. If the caller is in a transaction, that transaction then restarts, because its snapshot predates the build.
    */
   catchUp(name?: string): Effect.Effect<void, StoreError, any> {
     const wanted = this.declared.filter(({ definition }) =>
@@ -168,14 +174,14 @@ export class MapIndexes<K, V> {
   /**
    * Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up.
    */
-  reading<A>(
+  readOperation<A>(
     name: string,
     label: string,
     run: (tx: TxView) => A,
     firstReads?: FirstReads
   ): Effect.Effect<A, StoreError, any> {
     const { base } = this
-    const again = () => Effect.andThen(this.catchUp(name), this.reading(name, label, run))
+    const again = () => Effect.andThen(this.catchUp(name), this.readOperation(name, label, run))
     return Effect.catchIf(
       Operation.make(base.store, label, run, base.opening, firstReads),
       (error) => error === outdatedIndex,
@@ -198,14 +204,14 @@ export class MapIndexes<K, V> {
   }
 
   /** Returns a complete index. Throws `outdatedIndex` if it must be built first, or `StoreError` (`SchemaMismatch`). */
-  ready(tx: TxView, name: string): IndexCells<K, V> {
+  requireReady(tx: TxView, name: string): IndexCells<K, V> {
     const index = this.usedIn(tx, name)
     // The index may still be building, or may have been dropped. The attempt's snapshot may also be from before the end
     // of the build.
     if (index === undefined || this.registry.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
-    // Since the verification, a process with another `of` may have written wrong cells. This process then verifies them
-    // again, as a new process would.
+    // Since the verification, a process with a different key extractor may have written wrong cells. If the count of
+    // failed verifications has risen, this process verifies the cells again, as a new process would.
     const refutations = this.registry.refutationsOf(tx, index.id)
     if (index.verified === "all" && refutations > index.refutations) {
       index.refutations = refutations
@@ -218,7 +224,7 @@ export class MapIndexes<K, V> {
   /**
    * Makes an operation that checks the map's Schema first, but does not open its indexes. It is for the work on the
    * indexes themselves: opening, building and verifying them. Such work reads much of the map once, so the operation
-   * evicts the entries and index cells from the read cache when it ends.
+   * drops the entries and index cells from the read cache when it ends.
    */
   operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     const { items, meta, store } = this.base
@@ -232,7 +238,7 @@ export class MapIndexes<K, V> {
   }
 
   /** Returns the same indexes for `Migrations.check`, whose operations must not record the map's migrations. */
-  toCheck(): MapIndexes<K, V> {
+  forMigrationCheck(): MapIndexes<K, V> {
     return new MapIndexes(this.base, this.key, this.declarations, this.base.registration.openingTo("check"))
   }
 
@@ -242,12 +248,12 @@ export class MapIndexes<K, V> {
    * Updates all indexes for the change of one entry. `by` is set if the change is not an operation of the user:
    * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index,
    *   which an update would refuse.
-   * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
-   *   are. It also leaves the indexes of the previous release alone, because it drops these at its end
+   * - `migrate` rewrites a value, but this process decodes it to the same result, so the indexes that it uses stay as
+   *   they are. The previous release's indexes are skipped too, because `migrate` drops them when it finishes
    *   (`IndexMaintenance.prepare`). In all other generations, the entry becomes pending.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
-    if (this.declared.length === 0 && this.listToWrite(tx).length === 0) return
+    if (this.declared.length === 0 && this.generationsForWrite(tx).length === 0) return
     for (const update of this.updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
   }
 
@@ -261,9 +267,9 @@ export class MapIndexes<K, V> {
     by?: ChangedBy,
     prepared?: PreparedCells<K, V>
   ): ReadonlyArray<Update> {
-    const generations = this.listToWrite(tx)
+    const generations = this.generationsForWrite(tx)
     if (hasNewValues && by === undefined) {
-      for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
+      for (const { definition } of this.declared) if (definition.isUnique) this.requireReady(tx, definition.name)
     }
     const updates: Array<Update> = []
     for (const generation of generations) {
@@ -287,7 +293,7 @@ export class MapIndexes<K, V> {
     // again.
     let mayHavePending = true
     // `IndexCells.update` calls this with the cells of the unique keys that the entry is about to take.
-    const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
+    const beforeUniqueCheck = (cellKey: Key, cells: ReadonlyArray<Key>) => {
       if (prepared === undefined) {
         assumeNew(tx, this.base.items, cells)
         tx.prefetch(cells, [Entries.firstPending(index), index.firstFlaw])
@@ -297,11 +303,12 @@ export class MapIndexes<K, V> {
     }
     return (cellKey, before, after) => {
       const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
-      index.update(tx, cellKey, before, after, cells, beforeClaim)
+      index.update(tx, cellKey, before, after, cells, beforeUniqueCheck)
     }
   }
 
-  private listToWrite(tx: TxView): ReadonlyArray<Generation> {
+  /** Reads the list of generations. A process that declares no index expects none, which saves a round trip. */
+  private generationsForWrite(tx: TxView): ReadonlyArray<Generation> {
     return this.declared.length === 0 ? this.registry.listToWrite(tx) : this.registry.list(tx)
   }
 
@@ -336,10 +343,10 @@ export class MapIndexes<K, V> {
   prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
     if (items.length === 0) return
     const cellKeys = items.map(({ key }) => key)
-    const totals = this.listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
+    const totals = this.generationsForWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
     const keys = this.sharesOf(totals, cellKeys)
     if (keys.length > 0) tx.prefetch(keys, [])
-    for (const index of this.uniqueIn(tx)) index.prefetchOwn(tx, items)
+    for (const index of this.uniqueIn(tx)) index.prefetchOldCells(tx, items)
   }
 
   /**
@@ -347,11 +354,11 @@ export class MapIndexes<K, V> {
    * suspended and run again, and would convert all its values a second time.
    */
   prefetchRewrite(tx: TxView): void {
-    for (const { id } of this.listToWrite(tx)) this.registry.isBeforeMigration(tx, id)
+    for (const { id } of this.generationsForWrite(tx)) this.registry.isBeforeMigration(tx, id)
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
-  areNone(tx: TxView): boolean {
+  hasNoIndexes(tx: TxView): boolean {
     return this.declared.length === 0 && this.registry.listToWrite(tx).length === 0
   }
 
@@ -359,13 +366,13 @@ export class MapIndexes<K, V> {
    * Reads an entry that is about to change. Fetches the list of generations and the entry's shares in the same round
    * trip, because the write will need them.
    */
-  readToWrite(tx: TxView, cellKey: Key): Value | undefined {
+  readForUpdate(tx: TxView, cellKey: Key): Value | undefined {
     if (this.declared.length > 0) tx.prefetch([...this.keysOfEntries(tx, [cellKey]), this.registry.listKey], [])
     return tx.get(cellKey)
   }
 
   /**
-   * Guesses that an entry is absent, which saves `readToWrite` a round trip. The guess may be wrong until the commit
+   * Guesses that an entry is absent, which saves `readForUpdate` a round trip. The guess may be wrong until the commit
    * has checked it. So don't use this if the old value is passed to a function of the user.
    */
   assumeNew(tx: TxView, cellKey: Key): void {
@@ -374,8 +381,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Prepares the writes of some values. It fetches in one round trip what they will read: the old values, their shares,
-   * the list of generations, and the owners of their unique keys. If the entries give up unique keys, or take them over
-   * from others, that needs further round trips.
+   * the list of generations, and the holders of their unique keys. If the entries give up unique keys, or take them
+   * over from others, that needs further round trips.
    *
    * Returns a function to use instead of `update`. The caller must call it once for each of `writes`, in their order.
    * It is faster than `update`, because the states of the indexes were checked once for all writes.
@@ -385,14 +392,14 @@ export class MapIndexes<K, V> {
     const keys = writes.map(([cellKey]) => cellKey)
     const unique = this.uniqueIn(tx)
     const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
-    const claimed = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
-    const own = this.keysOfEntries(tx, keys).concat(...claimed)
+    const uniqueKeys = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
+    const keysToRead = this.keysOfEntries(tx, keys).concat(...uniqueKeys)
     const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
-    assumeNew(tx, this.base.items, own)
-    tx.prefetch(this.declared.length === 0 ? own : [...own, this.registry.listKey], ranges)
+    assumeNew(tx, this.base.items, keysToRead)
+    tx.prefetch(this.declared.length === 0 ? keysToRead : [...keysToRead, this.registry.listKey], ranges)
     for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
-      index.prefetchOwn(tx, itemsAt(tx, keys))
-      index.prefetchHolders(tx, claimed[i]!)
+      index.prefetchOldCells(tx, itemsAt(tx, keys))
+      index.prefetchHolders(tx, uniqueKeys[i]!)
     }
     let position = 0
     const updates = this.updatesIn(tx, true, undefined, (index) => found[unique.indexOf(index)]?.[position])
@@ -403,24 +410,24 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Indexes the pending entries, so that a check of the unique keys `claimed` sees them. Throws if this process can't
+   * Indexes the pending entries, so that a check of `uniqueKeys` sees them. Throws if this process can't
    * index a pending entry that might have one of these keys. Two kinds of entry are no reason to throw:
    * - the entry `replaced`, because it is being overwritten
-   * - an entry for which `of` fails. It has no index key, and can get one only by a write, which is checked.
+   * - an entry for which the key extractor fails. It has no index key, and only a checked write can give it one.
    */
-  private catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
+  private catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, uniqueKeys: ReadonlyArray<Key>): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
       const cellKey = this.base.items + entry.entrySuffix
-      const mayShare =
-        entry.cells?.some((cell) => claimed.includes(cell)) ?? !index.canDecode(tx, cellKey, tx.get(cellKey)!)
-      if (cellKey !== replaced && mayShare) throw Entries.notIndexedError(index, entry)
+      const mayCollide =
+        entry.cells?.some((cell) => uniqueKeys.includes(cell)) ?? !index.canDecode(tx, cellKey, tx.get(cellKey)!)
+      if (cellKey !== replaced && mayCollide) throw Entries.notIndexedError(index, entry)
     })
   }
 
   /**
    * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
-   * for an old one. In a total, a removed entry loses its share immediately. In an index, the cleanup removes its
-   * cells.
+   * for an old one. In a total, a removed entry loses its share immediately. In an index, garbage collection
+   * removes its cells (`requestSearch` schedules it).
    */
   private setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
@@ -462,8 +469,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Returns the stored generation that matches a declared index, if there is one. Compares a sample of its cells with
-   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `startsSweep`, it also starts the cleanup
-   * of a total's empty counters (`sweepIfNoted`).
+   * this process's key extractor, and sets `mismatch` if they differ. Only reads. With `startsSweep`, it also schedules
+   * the removal of a total's empty counters, if a writer has left a note that asks for it.
    */
   find(declared: Declared<K, V>, startsSweep = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const { definition, options } = declared
@@ -477,6 +484,8 @@ export class MapIndexes<K, V> {
         if (generation.state !== "ready") return index
         const { mends, refutedCode } = this.registry.definitionOf(tx, generation.id)!
         const refuted = refutedCode?.find(([each]) => each === declared.fingerprintIn(tx).code)
+        // Code that has failed a verification before is a mismatch. If `migrate` has built this generation to replace a
+        // faulty one (`mends`), the entries kept as test cases (`witnesses`) are compared before the sample.
         index.mismatch =
           (refuted && index.differsAt(refuted[1])) ??
           Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
@@ -509,7 +518,7 @@ export class MapIndexes<K, V> {
    * Runs work that writes. Returns `undefined` for a user who may only read, and in a process that `migrate` has fenced
    * off.
    */
-  ifAllowed<A>(work: Work<A>): Work<A | undefined> {
+  ignoreDenied<A>(work: Work<A>): Work<A | undefined> {
     return Effect.flatMap(this.base.store, ({ engine }: StoreShape) =>
       Effect.catchIf(
         work,
@@ -527,8 +536,8 @@ export class MapIndexes<K, V> {
     const storeState = yield* this.operation((tx) => this.storeState(tx))
     const { background, indexes } = storeState
     const steps = Effect.gen({ self: this }, function* () {
-      for (const declared of this.declared) yield* this.ifAllowed(this.chooseGeneration(declared, indexes))
-      const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
+      for (const declared of this.declared) yield* this.ignoreDenied(this.chooseGeneration(declared, indexes))
+      const isBuilding = yield* this.ignoreDenied(buildOnePage(this, [...indexes.values()]))
       if (isBuilding === true) background.schedule("build", this.build(storeState))
       yield* this.verifyNewCode(storeState)
     })
@@ -544,7 +553,7 @@ export class MapIndexes<K, V> {
     yield* Effect.onInterrupt(background.join("open", steps), () => Effect.sync(openLater))
   })
 
-  /** Waits for the build of all indexes that this process uses. They share one pass. */
+  /** Waits for the build of all indexes in use, which share one pass. Returns the errors of totals that overflow. */
   private build({ background, indexes }: StoreState<K, V>): Work<Overflows> {
     return background.join(
       "build",
@@ -559,7 +568,7 @@ export class MapIndexes<K, V> {
   private verifyNewCode(storeState: StoreState<K, V>): Work<void> {
     const { background, indexes } = storeState
     return Effect.map(verifySample(this, this.usedWithDeclarations(indexes)), (withChangedDefault) => {
-      if (withChangedDefault.length > 0) background.schedule("verify unused", this.verifyUnused(storeState))
+      if (withChangedDefault.length > 0) background.schedule("verify unused", this.verifyBeforeUse(storeState))
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
       const rest = Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "sample"))
@@ -568,15 +577,16 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Waits for the full verification of the indexes that this process can't use before that, because a default has
-   * changed. They share one pass.
+   * Waits for the full verification of the indexes that this process can't use yet. If the default of a field in the
+   * map's Schema has changed, a sample may miss the affected entries. The indexes share one pass.
    */
-  private verifyUnused({ background, indexes }: StoreState<K, V>): Work<void> {
+  private verifyBeforeUse({ background, indexes }: StoreState<K, V>): Work<void> {
     const verify = Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "none"))
     return background.join("verify unused", verify)
   }
 
-  private usedWithDeclarations(indexes: StoreState<K, V>["indexes"]): Chosen {
+  /** Pairs each index that this process uses with its declaration. */
+  private usedWithDeclarations(indexes: StoreState<K, V>["indexes"]): UsedIndexes {
     return new Map(
       this.declared.flatMap((declared) => {
         const index = indexes.get(declared.definition.name)
@@ -613,14 +623,14 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Like `untilComplete` for all indexes, for `migrate`, which has a verification of its own. */
-  get complete(): Work<void> {
+  /** Builds all indexes and catches up. Skips the verification, because the caller, `migrate`, runs its own. */
+  get buildAll(): Work<void> {
     return Effect.forEach(this.declared, (each) => this.completeOne(each, false), { discard: true })
   }
 
   /**
-   * Builds one index until it is `ready`, choosing a new generation if its own was dropped. Then compares new code with
-   * it if `verifies` is set, and indexes its pending entries.
+   * Builds one index until it is `ready`, choosing a new generation if its own was dropped. Then, if `verifies` is set,
+   * verifies it against this process's key extractor. Finally indexes its pending entries.
    */
   private completeOne({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
     const stateOf = (tx: TxView, name: string) => {
@@ -640,8 +650,8 @@ export class MapIndexes<K, V> {
       }
       if (verifies) yield* this.verifyNewCode(storeState)
       const index = indexes.get(name)!
-      if (verifies && index.verified === "none") yield* this.verifyUnused(storeState)
-      // If the verification has failed, this process has another `of`, and would spoil the index for the others.
+      if (verifies && index.verified === "none") yield* this.verifyBeforeUse(storeState)
+      // If the verification has failed, this process has a different key extractor, and would corrupt the index.
       if (index.verified !== "none") yield* this.indexPending(index)
     })
   }

@@ -124,7 +124,7 @@ export const read = <K, V, P extends Plan, A>(
     const body = (tx: TxView) => {
       const { plan: planOrError, reads } = plannedIn(tx)
       tx.prefetch(reads.keys, reads.ranges)
-      const index = indexes.ready(tx, name)
+      const index = indexes.requireReady(tx, name)
       const plan = Result.getOrThrow(planOrError)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
@@ -142,7 +142,7 @@ export const read = <K, V, P extends Plan, A>(
       }
       return result
     }
-    return indexes.reading(name, `${name}.${label}`, body, (tx) => plannedIn(tx).reads)
+    return indexes.readOperation(name, `${name}.${label}`, body, (tx) => plannedIn(tx).reads)
   }
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined
@@ -254,7 +254,7 @@ const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource
   },
   cellsOf: (tx) => {
     const { base } = indexes
-    const { cells, changedEntries, flawedEntries, staleFlags } = indexes.ready(tx, name)
+    const { cells, changedEntries, flawedEntries, staleFlags } = indexes.requireReady(tx, name)
     return [base.items, base.index, cells, changedEntries, flawedEntries, staleFlags].map(rangeWithin)
   }
 })

@@ -36,7 +36,7 @@ import { openCells } from "./TotalCells.ts"
 type Index = IndexCells<any, any>
 
 /** The indexes that a process uses, each with its declaration. */
-export type Chosen = ReadonlyMap<Index, Declared<any, any>>
+export type UsedIndexes = ReadonlyMap<Index, Declared<any, any>>
 
 /** The progress of the comparison of an index with its map. The index has all entries up to `cursor`. */
 export interface IndexProgress {
@@ -190,7 +190,7 @@ export const markVerified = (
  * Returns the `ready` indexes whose field `verified` has the given value, and for which the store records no
  * verification of this process's code. If it records one by now, sets `verified` of that index to `"all"`.
  */
-const unverifiedIndexes = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
+const unverifiedIndexes = Effect.fnUntraced(function* (map: Indexes, chosen: UsedIndexes, verified: Index["verified"]) {
   const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
   if (wanted.length === 0) return []
   const found = yield* map.operation((tx) =>
@@ -206,7 +206,7 @@ const unverifiedIndexes = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
  * Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. Leaves out
  * those with a changed default, and returns them.
  */
-export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
+export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: UsedIndexes) {
   const unverified = yield* unverifiedIndexes(map, chosen, "none")
   if (unverified.length === 0) return []
   const indexes = yield* map.operation((tx) =>
@@ -237,7 +237,7 @@ type Progress = readonly [code: number, cursor: string]
  * Compares all entries with the indexes whose field `verified` has the given value, and stops using the indexes that
  * differ. The progress is kept in the store, so the verification ends even if each process lives only for a short time.
  */
-export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: "none" | "sample") {
+export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: UsedIndexes, verified: "none" | "sample") {
   const indexes = yield* unverifiedIndexes(map, chosen, verified)
   const isInUse = verified === "sample"
   const resumeAt = yield* map.operation((tx) =>

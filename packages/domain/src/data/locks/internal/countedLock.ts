@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import { countExit } from "../../../stm/operations/counted.ts"
-import { isEndOfWait } from "../../../stm/reports/faults.ts"
+import { isWaitTimeout } from "../../../stm/reports/faults.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { AnyLock } from "../LockTree.ts"
@@ -16,8 +16,8 @@ import type { AnyLock } from "../LockTree.ts"
 type Methods<Id> = Pick<AnyLock<Id>, "withLock" | "withLockIfFree">
 
 /**
- * `nameOf` returns the lock's name in reports, and is called after the work. If it returns `undefined`, nothing is
- * counted.
+ * Adds metrics to a lock. `nameOf` returns the lock's name in reports, and is called after the work. If it returns
+ * `undefined`, nothing is counted.
  */
 export const countedLock = <Id>(
   store: StoreKey<Id>,
@@ -43,12 +43,13 @@ export const countedLock = <Id>(
         if (name === undefined) return
         // Finding the lock taken, or giving up the wait, is not an error. It is counted as a skip, because skips reveal
         // a stuck holder.
-        const isSkipped = !hasBegun && (Exit.isSuccess(exit) || isEndOfWait(Cause.squash(exit.cause)))
+        const isSkipped = !hasBegun && (Exit.isSuccess(exit) || isWaitTimeout(Cause.squash(exit.cause)))
         const tally = reporter.tally(isSkipped ? "skip" : "lock", name)
-        // If a server takes the lock for a client, the call ends with the grant. Its duration is not that of the work,
-        // so it is not recorded.
+        // If a server takes the lock for a client, the call ends as soon as the lock is granted. Its duration is not
+        // that of the work, so it is not recorded.
         const isTimed = Context.get(context, ClientRequests.Current) === undefined
-        if (countExit(tally, exit) && isTimed) tally.time(monotonicMillis(clock) - beganMillis)
+        const isCounted = countExit(tally, exit)
+        if (isCounted && isTimed) tally.time(monotonicMillis(clock) - beganMillis)
       })
     })
   return {

@@ -18,7 +18,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
-import { afterBody, allowsOtherCommits, InboxProbe, restartAfter, transactionOf } from "./InboxProbe.ts"
+import { afterBody, allowsOtherCommits, InboxProbe, relayAndRestart, transactionOf } from "./InboxProbe.ts"
 import { hasInbox } from "../operations/inboxRows.ts"
 
 /**
@@ -81,9 +81,9 @@ export class CatchUp implements CatchesUp {
     const waiting = InboxCells.rangeOf(queue, "waiting")
     known.probe.begin(tx, waiting)
     const result = read()
-    if (!known.probe.finds(tx, waiting)) return result
-    if (id !== undefined && !known.probe.finds(tx, InboxCells.idRange(queue, id))) return result
-    return restartAfter(tx, this.relay(tx, queue, known))
+    if (!known.probe.hasRow(tx, waiting)) return result
+    if (id !== undefined && !known.probe.hasRow(tx, InboxCells.idRange(queue, id))) return result
+    return relayAndRestart(tx, this.relay(tx, queue, known))
   }
 
   /**
@@ -105,7 +105,7 @@ export class CatchUp implements CatchesUp {
     const known = this.stateIn(root, subject?.queue ?? this.inbox.name)
     if (known.checkedIn !== root && known.state !== "forbidden") {
       known.checkedIn = root
-      known.probe.forgetOld(root)
+      known.probe.discardStale(root)
       known.furtherRelays = known.state === "relayed" ? known.furtherRelays + 1 : 0
       if (known.furtherRelays <= maxFurtherRelays) known.state = "unknown"
       else known.furtherRelays = 0

@@ -1,7 +1,11 @@
 /**
  * Lets a transaction *probe* a range for a cell that appeared without a commit: a row that SQL has added to an inbox
  * (`core/InboxCells.ts`). `CatchUp.ts` uses it. No cache of the engine would know of such a cell, so a probe goes
- * directly to the store. A probe is in no read set, and later attempts of the transaction reuse its result.
+ * directly to the store. A probe is in no read set. Later attempts of the transaction reuse its result, until
+ * `CatchUp.ts` calls `discardStale` to probe again after the transaction's body.
+ *
+ * This file also has the hooks into the engine that `CatchUp.ts` needs: to restart a transaction after a *relay*, which
+ * turns the inbox's rows into jobs, and to defer an operation to the end of the body.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -30,23 +34,24 @@ interface Probe {
 export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
 
 /**
- * Whether other commits may happen while this transaction runs, as the relay in `restartAfter` needs. They may not
- * under `Store.runLocked`, which makes all other commits wait, or under `Tx.explain`, which must change nothing.
+ * Whether a relay can commit while this transaction runs. It can't under `Store.runLocked` (`isExclusive`), which
+ * blocks all other commits, or under `Tx.explain` (`standsIn`), which is a dry run.
  */
 export const allowsOtherCommits = (tx: TxView): boolean =>
   asAttempt(tx).transaction.options.isExclusive === undefined && engineIn(tx).standsIn === undefined
 
 /** Ends the attempt, runs `relay` in transactions of its own, and starts over. */
-export const restartAfter = (tx: TxView, relay: Effect.Effect<void, StoreError, any>): never => {
-  const first = Effect.suspend(() => {
-    // This transaction may hold keys or priority. The commits of the relay would wait for these, so it releases them.
+export const relayAndRestart = (tx: TxView, relay: Effect.Effect<void, StoreError, any>): never => {
+  const beforeRestart = Effect.suspend(() => {
+    // After conflicts, this transaction may have priority, or its turn in the queues of hot keys (`Contender.ts`).
+    // The commits of the relay would wait for these, so it releases them.
     asAttempt(tx).transaction.contender?.releaseAll()
     return outsideLocks(outsideTransactions(relay))
   })
-  return tx.restart("jobs that SQL had added were not relayed yet", first)
+  return tx.restart("jobs that SQL had added were not relayed yet", beforeRestart)
 }
 
-/** The operations that run when the body of the current attempt has ended. */
+/** The deferred operations, which run when the body of the current attempt has ended. */
 class LastOperations implements Participant {
   static readonly is = typeId(this, "LastOperations")
   operations: Array<(tx: TxView) => void> = []
@@ -63,13 +68,14 @@ class LastOperations implements Participant {
 }
 
 /**
- * Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction.
+ * Defers an operation to the end of the transaction's body. In a single-operation transaction, does nothing and returns
+ * `false`.
  */
 export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
   const { transaction } = asAttempt(tx)
   if (transaction.isOneOperation) return false
-  const last = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())
-  last.operations.push(operation)
+  const deferred = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())
+  deferred.operations.push(operation)
   return true
 }
 
@@ -90,16 +96,16 @@ export class InboxProbe {
     }
     const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
     // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`). The
-    // probe yields too, so that it leaves together with these reads.
+    // probe yields too, so that it is sent in the same batch.
     const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
-    engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
-    // The probe costs a round trip anyway, so the first reads go to the store with it. If they came from the cache,
-    // checking them would cost a second round trip.
+    engine.fork(Effect.exit(Effect.onExit(sent, end)), /* startImmediately */ true)
+    // The probe costs a round trip anyway, so the first reads bypass the cache and go with it. Validating cached
+    // reads would cost a second round trip.
     if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
   }
 
-  /** Discards the probes of earlier attempts, and those from before a commit that this attempt may have seen. */
-  forgetOld(tx: TxView): void {
+  /** Discards the probes of earlier attempts, and those that are older than this attempt's read version. */
+  discardStale(tx: TxView): void {
     const { root } = asAttempt(tx)
     for (const [start, { attempt, exit }] of this.byStart) {
       const isOlder = exit !== undefined && Exit.isSuccess(exit) && exit.value.version < root.version
@@ -108,7 +114,7 @@ export class InboxProbe {
   }
 
   /** Whether the probe has found a cell that the user may read. Like a read, it may make the operation run again. */
-  finds(tx: TxView, range: Range): boolean {
+  hasRow(tx: TxView, range: Range): boolean {
     this.begin(tx, range)
     const { ended, exit } = this.byStart.get(range.start)!
     const { root, transaction } = asAttempt(tx)
@@ -125,10 +131,10 @@ export class InboxProbe {
       throw error
     }
     // The probe is newer than the snapshot. A relay in between may have turned a row into a job, which neither the
-    // probe nor the snapshot shows. So the snapshot must be checked against the store.
+    // probe nor the snapshot shows. So `doubt` marks the snapshot for validation against the store.
     if (root.version < exit.value.version) {
-      // A held snapshot stays old on purpose, so it would fail that check each time. But it still has the rows that
-      // were relayed since, so this looks for rows in the snapshot.
+      // A pinned (`held`) snapshot stays old on purpose, so it would always fail validation. But it still has the rows
+      // that were relayed since, so this looks for rows in the snapshot.
       if (root.snapshot.state === "held") return root.peek({ ...range, limit: 1 }).length > 0
       root.snapshot.doubt()
     }

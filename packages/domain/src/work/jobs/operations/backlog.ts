@@ -11,7 +11,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../../stm/operations/ownWrites.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
-import { firstOf } from "../stored/limits/groups.ts"
+import { headRange } from "../stored/limits/groups.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { State } from "../types/JobTypes.ts"
 
@@ -47,7 +47,7 @@ const oldestInGroups = (tx: TxView, cells: JobCells, permits: Range): number => 
   )
   const taken = all.filter(({ group }) => !paused.has(group))
   const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
-  const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
+  const queues = [...groups].slice(0, maxGroups).map((group) => headRange(cells, group))
   tx.prefetch([], queues)
   const queued = queues
     .flatMap((queue) => peekWithOwnWrites(tx, queue))

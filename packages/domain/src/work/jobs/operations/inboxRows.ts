@@ -17,7 +17,7 @@ export interface Row {
   readonly addedMillis: number
   readonly value: unknown
   readonly options: unknown
-  /** Why the queue has refused it. */
+  /** Why the queue has rejected it. */
   readonly error: string | undefined
 }
 
@@ -30,26 +30,28 @@ export const rowOf = (stored: Value): Row => {
     addedMillis:
       typeof addedMillis === "number" && Number.isSafeInteger(Math.floor(addedMillis)) ? Math.floor(addedMillis) : 0,
     value,
+    // `encoded` is no option of the job, but a binary copy of `value` (`RowCodec.ts`).
     options: Predicate.hasProperty(options, "encoded") ? Struct.omit(options, ["encoded"]) : options,
     error: typeof error === "string" ? error : undefined
   }
 }
 
-/** Deletes a row, and the cell by which its job's id finds it. */
+/** Deletes a row, and its entry in the index by job id. */
 export const deleteRow = (tx: TxView, queue: string, key: Key, id: string): void => {
   tx.delete(key)
   tx.delete(InboxCells.idKey(queue, id, InboxCells.positionOf(queue, key)))
 }
 
-/** Returns the positions of the rows with an id, the newest first. The caller reads the job next, so this fetches both. */
+/** Returns the positions of the rows with this id, newest first. Also prefetches the job, which is read next. */
 export const positionsOf = ({ cells, ids }: JobQueue<any>, tx: TxView, id: string, limit?: number) => {
+  // Only validates the id: encoding throws if it is invalid.
   ids.encodeOwn(cells.jobs, id)
   const range = { ...InboxCells.idRange(cells.name, id), limit, reverse: true }
   cells.prefetchId(tx, id, [range])
   return tx.range(range).map(({ key }) => key.slice(range.start.length))
 }
 
-/** Deletes the rows at these positions, whether they wait or were refused. Returns whether there were any. */
+/** Deletes the rows at these positions, whether they wait or were rejected. Returns whether there were any. */
 export const deleteRowsAt = (tx: TxView, queue: string, id: string, positions: ReadonlyArray<Key>): boolean => {
   for (const position of positions)
     for (const state of InboxCells.states) deleteRow(tx, queue, InboxCells.rowKey(queue, state, position), id)

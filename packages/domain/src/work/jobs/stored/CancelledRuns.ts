@@ -40,7 +40,7 @@ export class CancelledRuns {
   }
 
   private wakeKeyOf(session: string): Key {
-    return this.wakeKeys + this.idleWorkers.endOf(session)
+    return this.wakeKeys + this.idleWorkers.keySuffixOf(session)
   }
 
   private keyOf({ id, metadata }: StoredJob): Key {

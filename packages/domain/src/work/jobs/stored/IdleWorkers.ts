@@ -5,6 +5,8 @@
  *
  * A woken worker must try to take a job, or the job would wait although other workers are idle. So a worker that leaves
  * the list without doing so wakes another worker. So does the cleanup after a worker that has died.
+ *
+ * A parked worker (`Parker.ts`) has no work either, but is not in this list. A new job wakes all parked workers.
  */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -16,7 +18,7 @@ const marker = fromCounter(0)
 
 export class IdleWorkers {
   /**
-   * Prefix of the list: `(name, null, "idle", running, began, since, session, wakeKey)`.
+   * Prefix of the list: `(name, null, "idle", running, startedAt, idleSince, session, wakeKey)`.
    *
    * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
    * to one process, whose code and caches stay warm, while the others sleep. The *scheduler*, the one worker that does
@@ -35,18 +37,18 @@ export class IdleWorkers {
   }
 
   /**
-   * Returns the key of a worker's cell in the list. `running` is the number of its running jobs, and `began` is when it
-   * first looked for jobs. `since` is when it joins now, and must be unique within the session.
+   * Returns the key of a worker's cell in the list. `running` is the number of its running jobs, and `startedAt` is
+   * when it first looked for jobs. `idleSince` is when it joins now, and must be unique within the session.
    */
-  keyOf(running: number, began: number, since: number, session: string): Key {
-    return this.list + encode([running, began, since]) + this.endOf(session)
+  keyOf(running: number, startedAt: number, idleSince: number, session: string): Key {
+    return this.list + encode([running, startedAt, idleSince]) + this.keySuffixOf(session)
   }
 
   /**
-   * Returns the last two parts of each wake key (`WakeKeys.ts`) of a session. All these wake keys are on one
-   * channel.
+   * Returns the last two parts of the keys that a session's workers wait for. The last part names the session's own
+   * notification channel (`WakeKeys.ts`), so its process is not notified of the queue's other keys.
    */
-  endOf(session: string): Key {
+  keySuffixOf(session: string): Key {
     return encodePart(session) + wakeKeyPart(this.list + session)
   }
 
@@ -64,7 +66,7 @@ export class IdleWorkers {
    * that it never took, so this wakes another worker.
    */
   removeSession(tx: TxView, session: string): void {
-    const suffix = this.endOf(session)
+    const suffix = this.keySuffixOf(session)
     for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {
       if (key.endsWith(suffix)) this.leave(tx, key)
     }

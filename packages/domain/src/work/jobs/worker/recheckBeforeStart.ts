@@ -5,7 +5,7 @@
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDecided } from "../stored/JobCells.ts"
 import * as Gates from "../stored/limits/gates.ts"
-import { firstOf } from "../stored/limits/groups.ts"
+import { headRange } from "../stored/limits/groups.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
@@ -32,7 +32,7 @@ export const recheckBeforeStart = (
   waitedMillis: number
 ): number | null => {
   const { group, ready, startBy = Number.MAX_VALUE } = job.metadata
-  const behind = group && firstOf(cells, group.key)
+  const behind = group && headRange(cells, group.key)
   tx.prefetch([job.key, limits.controls, ...(group ? [cells.groups.gateKey(group.key)] : [])], behind ? [behind] : [])
   const stored = cells.jobWithKey(tx, job.key)
   if (stored === undefined || isDecided(stored.metadata)) return null
