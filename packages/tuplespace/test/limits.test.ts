@@ -6,7 +6,7 @@ import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 
 const tuple = Schema.Tuple([Schema.String])
 
-it("make throws a RangeError for a limit that is not a whole number", () => {
+it("make throws a RangeError if a limit is NaN", () => {
   for (const make of [LocalTupleSpace.make, StoreTupleSpace.make]) {
     for (const limit of ["maxDeliveries", "maxWaiters", "maxTuples", "listenerBuffer"]) {
       assert.throws(

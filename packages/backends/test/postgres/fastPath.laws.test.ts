@@ -29,12 +29,12 @@ import { bothLayers, clientLayer, locationAt } from "./withSql/support.ts"
 const steps = isFullScale ? 50_000 : 3000
 
 /** Opens stores whose attempts at the fast path are counted. */
-const fastPathProbe = () => {
+const fastPathSpy = () => {
   let tries = { succeeded: 0, failed: 0 }
-  let isAlwaysOpen = false
+  let isAlwaysEnabled = false
   class Counting extends CircuitBreaker {
     override mayTry(): boolean {
-      return super.mayTry() || isAlwaysOpen
+      return super.mayTry() || isAlwaysEnabled
     }
     override succeeded(): void {
       tries.succeeded++
@@ -45,35 +45,35 @@ const fastPathProbe = () => {
       super.failed()
     }
   }
-  const watch = Effect.provideService(MakeCircuitBreaker, () => new Counting())
+  const install = Effect.provideService(MakeCircuitBreaker, () => new Counting())
   return {
-    watch,
-    open: (...args: Parameters<typeof open>) => watch(open(...args)),
+    install,
+    open: (...args: Parameters<typeof open>) => install(open(...args)),
     tries: () => tries,
     /** From now on, a failure does not disable the fast path. Resets the counts. */
-    keepOpen: (): void => {
-      isAlwaysOpen = true
+    keepEnabled: (): void => {
+      isAlwaysEnabled = true
       tries = { succeeded: 0, failed: 0 }
     }
   }
 }
 
-type Parts = Pick<CommitRequest, "writes"> & Partial<CommitRequest>
+type RequestFields = Pick<CommitRequest, "writes"> & Partial<CommitRequest>
 
 /** Builds a batch as the engine does: it marks all earlier requests as resolved. */
-const batchOf = (client: Client, parts: ReadonlyArray<Parts>): ReadonlyArray<CommitRequest> => {
+const batchOf = (client: Client, parts: ReadonlyArray<RequestFields>): ReadonlyArray<CommitRequest> => {
   const requests = parts.map((each) => client.request(client.store.readCache!.version(), each.writes))
   return requests.map((request, i) => ({ ...request, resolvedBelow: requests[0]!.id!.sequence, ...parts[i] }))
 }
 
-const set = (key: string, text: string): Parts => ({ writes: [{ _tag: "Set", key, value: value(text) }] })
+const set = (key: string, text: string): RequestFields => ({ writes: [{ _tag: "Set", key, value: value(text) }] })
 
-const increment: Parts = { writes: [{ _tag: "Add", key: "c0", delta: 1 }] }
+const increment: RequestFields = { writes: [{ _tag: "Add", key: "c0", delta: 1 }] }
 
 /** Makes requests that are mostly simple, and otherwise almost simple. */
 class Requests {
   private readonly prng: Prng
-  /** Keys come and go, so that each cache lacks some. */
+  /** The window of keys in use slides forward, so that each process's cache misses some. */
   private firstKey = 0
   private otherSequence = 0
 
@@ -91,9 +91,9 @@ class Requests {
 
   batch(client: Client): ReadonlyArray<CommitRequest> {
     const { prng } = this
-    const filling = () => ({ writes: Array.from({ length: 3 }, () => this.set(this.queued())) })
+    const seedWrites = () => ({ writes: Array.from({ length: 3 }, () => this.set(this.queued())) })
     const parts = Array.from({ length: prng.between(1, 3) }, (_, i) =>
-      prng.chance(0.08) ? filling() : this.parts(client, i)
+      prng.chance(0.08) ? seedWrites() : this.parts(client, i)
     )
     const batch = batchOf(client, parts)
     // As with `PostgresTx`, whose requests don't wait for each other.
@@ -101,7 +101,7 @@ class Requests {
     return batch.map((each) => ({ ...each, resolvedBelow: Math.max(each.resolvedBelow - unresolved, 0) }))
   }
 
-  private parts(client: Client, index: number): Parts {
+  private parts(client: Client, index: number): RequestFields {
     const { prng } = this
     const cache = client.store.readCache!
     const reads = Array.from({ length: prng.below(3) }, this.key).flatMap((key): Array<ReadCheck> => {
@@ -110,7 +110,7 @@ class Requests {
       if (index > 0 && prng.chance(0.03)) return [{ key, version: cell?.version ?? 0, after: 0 }]
       return [{ key, version: prng.chance(0.03) ? cache.version() : (cell?.version ?? 0) }]
     })
-    const oddities: ReadonlyArray<Partial<CommitRequest>> = [
+    const edgeCases: ReadonlyArray<Partial<CommitRequest>> = [
       { resolvedBelow: 0 },
       { id: { client: "another", sequence: ++this.otherSequence }, resolvedBelow: 0 },
       { base: cache.version() + 5 },
@@ -119,7 +119,7 @@ class Requests {
       { writes: [{ _tag: "Set", key: "k".repeat(101), value: value("") }] }
     ]
     const writes = Array.from({ length: prng.between(1, 2) }, () => this.writes()).flat()
-    return { reads, writes, atMillis: prng.below(1000), ...(prng.chance(0.05) && prng.pick(oddities)) }
+    return { reads, writes, atMillis: prng.below(1000), ...(prng.chance(0.05) && prng.pick(edgeCases)) }
   }
 
   private writes(): ReadonlyArray<Write> {
@@ -198,7 +198,7 @@ const logOf = (store: Service, from: number, to: number) =>
     Stream.runCollect
   )
 
-/** Returns a function that commits a request as `PostgresTx` does. Unless it is committed, it leaves no trace. */
+/** Returns a function that commits a request as `PostgresTx` does. Any outcome but `Committed` is rolled back. */
 const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
   const sql = Context.get(yield* Layer.build(clientLayer(url)), SqlClient)
   // The driver is that of PostgreSQL.
@@ -215,13 +215,13 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
  * Three processes write in a random order. Compares each result with a store in memory that begins at the same version.
  */
 const compare = Effect.fnUntraced(function* (
-  probe: ReturnType<typeof fastPathProbe>,
+  spy: ReturnType<typeof fastPathSpy>,
   url: string,
   prng: Prng,
   recentCommits: number
 ) {
   const limits = { recentCommits, keyBytes: 100, outcomesPerClient: 2 + (recentCommits >> 4) }
-  const processes = yield* Effect.replicateEffect(probe.open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
+  const processes = yield* Effect.replicateEffect(spy.open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
   const first = yield* processes[0]!.version
   const reference = MemoryBackend.make({ version: first, limits })
   const requests = new Requests(prng)
@@ -231,11 +231,11 @@ const compare = Effect.fnUntraced(function* (
   for (let i = 0; i < steps; i++) {
     const same = <A, E>(step: (store: Service) => Effect.Effect<A, E>, store = client.store) =>
       Effect.zipWith(step(store), step(reference), (actual, expected) => assertSame(actual, expected, `step ${i}`))
-    const commit = Effect.fnUntraced(function* (batch: ReadonlyArray<CommitRequest>, isCopy = false) {
+    const commit = Effect.fnUntraced(function* (batch: ReadonlyArray<CommitRequest>, isRetry = false) {
       const withSql = batch.length === 1 && prng.chance(0.5) ? yield* commitWithSql(client.store, batch[0]!) : undefined
       const replies = withSql?._tag === "Committed" ? [withSql] : yield* client.store.commit(batch)
       assertSame(replies, yield* reference.commit(batch), `step ${i}`)
-      if (withSql !== undefined && !isCopy) assert.strictEqual(withSql._tag, replies[0]!._tag, `step ${i}`)
+      if (withSql !== undefined && !isRetry) assert.strictEqual(withSql._tag, replies[0]!._tag, `step ${i}`)
     })
     if (prng.chance(0.25)) client = prng.pick(processes)
     const earlier = sent.get(client)!
@@ -248,7 +248,7 @@ const compare = Effect.fnUntraced(function* (
       const batch = requests.batch(client)
       earlier.push(batch)
       if (prng.chance(0.03)) yield* same((store) => store.outcome(batch.at(-1)!.id!), processes[2]!.store)
-      // Otherwise it arrives after later ones, or never.
+      // Some batches are held back. They arrive after later ones, or never.
       if (prng.chance(0.85)) yield* commit(batch)
     }
   }
@@ -278,24 +278,26 @@ const takeOf = (from: string, to: string | undefined, suffix = "", limit = 1): W
   limit
 })
 
-/** Batches that look simple, with the cells before them. Random ones hardly ever meet these cases. */
-const trickyBatches: Record<string, readonly [cells: Record<string, string>, ...batch: ReadonlyArray<Partial<Parts>>]> =
-  {
-    "a take whose target the batch has set": [{ q1: "a" }, set("t1", "b"), { writes: [takeOf("q", "t")] }],
-    "two takes with one target": [{ q1: "a", q1x: "b" }, { writes: [takeOf("q", "t", "x"), takeOf("q", "t")] }],
-    "two takes with different targets": [{ q1: "a", q2: "b" }, { writes: [takeOf("q", "t"), takeOf("q", "u")] }],
-    "a take of a cell that another take has moved": [{ q1: "a" }, { writes: [takeOf("q", "t"), takeOf("t", "u")] }],
-    "a take that makes a key too long": [{ q1: "a" }, { writes: [takeOf("q", "t", "x".repeat(99))] }],
-    "a take of too many bytes": [
-      { q1: "a".repeat(600_000), q2: "b".repeat(600_000) },
-      { writes: [takeOf("q", "t", "", 2)] }
-    ],
-    "takes of too many keys": [
-      Object.fromEntries(Array.from({ length: 1026 }, (_, i) => [`q${i}`, ""])),
-      { writes: [takeOf("q", undefined, "", 1000), takeOf("q", undefined, "", 26)] }
-    ],
-    "two reads of an absent key": [{}, { reads: [{ key: "a", version: 1 }] }, { reads: [{ key: "a", version: 0 }] }]
-  }
+/** Batches that look simple, each with the store's initial cells. Random batches hardly ever hit these cases. */
+const trickyBatches: Record<
+  string,
+  readonly [cells: Record<string, string>, ...batch: ReadonlyArray<Partial<RequestFields>>]
+> = {
+  "a take whose target the batch has set": [{ q1: "a" }, set("t1", "b"), { writes: [takeOf("q", "t")] }],
+  "two takes with one target": [{ q1: "a", q1x: "b" }, { writes: [takeOf("q", "t", "x"), takeOf("q", "t")] }],
+  "two takes with different targets": [{ q1: "a", q2: "b" }, { writes: [takeOf("q", "t"), takeOf("q", "u")] }],
+  "a take of a cell that another take has moved": [{ q1: "a" }, { writes: [takeOf("q", "t"), takeOf("t", "u")] }],
+  "a take that makes a key too long": [{ q1: "a" }, { writes: [takeOf("q", "t", "x".repeat(99))] }],
+  "a take of too many bytes": [
+    { q1: "a".repeat(600_000), q2: "b".repeat(600_000) },
+    { writes: [takeOf("q", "t", "", 2)] }
+  ],
+  "takes of too many keys": [
+    Object.fromEntries(Array.from({ length: 1026 }, (_, i) => [`q${i}`, ""])),
+    { writes: [takeOf("q", undefined, "", 1000), takeOf("q", undefined, "", 26)] }
+  ],
+  "two reads of an absent key": [{}, { reads: [{ key: "a", version: 1 }] }, { reads: [{ key: "a", version: 0 }] }]
+}
 
 onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   const seed = chooseSeed()
@@ -303,12 +305,12 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   for (const recentCommits of [4, 16_384])
     it.live(`matches the store in memory, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
       Effect.gen(function* () {
-        const probe = fastPathProbe()
-        probe.keepOpen()
-        yield* compare(probe, url(), new Prng(seed), recentCommits)
+        const spy = fastPathSpy()
+        spy.keepEnabled()
+        yield* compare(spy, url(), new Prng(seed), recentCommits)
         assert.isEmpty(yield* ask(server(), leakedValues))
-        assert.isAbove(probe.tries().succeeded, steps / 50)
-        assert.isAbove(probe.tries().failed, steps / 50)
+        assert.isAbove(spy.tries().succeeded, steps / 50)
+        assert.isAbove(spy.tries().failed, steps / 50)
       })
     )
 
@@ -318,9 +320,9 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const limits = { keyBytes: 100 }
       const client = yield* open(url(), { namespace: name, limits })
       const reference = MemoryBackend.make({ version: yield* client.version, limits })
-      const filling = { writes: Object.entries({ ...cells, z: "" }).flatMap((cell) => set(...cell).writes) }
+      const seedWrites = { writes: Object.entries({ ...cells, z: "" }).flatMap((cell) => set(...cell).writes) }
       const adding = parts.map((each) => ({ ...each, writes: [...increment.writes, ...(each.writes ?? [])] }))
-      for (const each of [[filling], adding]) {
+      for (const each of [[seedWrites], adding]) {
         const batch = batchOf(client, each)
         assertSame(yield* client.store.commit(batch), yield* reference.commit(batch))
       }
@@ -330,20 +332,20 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live.each([0, 20])("a take finds what another process has put into an empty range, %i commits earlier", (later) =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const options = { schema: fresh().schema, limits: { recentCommits: 4 } }
-      const [client, other] = [yield* probe.open(url(), options), yield* open(url(), options)]
+      const [client, other] = [yield* spy.open(url(), options), yield* open(url(), options)]
       const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
       const take = Effect.map(
         Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
         ([reply]) => reply!._tag === "Committed" && reply!.taken![0]!.map(({ key }) => key)
       )
-      probe.keepOpen()
+      spy.keepEnabled()
       assert.deepStrictEqual([yield* take, yield* take], [[], []])
       yield* other.set("q1", "item")
       yield* Effect.replicateEffect(other.set("other", "1"), later)
       assert.deepStrictEqual(yield* take, ["q1"])
-      assert.deepStrictEqual(probe.tries(), { succeeded: 2, failed: 0 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 2, failed: 0 })
     })
   )
 
@@ -369,13 +371,13 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("does not advance the cached start of a range (its front) for a request with a duplicate id", () =>
+  it.live("does not advance the cached start of a range for a request with a duplicate id", () =>
     Effect.gen(function* () {
       const { schema } = fresh()
       const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
       for (const key of ["q1", "q2", "r1"]) yield* client.set(key, "")
       const read = (limit: number) => other.store.read({ keys: [], ranges: [{ start: "q", end: "r", limit }] })
-      // Only a front that has moved is sent to the server.
+      // A cached start (`Fronts.ts`) is sent to the server only once it has advanced. This read advances it.
       yield* read(1)
       const [request] = batchOf(client, [{ writes: [takeOf("r", undefined)] }])
       yield* client.store.commit([request!])
@@ -386,90 +388,90 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("ignores a duplicate of a resolved request, even after a late request with a lower resolvedBelow", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
-      const client = yield* probe.open(url(), { schema: fresh().schema })
+      const spy = fastPathSpy()
+      const client = yield* spy.open(url(), { schema: fresh().schema })
       const resolved = batchOf(client, [increment])
       yield* client.store.commit(resolved)
       const late = batchOf(client, [{ ...increment, resolvedBelow: resolved[0]!.id!.sequence }])
-      probe.keepOpen()
+      spy.keepEnabled()
       yield* client.store.commit(batchOf(client, [{ ...increment, resolvedBelow: late[0]!.id!.sequence }]))
       yield* client.store.commit(late)
-      assert.deepStrictEqual(probe.tries(), { succeeded: 2, failed: 0 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 2, failed: 0 })
       const version = yield* client.version
       yield* client.store.commit(resolved)
       assert.strictEqual(yield* client.version, version)
     })
   )
 
-  it.live("rejects a request that has read a lost value, even if the restore began no new epoch", () =>
+  it.live("rejects a request that has read a value that a restore lost, even if no new epoch began", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const original = yield* startServer()
       const network = yield* networkTo(original)
-      const client = yield* probe.open(network.url)
+      const client = yield* spy.open(network.url)
       yield* Effect.promise(() => original.stop())
       const copy = yield* scoped(() => original.copy())
       yield* Effect.promise(() => Promise.all([original.start(), copy.start()]))
       yield* client.store.commit(batchOf(client, [set("balance", "50")]))
       const lost = yield* client.version
       // The restored server knows the client, and advances past the version that the client has seen.
-      const other = yield* probe.open(copy.url)
+      const other = yield* spy.open(copy.url)
       yield* other.store.commit([{ ...batchOf(client, [set("other", "1")])[0]!, base: lost - 1 }])
       yield* other.set("other", "2")
-      // With a clock that was set back, nothing shows that the copy has made these commits itself.
+      // Backdates the log, as if the clock was set back. The copy then can't tell that it wrote these versions itself.
       yield* Effect.promise(() => copy.ask("update weft.log set written = 'epoch'"))
       network.target = copy
       yield* Effect.promise(() => original.stop())
       yield* client.version
-      probe.keepOpen()
+      spy.keepEnabled()
       const stale = batchOf(client, [{ ...set("balance", "51"), reads: [{ key: "balance", version: lost }] }])
       assert.strictEqual((yield* client.store.commit(stale))[0]!._tag, "Conflict")
-      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 0, failed: 1 })
     })
   )
 
   it.live("rejects requests from an earlier epoch with TooOld", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const { schema } = fresh()
-      const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
+      const [client, other] = [yield* spy.open(url(), { schema }), yield* spy.open(url(), { schema })]
       yield* client.store.commit(batchOf(client, [increment]))
       const [early, late] = [batchOf(client, [increment]), batchOf(client, [increment])]
-      probe.keepOpen()
+      spy.keepEnabled()
       yield* other.store.raiseEpoch!(yield* other.version)
       assert.strictEqual((yield* client.store.commit(early))[0]!._tag, "TooOld")
       assert.strictEqual((yield* client.store.commit(late))[0]!._tag, "TooOld")
-      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 2 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 0, failed: 2 })
     })
   )
 
   it.live("does not commit a duplicate request of a client that was evicted and has returned", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const options = { schema: fresh().schema, limits: { clients: 1 } }
-      const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
+      const [client, other] = [yield* spy.open(url(), options), yield* spy.open(url(), options)]
       const [delayed, batch] = [batchOf(client, [increment])[0]!, batchOf(client, [increment])]
       yield* client.store.commit(batch)
       yield* other.set("a", "1")
       yield* client.store.commit([{ ...delayed, base: yield* client.version }])
-      probe.keepOpen()
+      spy.keepEnabled()
       yield* client.store.commit(batch)
-      assert.strictEqual(probe.tries().succeeded, 0)
+      assert.strictEqual(spy.tries().succeeded, 0)
     })
   )
 
   it.live("a commit whose response is lost takes effect once", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const network = yield* networkTo(server())
-      const client = yield* probe.open(network.url, { schema: fresh().schema })
+      const client = yield* spy.open(network.url, { schema: fresh().schema })
       yield* client.store.commit(batchOf(client, [increment]))
       const version = (yield* client.version) + 1
-      probe.keepOpen()
+      spy.keepEnabled()
       network.cutsAt = firstResponseWith(version)
       assert.deepStrictEqual(yield* client.store.commit(batchOf(client, [increment])), [{ _tag: "Committed", version }])
       assert.strictEqual(yield* client.version, version)
-      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 0, failed: 1 })
     })
   )
 
@@ -487,7 +489,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("handles all commits of two processes that alternately add jobs and set keys", () =>
+  it.live("no commit falls back to the general path when two processes alternately add jobs and set keys", () =>
     Effect.gen(function* () {
       const jobs = DJobs.make("mails", { value: Schema.Int })
       const users = DMap.make("users", { key: Schema.Int, value: Schema.Int })
@@ -508,33 +510,33 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("handles all commits of concurrent PostgresTx transactions that add jobs", () => {
-    const probe = fastPathProbe()
+  it.live("no commit falls back to the general path when concurrent PostgresTx transactions add jobs", () => {
+    const spy = fastPathSpy()
     const jobs = DJobs.make("mails", { value: Schema.Int })
     const add = (n: number) => PostgresTx.transact(jobs.add(n))
     return Effect.gen(function* () {
       for (let n = 0; n < 3; n++) yield* add(n)
-      probe.keepOpen()
+      spy.keepEnabled()
       yield* Effect.forEach(
         Array.from({ length: 100 }, (_, n) => n),
         add,
         { concurrency: 8 }
       )
-      assert.deepStrictEqual(probe.tries(), { succeeded: 100, failed: 0 })
+      assert.deepStrictEqual(spy.tries(), { succeeded: 100, failed: 0 })
       assert.strictEqual((yield* jobs.counts).waiting, 103)
-    }).pipe(Effect.provide(bothLayers(locationAt(url()))), probe.watch)
+    }).pipe(Effect.provide(bothLayers(locationAt(url()))), spy.install)
   })
 
-  it.live("is rarely tried again if it fails each time", () =>
+  it.live("backs off after repeated failures", () =>
     Effect.gen(function* () {
-      const probe = fastPathProbe()
+      const spy = fastPathSpy()
       const { schema } = fresh()
-      const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
+      const [client, other] = [yield* spy.open(url(), { schema }), yield* spy.open(url(), { schema })]
       for (let i = 0; i < 240; i++) {
         yield* other.set(`k${i}`, "theirs")
         yield* client.store.commit(batchOf(client, [{ ...increment, reads: [{ key: `k${i}`, version: 0 }] }]))
       }
-      assert.strictEqual(probe.tries().failed, 4)
+      assert.strictEqual(spy.tries().failed, 4)
     })
   )
 })

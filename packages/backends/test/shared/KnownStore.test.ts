@@ -1,8 +1,8 @@
 /**
  * `KnownStore.next` decides what a process does with the store that it finds when it reconnects: accept it, open it
  * again, begin a new epoch, or fail. `home` is the store that the process opened first. A version is written as
- * epoch:counter. Each case lists what successive reconnects find, and the expected decision. `test/identity` uses real
- * servers.
+ * epoch:number. Each case lists the server's successive responses (`Opened`), each with the expected decision. The
+ * tests in `test/identity`, at the repository's root, use real servers.
  */
 import { maxEpoch, make as v } from "@weft/domain/core/commits/Version"
 import { StoreError } from "@weft/domain/StoreError"
@@ -18,133 +18,146 @@ const home: Opened = {
   createdMillis: 0,
   isNew: false
 }
-const elsewhere = { location: { name: "new" }, server: "second" }
+const elsewhere = { location: { name: "elsewhere" }, server: "second" }
+/** A backup of `home` with the commits up to version `upTo`, restored into an empty location. */
 const restored = (upTo: number) => ({
   ...elsewhere,
   version: v(2, 0),
   origin: { identity: "home", epoch: 2, upTo, hasReplaced: false }
 })
 
-/** What a server responds, as far as it differs from `home`, and the step that must follow. */
-type Exchange = readonly [Partial<Opened>, string]
+/** The fields in which a response differs from `home`, and the expected decision. */
+type Exchange = readonly [response: Partial<Opened>, decision: string]
+
+const lossLabels = { same: "no loss", wentBack: "rolled back", emptied: "wiped" }
 
 const describeStep = (known: KnownStore, step: ReturnType<KnownStore["next"]>): string => {
-  if (step === undefined) return `accept ${known.location.loss?.kind ?? "same"}`
+  if (step === undefined) return `accept: ${lossLabels[known.location.loss?.kind ?? "same"]}`
   if (StoreError.is(step)) return step.reason._tag
+  // `above` asks the server for an epoch after that of the given version.
   return step.above === known.version ? `new epoch at ${step.location}` : `open ${step.location}`
 }
 
 const checkExchanges = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Opening): void => {
-  let asked = first
-  for (const [found, expected] of exchanges) {
-    const step = known.next(asked ?? known.opening(), { ...home, ...found })
+  let request = first
+  for (const [response, expected] of exchanges) {
+    const step = known.next(request ?? known.opening(), { ...home, ...response })
     expect(describeStep(known, step)).toBe(expected)
-    asked = StoreError.is(step) ? undefined : step
+    request = StoreError.is(step) ? undefined : step
   }
 }
 
 const openHome = (reconnect = () => {}) => {
   const known = new KnownStore("the test", reconnect)
-  checkExchanges(known, [[{}, "accept same"]])
+  checkExchanges(known, [[{}, "accept: no loss"]])
   return known
 }
 
-/** A server in a new epoch, whose previous epoch ended before the version that the process has seen. */
+/**
+ * A server in a new epoch, whose previous epoch ended before the version that the process has seen. `epochBounds` has
+ * the first and last version of the previous epoch, and the first of the current one.
+ */
 const diverged = (server: string, epoch: number) => ({
   server,
   version: v(epoch, 50),
   location: { name: "home", epochBounds: [v(epoch - 1, 0), v(epoch - 1, 9), v(epoch, 0)] }
 })
 
+/** The server wrote the version that the process has seen. If the process saw it elsewhere, the commits differ. */
+const wroteSeenVersion = { hasMadeSeen: true }
+
 const cases: Record<string, ReadonlyArray<Exchange>> = {
-  "its store after a restart: accepts it": [[{ server: "second" }, "accept same"]],
-  "a new epoch without lost commits: accepts it": [[{ version: v(2, 0) }, "accept same"]],
-  "lost commits in its epoch: begins a new epoch": [
+  "accepts its store after a server restart": [[{ server: "second" }, "accept: no loss"]],
+  "accepts a new epoch that has lost no commits": [[{ version: v(2, 0) }, "accept: no loss"]],
+  "begins a new epoch if the store has lost commits of the current one": [
     [{ version: v(1, 49) }, "new epoch at home"],
-    [{ version: v(2, 0) }, "accept wentBack"]
+    [{ version: v(2, 0) }, "accept: rolled back"]
   ],
-  "an earlier epoch: begins a new epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
-  "lost commits, and another process's new epoch: notes the loss": [[diverged("second", 2), "accept wentBack"]],
-  "a copy with a different commit 1:50: begins a new epoch": [
-    [{ server: "second", hasMadeSeen: true }, "new epoch at home"]
+  "begins a new epoch if the store is back in an earlier one": [[{ version: v(0, 90) }, "new epoch at home"]],
+  "records a loss, but begins no epoch if another process already has": [
+    [diverged("second", 2), "accept: rolled back"]
   ],
-  "the server that has committed version 1:50: accepts it": [[{ hasMadeSeen: true }, "accept same"]],
-  "an older, different store: fails with Denied, but later accepts its own store": [
+  "begins a new epoch if another server has written its own version 1:50": [
+    [{ server: "second", ...wroteSeenVersion }, "new epoch at home"]
+  ],
+  "accepts the same server if it wrote version 1:50": [[wroteSeenVersion, "accept: no loss"]],
+  "fails with Denied on a different store created before time 1000, and later accepts its own": [
     [{ ...elsewhere, createdMillis: 999 }, "Denied"],
-    [{}, "accept same"]
+    [{}, "accept: no loss"]
   ],
-  "another store, created at time 1000: begins an epoch there": [
-    [{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]
+  "begins a new epoch in a different store created at time 1000": [
+    [{ ...elsewhere, createdMillis: 1000 }, "new epoch at elsewhere"]
   ],
-  "another store, created after time 1000: begins an epoch there": [
-    [{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]
+  "begins a new epoch in a different store created after time 1000": [
+    [{ ...elsewhere, createdMillis: 1001 }, "new epoch at elsewhere"]
   ],
-  "no store, and later its own store again: begins a new epoch each time": [
-    [{ ...elsewhere, isNew: true }, "new epoch at new"],
-    [{ ...elsewhere, version: v(2, 0) }, "accept emptied"],
+  "begins a new epoch if its store was wiped, and another if that store is put back": [
+    [{ ...elsewhere, isNew: true }, "new epoch at elsewhere"],
+    [{ ...elsewhere, version: v(2, 0) }, "accept: wiped"],
     [{}, "new epoch at home"],
-    [{ version: v(3, 0) }, "accept wentBack"]
+    [{ version: v(3, 0) }, "accept: rolled back"]
   ],
-  "a complete backup in a new location: opens it without a loss": [
-    [restored(v(1, 50)), "open new"],
-    [restored(v(1, 50)), "accept same"]
+  "opens a complete backup in a new location, and records no loss": [
+    [restored(v(1, 50)), "open elsewhere"],
+    [restored(v(1, 50)), "accept: no loss"]
   ],
-  "an older backup in a new location: opens it, and notes the loss": [
-    [restored(v(1, 49)), "open new"],
-    [restored(v(1, 49)), "accept wentBack"]
+  "opens an older backup in a new location, and records the loss": [
+    [restored(v(1, 49)), "open elsewhere"],
+    [restored(v(1, 49)), "accept: rolled back"]
   ],
-  "two alternating servers that lack each other's commits: fails with Denied at the fourth switch": [
-    [diverged("second", 2), "accept wentBack"],
-    [diverged("first", 3), "accept wentBack"],
-    [diverged("second", 4), "accept wentBack"],
+  "fails with Denied at the fourth switch between two servers that lack each other's commits": [
+    [diverged("second", 2), "accept: rolled back"],
+    [diverged("first", 3), "accept: rolled back"],
+    [diverged("second", 4), "accept: rolled back"],
     [diverged("first", 5), "Denied"],
-    [diverged("second", 4), "accept wentBack"]
+    [diverged("second", 4), "accept: rolled back"]
   ],
-  "two alternating servers with all commits, and then a loss on the current server: notes the loss": [
-    ...["second", "first", "second", "first"].map((server): Exchange => [{ server }, "accept same"]),
-    [diverged("first", 2), "accept wentBack"]
+  "accepts a loss on the current server, even after four lossless switches between servers": [
+    ...["second", "first", "second", "first"].map((server): Exchange => [{ server }, "accept: no loss"]),
+    [diverged("first", 2), "accept: rolled back"]
   ],
-  "a loss in the last epoch: fails with LimitExceeded": [
-    [{ version: v(maxEpoch, 50) }, "accept same"],
+  "fails with LimitExceeded after a loss in the highest possible epoch": [
+    [{ version: v(maxEpoch, 50) }, "accept: no loss"],
     [{ version: v(maxEpoch, 49) }, "LimitExceeded"]
   ]
 }
 
-describe("a process has seen version 1:50 at time 1000, and finds", () => {
+describe("on reconnecting, a process that saw version 1:50 at time 1000", () => {
   for (const [name, exchanges] of Object.entries(cases)) it(name, () => checkExchanges(openHome(), exchanges))
 })
 
 it.for<[string, ...Exchange]>([
-  ["the same history", {}, "accept same"],
-  ["another server", { server: "second" }, "new epoch at home"],
+  ["accepts a response of 1:50 from the same server", {}, "accept: no loss"],
+  ["begins a new epoch if another server responds with 1:50", { server: "second" }, "new epoch at home"],
   [
-    "another epoch",
+    "records a loss if the epoch ended at 1:50",
     { version: v(2, 0), location: { name: "home", epochBounds: [v(1, 0), v(1, 50), v(2, 0)] } },
-    "accept wentBack"
+    "accept: rolled back"
   ]
-])("a later version seen during a reconnect is kept, if the reconnect finds %s", ([, ...exchange]) => {
+])("a process that sees version 1:51 while it reconnects keeps that version, and %s", ([, ...exchange]) => {
   const known = openHome()
-  const asked = known.opening()
+  const request = known.opening()
+  // The response to another call arrives first.
   known.note(v(1, 51), 1001)
-  checkExchanges(known, [exchange], asked)
+  checkExchanges(known, [exchange], request)
   expect(known.version).toBeGreaterThanOrEqual(v(1, 51))
 })
 
-it("another store is Denied if it was created while the process still used its own", () => {
+it("a different store is Denied if it was created before the process last saw its own store", () => {
   const known = openHome()
   known.note(home.version, 2000)
   checkExchanges(known, [[{ ...elsewhere, createdMillis: 1500 }, "Denied"]])
 })
 
-it("the caller's request for a new epoch is carried over to a new location", () => {
+it("if the store has moved, the request to its new location still asks for the caller's new epoch", () => {
   const known = openHome()
   expect(known.next(known.opening(v(5, 0)), { ...home, ...restored(home.version) })).toMatchObject({ above: v(5, 0) })
 })
 
 it.for([
-  ["first", 0],
-  ["second", 1]
-] as const)("another store on the %s server causes %i new connections", ([server, count]) => {
+  ["keeps its connections if the same server has a different store", "first", 0],
+  ["reconnects if another server has a different store", "second", 1]
+] as const)("a process %s", ([, server, count]) => {
   let connections = 0
   checkExchanges(
     openHome(() => connections++),

@@ -1,6 +1,6 @@
 /**
- * `RecentCommits`, a store's bounded log, compared with a list of all commits. `WaitingStreams` must wake change
- * streams without a needless gap when that log is truncated.
+ * Checks `RecentCommits`, a store's bounded log, against a reference model that keeps all commits. `WaitingStreams`
+ * must wake change streams without a needless gap when that log is truncated.
  */
 import { expect, it } from "vitest"
 import type { CommitRecord, KeyChange } from "../../src/core/commits/Commit.ts"
@@ -11,9 +11,11 @@ import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
 const seed = chooseSeed()
 
+// The arguments of `RecentCommits`: first version, commits to keep, extra commits between trims, maximum bytes.
+
 it(`the log keeps the latest commits, while their size and number vary (replay: WEFT_SEED=${seed})`, () => {
   const random = new Prng(seed)
-  for (let round = 0; round < 10; round++) rememberCommits(random)
+  for (let round = 0; round < 10; round++) checkAgainstModel(random)
 })
 
 it("a waiting stream skips commits of other keys, even if a large commit empties the log", () => {
@@ -27,10 +29,11 @@ it("a waiting stream skips commits of other keys, even if a large commit empties
     recent.trim()
     streams.notify(recent)
   }
+  // The stream resumes after the three small commits. The log has already dropped the fourth.
   expect(wokenAt).toEqual([3])
 })
 
-it("commits of other keys never wake a stream that needs no progress, and leave it no gap", () => {
+it("a stream with `progress: false` is not woken by other keys, and resumes without a gap", () => {
   const recent = new RecentCommits(0, 300, 10, 1_000_000)
   const streams = new WaitingStreams()
   const wokenAt: Array<number> = []
@@ -59,7 +62,7 @@ it("all streams wake, even if waking the first one adds commits that truncate th
   expect(wokenAt).toEqual([0])
 })
 
-const rememberCommits = (random: Prng): void => {
+const checkAgainstModel = (random: Prng): void => {
   const recent = new RecentCommits(0, 300, 10, 20_000)
   const all: Array<CommitRecord> = []
   const randomKey = () => `k${10 + random.below(40)}`

@@ -1,4 +1,7 @@
-/** What the command line and clients do when something has failed: stores, servers, files and other programs. */
+/**
+ * Operating Weft: how commands, servers and clients handle damaged files and unreachable servers or stores. Also covers
+ * routine tasks: shutdown, compaction, listing locks, granting permissions and client certificates.
+ */
 import { spawn } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -38,8 +41,8 @@ afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 const users = DMap.make("users", { key: Schema.String, value: Schema.Int })
 const visits = DMap.make("visits", { key: Schema.String, value: Schema.Int })
 
-/** A store in a file, with two maps. Returns its path, and `weft` for it. */
-const filled = async (name: string) => {
+/** Creates a file store with two maps. Returns its path, and a function that runs CLI commands against it. */
+const makeSeededStore = async (name: string) => {
   const file = path.join(directory, name)
   const write = Effect.all([users.set("ada", 1), users.set("eve", 2), visits.set("bob", 3)])
   await Effect.runPromise(Effect.provide(write, Store.layer(FileBackend.layer({ path: file }))))
@@ -47,7 +50,7 @@ const filled = async (name: string) => {
 }
 
 it("a server exits with 1 when the file of its store is removed, so that its clients fail over", async () => {
-  const { file } = await filled("served.weft")
+  const { file } = await makeSeededStore("served.weft")
   const tokens = path.join(directory, "users")
   fs.writeFileSync(tokens, "ada:secret")
   const weft = runWeft({ WEFT_STORE: `file:${file}` }, () => fs.rmSync(file))
@@ -66,7 +69,7 @@ it("a server exits with 0 on SIGTERM, so that systemd reports no failure", async
 })
 
 it("an import refuses a truncated export, before it replaces anything", async () => {
-  const { weft } = await filled("replaced.weft")
+  const { weft } = await makeSeededStore("replaced.weft")
   const whole = (await weft("export")).printed
   const file = path.join(directory, "export.ndjson")
   fs.writeFileSync(file, whole.slice(0, whole.indexOf("eve")))
@@ -80,8 +83,8 @@ it("an import refuses a truncated export, before it replaces anything", async ()
   expect((await weft("import", file, "--replace")).exitCode).toBe(0)
 })
 
-it("one collection can be brought back from a backup", async () => {
-  const { weft } = await filled("now.weft")
+it("one collection can be restored from a backup", async () => {
+  const { weft } = await makeSeededStore("now.weft")
   const [backup, text] = [path.join(directory, "now.bak"), path.join(directory, "users.ndjson")]
   const old = ["--store", `file:${path.join(directory, "old.weft")}`]
   await weft("backup", backup)
@@ -97,8 +100,8 @@ it("one collection can be brought back from a backup", async () => {
   ])
 })
 
-it("weft compact shrinks the file of a store from which much was removed", async () => {
-  const { file, weft } = await filled("compact.weft")
+it("weft compact shrinks the file of a store after a large deletion", async () => {
+  const { file, weft } = await makeSeededStore("compact.weft")
   const texts = DMap.make("texts", { key: Schema.Int, value: Schema.String })
   const layer = () => Store.layer(FileBackend.layer({ path: file }))
   const fill = texts.setMany(Array.from({ length: 500 }, (_, i) => [i, "x".repeat(4_000)] as const))
@@ -114,7 +117,7 @@ it("weft compact shrinks the file of a store from which much was removed", async
 })
 
 it("export, backup and check of a corrupted store fail, and name the corrupted key", async () => {
-  const { file, weft } = await filled("corrupted.weft")
+  const { file, weft } = await makeSeededStore("corrupted.weft")
   // A large value has a block of its own.
   const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
   const write = texts.set("bob", "x".repeat(5000))
@@ -136,7 +139,7 @@ it("export, backup and check of a corrupted store fail, and name the corrupted k
   expect(await weft("check")).toMatchObject({ exitCode: 1, errors: expect.stringContaining(`bob")`) })
 })
 
-it("lock list shows the locks of all trees, and the host name of a holder", () =>
+it("lock list shows the locks of all namespaces (lock trees), and the host name of a holder", () =>
   run(
     Effect.gen(function* () {
       const served = Layer.succeed(Backend, MemoryBackend.make())
@@ -161,7 +164,7 @@ it("lock list shows the locks of all trees, and the host name of a holder", () =
     })
   ))
 
-it("inEnvironment turns a raft: URL into the servers' URL, so that commands start no second node", () => {
+it("resolveStoreVariable turns a raft: URL into the servers' URL, so that commands start no second node", () => {
   expect(resolveStoreVariable("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe(
     "weft://10.0.0.1,[::1]"
   )
@@ -258,7 +261,7 @@ it("if a server can't reach its store, a stream of changes continues at the next
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const unavailable = storeError(new StoreError.Unavailable({ message: "no way to the store" }))
+      const unavailable = storeError(new StoreError.Unavailable({ message: "the store is unreachable" }))
       const partitioned = { ...store, changes: () => Stream.fail(unavailable) }
       const ports = yield* Effect.forEach([partitioned, store], (each) => serve({}, Layer.succeed(Backend, each)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
@@ -271,11 +274,11 @@ it("if a server can't reach its store, a stream of changes continues at the next
     })
   ))
 
-it("a commit that one server refused and the next finds too old gets TooOld, not CommitUnknown", () =>
+it("if one server refuses a commit and the next replies TooOld, the result is TooOld, not CommitUnknown", () =>
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const unavailable = storeError(new StoreError.Unavailable({ message: "no way to the store" }))
+      const unavailable = storeError(new StoreError.Unavailable({ message: "the store is unreachable" }))
       const tooOld = { _tag: "TooOld", versionWatermark: 0, version: 0 } as const
       const stores = [
         { ...store, commit: () => Effect.fail(unavailable) },
@@ -289,7 +292,8 @@ it("a commit that one server refused and the next finds too old gets TooOld, not
         Effect.flatMap(Backend, (backend) => backend.commit([empty])),
         RemoteStore.layer({ url })
       )
-      // On a busy machine, the second copy may be sent just before the first connection has ended. Then it is lost.
+      // On a busy machine, the client may resend the commit on the first connection just before it closes. The outcome
+      // is then unknown, so the test tries again.
       expect(yield* Effect.retry(commit, { times: 10 })).toEqual([tooOld])
     })
   ))

@@ -11,7 +11,7 @@ import { run, serve } from "../support/served.ts"
 const clientOf = (port: number, options: Partial<RemoteStore.Options> = {}) =>
   Layer.build(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, ...options })))
 
-it("clients derive their lease from the failover time of the store, and refuse one that is too short", () =>
+it("a client's lease defaults to 5 times the store's failoverTimeout, and a lease under 3 times is refused", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({}, Layer.orDie(RaftBackend.layer({ id: "a", failoverTimeout: 8_000 })))

@@ -14,7 +14,7 @@ import { memoryDirectory } from "../support.ts"
 import { imports, rows } from "./importWorker.ts"
 
 const [count, kills, rowsPerStep] = isFullScale ? [1_000_000, 30, 500] : [4_000, 3, 10]
-const share = Math.floor(count / (kills + 1))
+const rowsPerKill = Math.floor(count / (kills + 1))
 
 it.live(
   `a job imports ${count} rows with checkpoints, and stores each once despite ${kills} kills`,
@@ -23,20 +23,21 @@ it.live(
       const file = path.join(yield* memoryDirectory, "import.weft")
       let worker: ChildProcess | undefined
       yield* Effect.addFinalizer(() => Effect.sync(() => worker?.kill("SIGKILL")))
-      const replaceWorker = (limit: number) => {
+      const replaceWorker = (stopAtRow: number) => {
         worker?.kill("SIGKILL")
-        worker = fork(path.join(import.meta.dirname, "importWorker.ts"), [file, `${limit}`], {
+        worker = fork(path.join(import.meta.dirname, "importWorker.ts"), [file, `${stopAtRow}`], {
           stdio: ["ignore", "ignore", "inherit", "ipc"]
         })
       }
       const program = Effect.gen(function* () {
         const id = yield* imports.add({ count, rowsPerStep })
         for (let kill = 1; kill <= kills; kill++) {
-          replaceWorker((kill + 0.9) * share)
-          yield* Tx.transact(Effect.flatMap(rows.size, (size) => Tx.check(size >= kill * share)))
+          // The worker stops short of the next kill point, so that the import never outruns the kills.
+          replaceWorker((kill + 0.9) * rowsPerKill)
+          yield* Tx.transact(Effect.flatMap(rows.size, (size) => Tx.check(size >= kill * rowsPerKill)))
         }
         replaceWorker(count)
-        assert.isAtLeast(yield* imports.awaitResult(id), kills + 1, "the attempts")
+        assert.isAtLeast(yield* imports.awaitResult(id), kills + 1, "the job's result is its number of attempts")
         assert.strictEqual(yield* rows.size, count)
         for (let start = 0; start < count; start += 2_000) {
           const wrong = (yield* rows.values({ from: start, until: start + 2_000 })).filter(

@@ -1,12 +1,14 @@
 /**
- * Deploys generated releases of one map while requests with a time limit keep arriving: with canaries, rollbacks, skipped
- * steps, bad entries and kills (`changes.ts`). The laws:
+ * Deploys generated releases of one map while requests with a time limit keep arriving: with canaries, rollbacks,
+ * skipped steps, bad entries and kills (`changes.ts`). The laws:
  *
- * 1. A release works exactly if `check` has no error for it.
+ * 1. A release works if and only if `Migrations.check` reports no error for it.
  * 2. Indexes and totals equal the data, and no acknowledged write is lost.
- * 3. No request fails in a deploy by the guide. Without `layerCheck`, all succeed again within the time of two builds.
+ * 3. No request fails in a deploy that follows the documented procedure. If a release skips the startup check
+ *    (`Migrations.layerCheck`), all requests succeed again within the time of two index builds.
  *
- * `WEFT_SEED` is the first seed, and `WEFT_HISTORIES` the number of histories that begin with each change.
+ * A *history* is a random sequence of the scenarios in `changes.ts`. `WEFT_SEED` is the first seed, and
+ * `WEFT_HISTORIES` the number of histories that begin with each scenario.
  */
 import { Cause, Effect, References } from "effect"
 import { it } from "vitest"
@@ -20,13 +22,14 @@ import { Fleet } from "./Fleet.ts"
 const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 50 : 1))
 const names = Object.keys(changes)
 
-const play = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<string>) {
+const runScenarios = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<string>) {
   yield* fleet.begin({ era: 0, optional: [], indexes: ["amount"] })
   for (const name of chosen) {
     fleet.log.push(name)
     yield* changes[name]!(fleet)
     yield* fleet.expectService
     yield* fleet.audit
+    // `true` runs the script directly on the store, without simulated limits and delays.
     if (fleet.random.chance(0.5)) yield* fleet.script(fleet.release, ({ users }) => DMap.dropUnusedIndexes(users), true)
   }
 })
@@ -34,11 +37,12 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<st
 const runHistory = (first: string, seed: number) => {
   const random = new Prng(seed * names.length + names.indexOf(first))
   const isLarge = first in longBuilds
-  const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40), seed % 3 !== 0)
+  const hasSmallLimits = seed % 3 !== 0
+  const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40), hasSmallLimits)
   const further = Array.from({ length: isLarge ? 0 : random.between(0, seed % 4) }, () => random.pick(names))
   const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run rollouts.simulation -t "${first}"`
   return new Sim({ seed, idleIterations: 1 }).run(
-    play(fleet, [first, ...further]).pipe(
+    runScenarios(fleet, [first, ...further]).pipe(
       Effect.timeout("20 minutes"),
       Effect.scoped,
       Effect.catchCause((cause) => Effect.die(new Error([Cause.pretty(cause), ...fleet.log, replay].join("\n")))),
@@ -48,10 +52,10 @@ const runHistory = (first: string, seed: number) => {
 }
 
 for (const first of names) {
-  it(`histories that begin with ${first}`, { timeout: 120_000 * histories }, async () => {
+  it(`the laws hold in histories that begin with ${first}`, { timeout: 120_000 * histories }, async () => {
     const seed = chooseSeed()
     for (let i = 0; i < histories; i++) await runHistory(first, seed + i)
   })
 }
 
-it("the histories have reached every listed situation", () => situations.assertAllReached())
+it("the histories hit every coverage point in `situations`", () => situations.assertAllReached())

@@ -1,8 +1,12 @@
 /**
  * Tests parked workers (`Parker.ts`). They make no call to the store, yet delays, retention and recovery still happen
- * on time. The scheduler is the one worker that does such timed work for a queue. The helpers are from
- * `workerWorld.ts`: `note` is a handler that records its start, `callsIn` counts calls to the store, and `warmUp` adds
- * enough jobs to keep a worker active.
+ * on time. A worker that is not parked is *awake*, and an awake worker that waits for a job is *idle*. The *scheduler*
+ * is the one awake worker that does a queue's timed work.
+ *
+ * Each test gets a fixture (`World`) from `workerWorld.ts`. `open` starts a process, and `start` runs a worker in a new
+ * process. `note` is a handler that records its start time in `starts`. `callsIn` counts the calls to the store during
+ * an effect, such as the sleep `anHour`. `warmUp` adds enough jobs to keep a worker awake, and `untilIdle` sleeps until
+ * all workers have parked.
  */
 import { Clock, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect } from "vitest"
@@ -34,8 +38,8 @@ import {
   type World
 } from "./workerWorld.ts"
 
-describe("a parked worker makes no call", () => {
-  test("after three reads at its start, if its options are stored already", function* ({ callsIn, note, open, start }) {
+describe("calls to the store", () => {
+  test("a second worker on an empty queue only makes three reads", function* ({ callsIn, note, open, start }) {
     yield* start(mails.worker(note))
     const { run } = yield* open
     const started = yield* callsIn(Effect.timeoutOption(run(mails.worker(note)), hour))
@@ -43,7 +47,7 @@ describe("a parked worker makes no call", () => {
     expect(started).toEqual({ reads: 3, commits: 0 })
   })
 
-  test("after it has run jobs with other workers", function* ({ callsIn, note, run, start, starts }) {
+  test("workers make no call once they have run all jobs", function* ({ callsIn, note, run, start, starts }) {
     yield* start(mails.worker(note))
     yield* start(mails.worker(note, { concurrency: 4 }))
     yield* start(
@@ -57,25 +61,32 @@ describe("a parked worker makes no call", () => {
     expect([starts.size, yield* callsIn(anHour)]).toEqual([9, none])
   })
 
-  test("in a paused queue, until it is resumed", function* ({ callsIn, hasScheduler, millisUntil, note, run, start }) {
+  test("a worker in a paused queue makes no call until it is resumed", function* ({
+    callsIn,
+    hasScheduler,
+    millisUntil,
+    note,
+    run,
+    start
+  }) {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause]))
     yield* untilIdle
     yield* run(Effect.all([mails.add("held"), Effect.sleep(second), mails.add("later", { delay: day })]))
     yield* Effect.sleep(second)
     expect([yield* hasScheduler, yield* callsIn(anHour)]).toEqual([false, none])
-    // The resume itself has a read.
+    // One round trip for the read of `resume`, and four from its commit to the start of the job.
     expect(inRoundTrips(yield* millisUntil("held", mails.resume))).toBe(1 + 4)
   })
 
-  test("in a queue that was paused while it was active", function* ({ callsIn, note, run, start }) {
+  test("an awake worker stops making calls after its queue is paused", function* ({ callsIn, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause, mails.add("held")]))
     yield* untilIdle
     expect(yield* callsIn(anHour)).toEqual(none)
   })
 
-  test("when an empty queue is paused or resumed", function* ({ hasScheduler, note, run, start }) {
+  test("pausing or resuming an empty queue starts no scheduler", function* ({ hasScheduler, note, run, start }) {
     yield* start(mails.worker(note))
     for (const change of [mails.pause, mails.resume]) {
       yield* Effect.andThen(run(change), Effect.sleep(second))
@@ -83,7 +94,13 @@ describe("a parked worker makes no call", () => {
     }
   })
 
-  test("until its rate limit lets a job start", function* ({ callsIn, note, run, start, starts }) {
+  test("a worker makes no call until the rate limit lets a job start", function* ({
+    callsIn,
+    note,
+    run,
+    start,
+    starts
+  }) {
     const limited = DJobs.make("mails", { value, rateLimit: { max: 1, per: "2 hours" } })
     yield* start(limited.worker(note))
     yield* run(limited.addMany([{ value: "a" }, { value: "b" }]))
@@ -93,21 +110,21 @@ describe("a parked worker makes no call", () => {
     expect((starts.get("b")! - starts.get("a")!) / second).toBeCloseTo(2 * 3_600, 0)
   })
 
-  test("until a delayed job is due, and starts it at most a round trip later than an active one", function* (world) {
+  test("waiting for a delayed job takes no call, and parking delays it by at most a round trip", function* (world) {
     const { callsIn, note, run, start, starts } = world
     yield* start(mails.worker(note))
     yield* run(warmUp)
     const soon = (yield* Clock.currentTimeMillis) + 6 * second
     yield* Effect.andThen(run(mails.add("soon", { at: new Date(soon) })), Effect.sleep(7 * second))
-    const whileActive = starts.get("soon")! - soon
+    const whileAwake = starts.get("soon")! - soon
     const due = (yield* Clock.currentTimeMillis) + 2 * hour
     yield* run(mails.add("late", { at: new Date(due) }))
     yield* untilIdle
     expect(yield* callsIn(anHour)).toEqual(none)
     yield* anHour
     expect(starts.get("late")! - due).toBeGreaterThanOrEqual(0)
-    expect(inRoundTrips(starts.get("late")! - due)).toBeLessThanOrEqual(inRoundTrips(whileActive) + 1)
-    expect(inRoundTrips(whileActive)).toBe(5)
+    expect(inRoundTrips(starts.get("late")! - due)).toBeLessThanOrEqual(inRoundTrips(whileAwake) + 1)
+    expect(inRoundTrips(whileAwake)).toBe(5)
   })
 })
 
@@ -119,7 +136,12 @@ describe("the latency of a parked worker", () => {
     expect([millis[0]!, millis[4]!].map(inRoundTrips)).toEqual([3, 2])
   })
 
-  test("a job starts within 3 round trips after a hold has ended", function* ({ millisUntil, note, run, start }) {
+  test("a job starts within 3 round trips after a timed pause (`hold`) ends", function* ({
+    millisUntil,
+    note,
+    run,
+    start
+  }) {
     yield* start(mails.worker(note))
     yield* run(warmUp)
     yield* Effect.all([run(mails.hold("3 minutes")), run(mails.add("held"))])
@@ -127,32 +149,32 @@ describe("the latency of a parked worker", () => {
   })
 })
 
-describe("a worker does not park", () => {
+describe("parking and pending work", () => {
   const staysAwake = Effect.fnUntraced(function* ({ hasScheduler }: World) {
     yield* Effect.sleep(140 * second)
     expect(yield* hasScheduler).toBe(true)
   })
 
-  test("while its jobs keep coming", function* ({ millisUntil, note, run, start }) {
+  test("a worker stays awake while jobs keep coming", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(warmUp)
     for (const name of "abcd") expect(inRoundTrips(yield* millisUntil(name, mails.add(name), 9 * second))).toBe(2)
   })
 
-  test("while a handler runs", function* ({ millisUntil, note, run, start }) {
+  test("a worker stays awake while a handler runs", function* ({ millisUntil, note, run, start }) {
     const handler = (name: string) => (name === "long" ? Effect.sleep(3 * minute) : note(name))
     yield* start(mails.worker(handler, { concurrency: 2 }))
     yield* Effect.all([run(warmUp), run(mails.add("long")), untilIdle])
     expect(inRoundTrips((yield* millisUntil("short", mails.add("short"))) - takeDelayMillis)).toBe(2)
   })
 
-  test("while a handler has lent its slot", function* ({ millisUntil, note, start }) {
+  test("a worker stays awake while a waiting handler has released its slot", function* ({ millisUntil, note, start }) {
     const lend = Effect.flatMap(LendSlot, (lend) => lend(Effect.sleep(2 * minute)))
     yield* start(mails.worker((name) => Effect.andThen(lend, note(name))))
     expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
   })
 
-  test("while it waits for a shared permit, and so blocks no other worker", function* ({ note, run, start, starts }) {
+  test("a worker that waits for a shared permit blocks no other worker", function* ({ note, run, start, starts }) {
     const permits = new SharedPermits(1)
     const other = DJobs.make("other", { value })
     const options = { concurrency: 1, permits }
@@ -165,7 +187,7 @@ describe("a worker does not park", () => {
     expect([...starts.keys()]).toEqual(["a"])
   })
 
-  test("if a handler starts while the worker asks the store for work", function* ({ run }) {
+  test("a worker stays awake if a handler starts while it asks the store for work", function* ({ run }) {
     const noLoops = { loops: [Effect.never], stop: Effect.void }
     const handler = yield* Effect.forkScoped(Effect.never)
     let running: RunningHandlers
@@ -197,25 +219,26 @@ describe("a worker does not park", () => {
     expect([running!.size, idlePeriods]).toEqual([1, 1])
   })
 
-  test("when the inbox gets a row, as from a restore", function* ({ millisUntil, note, start }) {
+  test("a parked worker wakes when the inbox gets a row, as in a restore", function* ({ millisUntil, note, start }) {
     yield* start(mails.worker(note))
     expect(yield* millisUntil("restored", addRow("restored"))).toBeLessThan(second)
   })
 
-  test("while the inbox has an invalid row", function* (world) {
+  test("a worker stays awake while the inbox has an invalid row", function* (world) {
     yield* world.start(mails.worker(world.note))
     yield* Effect.andThen(world.run(addRow(1)), Effect.sleep(second))
-    // It commits only heartbeats, and does not stop and start again.
+    // It commits only heartbeats, one every 2.5 seconds for 140 seconds. So it does not park and wake again.
     expect((yield* world.callsIn(staysAwake(world))).commits).toBe(140 / 2.5)
   })
 
-  test("while it can decode a job that an older worker has deferred", function* ({ note, open, run, start, starts }) {
+  test("a new worker does not wait out the delay of a job that an older one could not decode", function* (world) {
+    const { note, open, run, start, starts } = world
     const older = DJobs.make("mails", { value: Schema.Literals(["a"]) })
     const newer = DJobs.make("mails", { value: Schema.Literals(["a", "b"]) })
     const old = yield* open
     yield* old.run(Effect.flatMap(older.add("a"), older.remove))
     yield* run(newer.add("b"))
-    // Its delay grows with each time that the job is set aside.
+    // The older worker can't decode the job, so it delays it, for longer each time.
     yield* Effect.timeoutOption(old.run(older.worker(note)), 3 * minute)
     const { readyMillis } = (yield* run(newer.list("delayed")))[0]!
     yield* start(newer.worker(note))
@@ -238,7 +261,7 @@ describe("a parked worker", () => {
     expect([...starts.keys()]).toEqual(["abandoned"])
   })
 
-  test("leaves nothing in the store, although its process keeps its session", function* (world) {
+  test("gives up the scheduler role and its idle entry, even if its session stays open", function* (world) {
     yield* world.start(Effect.raceFirst(mails.worker(world.note), Lock.write("/a").withLock(Effect.never)))
     yield* Effect.andThen(world.run(mails.add("a")), untilIdle)
     expect([yield* world.hasScheduler, yield* world.idleKeys]).toEqual([false, []])
@@ -283,7 +306,7 @@ describe("a parked worker", () => {
     expect(yield* run(jobs.counts)).toMatchObject({ cancelled: 1 })
   })
 
-  test("stores its retention, so that jobs are removed after it has stopped", function* ({ note, run, start }) {
+  test("stores `keepCancelled`, so that old jobs are removed after it stops", function* ({ note, run, start }) {
     yield* run(cancelled(mails, "a"))
     for (const keepCancelled of [1_000 * day, hour])
       yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
@@ -291,7 +314,7 @@ describe("a parked worker", () => {
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
   })
 
-  test("brings the next sweep forward if it keeps jobs for a shorter time", function* ({ note, run, start }) {
+  test("schedules the next cleanup earlier if its retention is shorter", function* ({ note, run, start }) {
     yield* run(cancelled(mails, "a"))
     for (const keepCancelled of [1_000 * day, 4 * day]) {
       yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
@@ -300,9 +323,10 @@ describe("a parked worker", () => {
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
   })
 
-  test("does not overwrite a newer worker's longer retention, even if it has never written its own", function* (world) {
+  test("does not overwrite a newer worker's longer retention", function* (world) {
     const startWith = (keepCancelled: number) =>
       world.start(DJobs.make("mails", { value, keepCancelled }).worker(world.note))
+    // The second worker finds its retention already stored, so it never writes it.
     yield* Effect.replicateEffect(startWith(hour), 2)
     expect((yield* world.callsIn(startWith(day))).commits).toBe(1)
   })
@@ -325,21 +349,27 @@ describe("a parked worker", () => {
     expect(yield* world.callsIn(Effect.sleep(10 * second))).toEqual(none)
   })
 
-  test("deletes the expired `hold` of a group", function* ({ note, open, run, start }) {
+  test("cleans up after a group's timed pause (`hold`) has expired", function* ({ note, open, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(mails.group("g").hold("1 hour")), Effect.sleep(hour + 3 * second))
-    const lapses = Operation.make(Store, "lapses", (tx) =>
+    const holdExpiries = Operation.make(Store, "lapses", (tx) =>
       tx.range({ start: cells.groups.lapses, end: `${cells.groups.lapses}\xff` })
     )
-    expect(yield* (yield* open).run(lapses)).toEqual([])
+    expect(yield* (yield* open).run(holdExpiries)).toEqual([])
   })
 
-  const kill = Effect.andThen(
+  const addDeadJob = Effect.andThen(
     mails.add("dead", { maxAttempts: 1 }),
     Effect.ignore(mails.process(() => Effect.fail("no")))
   )
 
-  test("runs `onDead` for a job that dies in a process without it", function* ({ note, open, run, start, starts }) {
+  test("runs `onDead` for a job that fails in a process without `onDead`", function* ({
+    note,
+    open,
+    run,
+    start,
+    starts
+  }) {
     const other = yield* open
     yield* run(mails.add("dead", { maxAttempts: 1 }))
     yield* Effect.forkScoped(other.run(mails.process(() => Effect.delay(Effect.fail("no"), 3 * minute))))
@@ -349,12 +379,14 @@ describe("a parked worker", () => {
     expect([...starts.keys()]).toEqual(["dead"])
   })
 
-  test("without `onDead` drops the pending `onDead` calls after a week", function* ({ note, run, start }) {
+  test("drops pending `onDead` calls after a week if it has no `onDead`", function* ({ note, run, start }) {
     yield* Effect.flatMap(start(DJobs.make("mails", { value, onDead: note }).worker(note)), Fiber.interrupt)
-    yield* run(kill)
+    yield* run(addDeadJob)
     yield* start(mails.worker(note))
-    const deaths = run(Operation.make(Store, "deaths", (tx) => cells.onDeadQueue.first(tx, 1).length))
-    expect([yield* Effect.delay(deaths, 7 * day - minute), yield* Effect.delay(deaths, minute)]).toEqual([1, 0])
+    const pendingCalls = run(Operation.make(Store, "deaths", (tx) => cells.onDeadQueue.first(tx, 1).length))
+    expect([yield* Effect.delay(pendingCalls, 7 * day - minute), yield* Effect.delay(pendingCalls, minute)]).toEqual([
+      1, 0
+    ])
   })
 })
 
@@ -399,8 +431,8 @@ test("a new worker makes due jobs ready before its first take", function* ({ not
   expect([...starts.keys()]).toEqual(["urgent", "waiting"])
 })
 
-describe("of two idle workers, the first", () => {
-  /** Starts two active workers. A job wakes the first, and the second is the scheduler. */
+describe("with two idle workers", () => {
+  /** Starts two workers and keeps them awake. A new job wakes the first. The second is the scheduler. */
   const startBoth = Effect.fnUntraced(function* ({ note, open, run, start }: World, permits?: SharedPermits) {
     const first = yield* open
     const options = { concurrency: 1, permits }
@@ -411,26 +443,26 @@ describe("of two idle workers, the first", () => {
   /** The scheduler would find the job only in its next tick. */
   const promptly = 10 * roundTripMillis
 
-  test("passes a missed wake-up to the second when it stops", function* (world) {
+  test("a worker that stops after missing a wake-up passes it to the other", function* (world) {
     const { state, stop } = yield* startBoth(world)
     state.isDeaf = true
     expect(yield* world.millisUntil("a", Effect.andThen(mails.add("a"), stop))).toBeLessThan(promptly)
   })
 
-  test("passes a wake-up from during a pause to the second when it stops", function* (world) {
+  test("a worker that is woken in a paused queue and then stops passes the wake-up to the other", function* (world) {
     const { stop } = yield* startBoth(world)
     yield* world.run(Effect.all([mails.pause, mails.add("a"), Effect.sleep(promptly), stop]))
     expect(yield* world.millisUntil("a", mails.resume)).toBeLessThan(promptly)
   })
 
-  test("passes a wake-up to the second if it has no permit", function* (world) {
+  test("a worker that has no permit passes its wake-up to the other", function* (world) {
     const permits = new SharedPermits(1)
     yield* startBoth(world, permits)
     permits.occupy(1)
     expect(yield* world.millisUntil("a", mails.add("a"))).toBeLessThan(promptly)
   })
 
-  test("leaves the second as the scheduler when it stops", function* (world) {
+  test("a worker that stops leaves the other's scheduler role untouched", function* (world) {
     const { stop } = yield* startBoth(world)
     const before = yield* world.roleVersion
     yield* Effect.andThen(stop, Effect.sleep(second))
@@ -442,7 +474,8 @@ test("a worker without a free slot leaves the list of idle workers", function* (
   const older = yield* Effect.replicateEffect(open, 3)
   for (const each of older) yield* Effect.forkScoped(each.run(mails.worker(note)))
   yield* run(warmUp)
-  // They use up the wake-ups: that of the job, that of the new scheduler, and the one that the new worker passes on.
+  // Three wake-ups follow: from the `add`, from the new scheduler, and from the new worker as it leaves the list. Each
+  // removes one older worker from the list. These miss the notification, so they neither take the job nor rejoin.
   for (const { state } of older) state.isDeaf = true
   yield* Effect.andThen(run(mails.add("long")), start(mails.worker(() => Effect.never, { grace: 0 })))
   expect(yield* idleKeys).toEqual([])
@@ -457,7 +490,7 @@ test("a scheduler with a backlog and no idle worker commits only heartbeats", fu
 const firstSeed = chooseSeed()
 
 for (let seed = firstSeed; seed < firstSeed + (isFullScale ? 200 : 4); seed++) {
-  test(`each job is done in time, with kills as workers park or wake (WEFT_SEED=${seed})`, function* (world) {
+  test(`jobs run on time although workers are killed while parking or waking (WEFT_SEED=${seed})`, function* (world) {
     const { callsIn, note, open, run, starts } = world
     const random = new Prng(seed)
     const handler = (name: string) => Effect.delay(note(name), random.pick([0, 30, 500]))
@@ -467,7 +500,8 @@ for (let seed = firstSeed; seed < firstSeed + (isFullScale ? 200 : 4); seed++) {
     const workers = yield* Effect.replicateEffect(startWorker, 2)
     for (let round = 0; round < 5; round++) {
       if (random.chance(0.5)) yield* run(warmUp)
-      // An active period is brief after a pause of 2.5 seconds. Any other ends after 10 to 12.5 seconds.
+      // The pauses aim at the thresholds of `IdlePolicy.ts`. If jobs are 2.5 seconds or more apart, a worker parks as
+      // soon as the queue is empty. After frequent jobs, it parks once it has been idle for 10 to 12.5 seconds.
       const pause = random.pick([0.1, 1, 2.5, 10, 12.5, 200]) * second + random.between(0, 150)
       const delay = random.pick([0, 0, pause])
       const kill = Effect.suspend(() => {
