@@ -72,7 +72,10 @@ describe("calls to the store", () => {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause]))
     yield* untilIdle
-    yield* run(Effect.all([mails.add("held"), Effect.sleep(second), mails.add("later", { delay: day })]))
+    const calls = yield* callsIn(run(Effect.all([mails.add("held"), Effect.sleep(second)])))
+    // These include the calls of `add`. If the job woke the worker, there would be a third read.
+    expect(calls).toEqual({ reads: 2, commits: 1 })
+    yield* run(mails.add("later", { delay: day }))
     yield* Effect.sleep(second)
     expect([yield* hasScheduler, yield* callsIn(anHour)]).toEqual([false, none])
     // One round trip for the read of `resume`, and four from its commit to the start of the job.
