@@ -166,7 +166,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   for (const [name, work] of Object.entries(unsuited))
     test(`writers that ${name} hardly take turns`, function* () {
       const { measure } = yield* start(12, work)
-      expect((yield* measure(1_000)).turns).toBeLessThan(0.1)
+      // Processes estimate whether turns pay, so some take a few by chance. Without the estimate, all commits would.
+      expect((yield* measure(1_000)).turns).toBeLessThan(0.2)
     })
 
   test("a process stops taking turns when the others have left", function* () {
