@@ -19,7 +19,7 @@ const increment = Effect.match(
 /** Each defect is planted while one commit is in flight. A second commit then reads from the first. */
 const defects: Readonly<Record<string, (groupCommit: any) => unknown>> = {
   "a commit has read only from resolved commits": ({ inFlight: [batch] }) =>
-    (batch.footprintIfMade = new batch.footprint.constructor([], batch.knownVersion)),
+    (batch.cachedFootprint = new batch.footprint.constructor([], batch.knownVersion)),
   "only a commit that was sent takes effect": ({ inFlight: [batch] }) => (batch.last.status = "queued")
 }
 

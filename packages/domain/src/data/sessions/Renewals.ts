@@ -27,49 +27,49 @@ interface Options {
 }
 
 export class Renewals implements Heartbeats {
-  private readonly options: Options
-  private readonly periodMillis: number
+  readonly #options: Options
+  readonly #periodMillis: number
   /**
    * When the last acknowledged heartbeat was sent. `unacknowledged` has the times at which the later ones were sent.
    */
-  private acknowledgedAtMillis: number
-  private unacknowledged: Array<number> = []
+  #acknowledgedAtMillis: number
+  #unacknowledged: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */
-  private wakeAtMillis: number
-  private maxLagMillis = 0
+  #wakeAtMillis: number
+  #maxLagMillis = 0
 
   constructor(options: Options) {
-    this.options = options
-    this.periodMillis = options.leaseMillis / 4
-    this.acknowledgedAtMillis = options.sinceMillis
-    this.wakeAtMillis = this.now()
+    this.#options = options
+    this.#periodMillis = options.leaseMillis / 4
+    this.#acknowledgedAtMillis = options.sinceMillis
+    this.#wakeAtMillis = this.#now()
   }
 
-  private now(): number {
-    return monotonicMillis(this.options.clock)
+  #now(): number {
+    return monotonicMillis(this.#options.clock)
   }
 
   /** Whether a heartbeat should be sent, or waits for its response. */
-  readonly isDue = (): boolean => this.now() - this.acknowledgedAtMillis >= this.periodMillis
+  readonly isDue = (): boolean => this.#now() - this.#acknowledgedAtMillis >= this.#periodMillis
 
   /**
    * Whether no heartbeat was acknowledged for a lease. After a pause of the process, this is true even before `run` has
    * noticed it.
    */
   isLeaseExpired(): boolean {
-    return this.now() - this.acknowledgedAtMillis >= this.options.leaseMillis
+    return this.#now() - this.#acknowledgedAtMillis >= this.#options.leaseMillis
   }
 
   /** Returns the longest time for which the event loop has kept a heartbeat waiting, in milliseconds. */
   longestBlock(): number {
-    return Math.max(this.maxLagMillis, this.now() - this.wakeAtMillis)
+    return Math.max(this.#maxLagMillis, this.#now() - this.#wakeAtMillis)
   }
 
   /** When the lease is over, unless a heartbeat is acknowledged. */
-  private endMillis(): number {
-    const end = this.acknowledgedAtMillis + this.options.leaseMillis
-    if (!this.options.retriesAfterPause) return end
-    return Math.max(end, (this.unacknowledged[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
+  #endMillis(): number {
+    const end = this.#acknowledgedAtMillis + this.#options.leaseMillis
+    if (!this.#options.retriesAfterPause) return end
+    return Math.max(end, (this.#unacknowledged[0] ?? Number.POSITIVE_INFINITY) + this.#periodMillis)
   }
 
   /**
@@ -78,7 +78,7 @@ export class Renewals implements Heartbeats {
    */
   run<R>(
     heartbeat: Effect.Effect<boolean, never, R>,
-    firstMillis = this.acknowledgedAtMillis + this.periodMillis
+    firstMillis = this.#acknowledgedAtMillis + this.#periodMillis
   ): Effect.Effect<void, never, R> {
     return outsideTimeSlices(
       Effect.withFiber((fiber) => {
@@ -86,36 +86,36 @@ export class Renewals implements Heartbeats {
         const send = (sentMillis: number) =>
           Effect.map(heartbeat, (isAcknowledged) => {
             if (!isAcknowledged) return
-            this.acknowledgedAtMillis = Math.max(this.acknowledgedAtMillis, sentMillis)
-            this.unacknowledged = this.unacknowledged.filter((millis) => millis > sentMillis)
+            this.#acknowledgedAtMillis = Math.max(this.#acknowledgedAtMillis, sentMillis)
+            this.#unacknowledged = this.#unacknowledged.filter((millis) => millis > sentMillis)
             slices?.noteHeartbeat()
           })
         return Effect.acquireUseRelease(
           Effect.sync(() => slices?.protect(this)),
-          () => this.repeat(send, firstMillis),
+          () => this.#repeat(send, firstMillis),
           (unprotect) => Effect.sync(() => unprotect?.())
         )
       })
     )
   }
 
-  private repeat<R>(send: (sentMillis: number) => Effect.Effect<void, never, R>, firstMillis: number) {
+  #repeat<R>(send: (sentMillis: number) => Effect.Effect<void, never, R>, firstMillis: number) {
     return Effect.gen({ self: this }, function* () {
       for (let nextMillis = firstMillis; ;) {
-        const dueMillis = Math.min(nextMillis, this.endMillis())
-        this.maxLagMillis = this.longestBlock()
-        this.wakeAtMillis = Math.max(dueMillis, this.now())
-        yield* Effect.sleep(Math.max(0, dueMillis - this.now()))
-        this.maxLagMillis = this.longestBlock()
-        const now = this.now()
+        const dueMillis = Math.min(nextMillis, this.#endMillis())
+        this.#maxLagMillis = this.longestBlock()
+        this.#wakeAtMillis = Math.max(dueMillis, this.#now())
+        yield* Effect.sleep(Math.max(0, dueMillis - this.#now()))
+        this.#maxLagMillis = this.longestBlock()
+        const now = this.#now()
         // A timer may fire a little early. It still counts as due.
         const reached = Math.max(now, dueMillis)
-        this.wakeAtMillis = Number.POSITIVE_INFINITY
-        if (reached >= this.endMillis()) return
+        this.#wakeAtMillis = Number.POSITIVE_INFINITY
+        if (reached >= this.#endMillis()) return
         if (reached < nextMillis) continue
-        nextMillis = now + this.periodMillis
-        this.unacknowledged.push(now)
-        yield* Effect.forkChild(Effect.timeoutOption(send(now), this.options.leaseMillis), { startImmediately: true })
+        nextMillis = now + this.#periodMillis
+        this.#unacknowledged.push(now)
+        yield* Effect.forkChild(Effect.timeoutOption(send(now), this.#options.leaseMillis), { startImmediately: true })
       }
     })
   }
