@@ -51,7 +51,8 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
       const times = 20
       const measure = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown, Store>) {
         yield* ask(server, "CONFIG", "RESETSTAT")
-        yield* Effect.repeat(call, { times: times - 1 })
+        // The pause keeps the calls apart. A lock that is requested right after its release often costs a further call.
+        yield* Effect.repeat(Effect.andThen(call, Effect.sleep(3)), { times: times - 1 })
         const info = yield* ask(server, "INFO", "stats", "commandstats")
         // Pings, health checks and trimming are rare, so they are lost in the rounding.
         const each = (count: string | undefined) => Math.floor(Number(count) / times)
