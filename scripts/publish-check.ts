@@ -53,9 +53,7 @@ const report = (ok: boolean, what: string): boolean => {
   return ok
 }
 
-// Checking types can reorder the members of inferred unions, so the reports in `api/` need a build that checks none.
-const typed = !isAll || report(await build({ checksTypes: true }), "build with type checks")
-const built = typed && report(await build({ checksTypes: false }), "build")
+const built = report(await build({ checksTypes: isAll }), "build")
 const reported = built && report(checkApi(), "the reports in api/")
 const validated =
   built && names.map((name) => report(validate(name), `@weft/${name}: exports and links`)).every(Boolean)
