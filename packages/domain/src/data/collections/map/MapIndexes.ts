@@ -12,7 +12,7 @@
  *
  * The store can't compare code, so a process verifies that its *key extractor* (the option `of` of an index) gives the
  * stored index keys (`indexVerification.ts`). `verified` says how many entries it has compared: none, a sample, or all.
- * Code that fails the verification is recorded as *refuted*. A *flaw* is a stored entry that violates an index, such as
+ * Code that fails the verification is recorded as refuted. A *flaw* is a stored entry that violates an index, such as
  * a duplicate in a unique index.
  *
  * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index.
