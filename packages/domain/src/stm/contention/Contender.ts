@@ -169,7 +169,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   private get isSlow(): boolean {
-    return this.bodyMillis >= slowMillisOf(this.engine)
+    return this.bodyMillis >= Math.min(maxBodyMillis, slowMillisOf(this.engine))
   }
 
   /** Called with the option of a nested transaction. */

@@ -50,7 +50,7 @@ export interface Facts extends History {
   readonly needsTrialRun: boolean
   /** Whether it is a member of a turn, and can still commit in that turn if it runs again immediately. */
   readonly canWinInTurn: boolean
-  /** Whether only a few of its attempts fit into `maxPriorityTime`. */
+  /** Whether its body is too long for a turn, or so long that only a few attempts fit into `maxPriorityTime`. */
   readonly isSlow: boolean
   /** The number of keys on which it has had a conflict. */
   readonly conflictKeys: number
@@ -94,8 +94,8 @@ export const nextMove = (strategy: Strategy, facts: Facts): Move => {
   if (facts.isStaleRead && (canTakeTurns || hasPriority)) return hasPriority ? "stay" : withoutPriority
   const needsLocal = hasPriority || local >= (hasManyKeys ? urgentConflicts : fewConflicts)
   // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
-  // shared one immediately: only a few of its attempts fit into the time limit of a priority, so it can't afford a
-  // conflict with another process.
+  // shared one immediately. With local priority alone, it would block its own process for several long attempts, each of
+  // which another process can still invalidate.
   const needsShared =
     !canTakeTurns || foreign >= (facts.isUrgent ? urgentConflicts : manyConflicts) || (needsLocal && facts.isSlow)
   if (needsShared && limit === "sharedPriority") return "sharedPriority"
