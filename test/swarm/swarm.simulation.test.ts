@@ -51,12 +51,14 @@ it("all data operations of several processes are strictly serializable", async (
     "a transaction reads a view",
     "a discarded attempt is checked",
     "an unknown outcome was a commit",
-    "a call still waits at the end"
+    "a call still waits at the end",
+    "most typed clients send a batch"
   ])
   const report = await expectToPass(signal, 260)
   for (const name of Object.keys(report.situations)) situations.note(name)
+  const { "a typed client sends a batch": batching = 0, "link typed": typed = 0 } = report.situations
+  situations.note("most typed clients send a batch", batching > typed / 2)
   situations.assertAllReached()
-  expect(report.situations["a typed client sends a batch"]).toBeGreaterThan(report.situations["link typed"]! / 2)
 })
 
 it("the same seed gives the same history", async ({ signal }) => {

@@ -14,11 +14,10 @@ type Service = Backend["Service"]
 
 const indexBehind = Footprint.ofTurn([keysWithin(encodePart(mapWithIndexBehind.name))])
 
-/** An index that is behind catches up in the background. That transaction is a writer, and so may take a turn. */
+/** A read of an index that is behind first lets it catch up. That work is a writer, so it may take a turn or priority. */
 const asksForPriority = (write: Write): boolean => {
   if (write._tag !== "Append" || !write.prefix.startsWith(shared.priority)) return false
-  const { footprint } = fromValue(write.value)!
-  return !(footprint.isTurn && footprint.overlapsFootprint(indexBehind))
+  return !fromValue(write.value)!.footprint.overlapsFootprint(indexBehind)
 }
 
 export class Tap {

@@ -115,7 +115,8 @@ const partOf = (plan: Plan, self: (() => Part) | undefined): Part => {
     }
     case "union": {
       const parts = plan.of.map((each) => partOf(each, self))
-      const finite = parts.filter((_, i) => plan.of[i]!.t !== "self")
+      // A union of only `self` is in an optional field or a container, which ends the recursion one level deeper.
+      const finite = parts.filter((_, i) => plan.of.length === 1 || plan.of[i]!.t !== "self")
       return {
         schema: Schema.Union(parts.map((part) => part.schema)),
         draw: (random, depth) => random.pick(depth < maxValueDepth ? parts : finite).draw(random, depth + 1)
