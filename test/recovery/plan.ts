@@ -78,7 +78,7 @@ export const timesOf = (plan: Plan) => {
   const backlog = 1.5 * turnLeaseMillis
   const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500 + 2 * round
   // At worst, a request waits for a turn of each other process, and for a few slow bodies.
-  const normal = 200 + round + 8 * usual + 3 * rare
+  const normal = 200 + round + 8 * usual + 3 * Math.max(rare, leadMillis)
   return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
 }
 

@@ -333,6 +333,41 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(incrementHotKey()), 50))).toBeLessThan(1_000)
   })
 
+  test("a member that keeps conflicting with a blind writer of its process does not retry throughout its turns", function* () {
+    const { processes } = yield* start(4, incrementHotKey)
+    const { run } = processes[0]!
+    yield* Effect.forkScoped(run(Effect.forever(Effect.delay(stock.set(0, 0), 5))))
+    let attempts = 0
+    const slow = Effect.gen(function* () {
+      attempts++
+      yield* Effect.all([incrementHotKey(), stock.get(0), Effect.sleep(20)])
+    })
+    yield* run(Tx.transact(slow))
+    // A trial run, three attempts in the first turn, one in each further turn, and one with priority.
+    expect(attempts).toBeLessThanOrEqual(9)
+  })
+
+  test("concurrent turns of one process have different numbers, so that none ends another", function* () {
+    const slowly = (key: number) => Tx.transact(Effect.andThen(add(numbers, key), Effect.sleep(30)))
+    const { open } = yield* start(4, (_, process) => slowly(process % 2))
+    const asking = new Set<ReadRequest>()
+    const pairs: Array<ReadonlyArray<number | undefined>> = []
+    const wrap: Link["wrap"] = (backend) => ({
+      ...backend,
+      read: (request) =>
+        Effect.suspend(() => {
+          if (request.turn === undefined || request.turn.keys.length === 0) return backend.read(request)
+          for (const other of asking) pairs.push([other.turn!.turnNumber, request.turn.turnNumber])
+          asking.add(request)
+          return Effect.tap(backend.read(request), () => Effect.sync(() => asking.delete(request)))
+        })
+    })
+    const { run } = yield* open({ wrap })
+    yield* run(Effect.forEach([0, 1], (key) => Effect.replicateEffect(slowly(key), 10), { concurrency: 2 }))
+    expect(pairs).not.toEqual([])
+    expect(pairs.filter(([first, second]) => first === second)).toEqual([])
+  })
+
   test("a process that hangs in its turn delays others by one lease, and no write is lost or duplicated", function* () {
     const { measure, processes } = yield* start(4, incrementHotKey)
     const { link, results } = processes[0]!
