@@ -8,9 +8,10 @@ import { scrape } from "../../packages/server/test/support/scrape.ts"
 import type { World } from "./World.ts"
 
 /**
- * The allowed calls for the store as a whole, and for the queue, the job queue and the workflow that all periods share.
+ * The allowed calls for the store as a whole, and for the queues, job queues and workflows that all periods share. What
+ * killed processes have left in these varies by about 20 calls.
  */
-const maxSharedCalls = 50
+const maxSharedCalls = 70
 
 /**
  * The allowed calls for each name that may still have data, on average. Most of them are empty long before they must

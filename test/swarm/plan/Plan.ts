@@ -173,6 +173,9 @@ export const mayWrite = (steps: Steps): boolean => operationsOf(steps).some((ope
 export const mayWait = (steps: Steps): boolean =>
   operationsOf(steps).some((operation) => operation.isAwaited === true || rowOf(operation).mayWait === true)
 
+export const needsLock = ({ modifiers, steps }: Call): boolean =>
+  modifiers.includes("underLock") || operationsOf(steps).some((operation) => rowOf(operation).needsLock)
+
 export const kindsIn = (steps: Steps): Array<KindName> => [...new Set(operationsOf(steps).map(({ on }) => on))]
 
 export const kindsOf = ({ calls, setup, watchers }: Plan): Array<KindName> =>
@@ -200,3 +203,5 @@ export const mayKeepExpired = (plan: Plan): boolean =>
 /** Whether a process may lose its store, its session or its life. */
 export const hasOutages = (plan: Plan): boolean =>
   plan.faults.length > 0 || hasEvent(plan, "kill", "pause", "killServer", "newEpoch", "move")
+
+export const isDisturbed = (plan: Plan): boolean => hasOutages(plan) || hasEvent(plan, "drop")

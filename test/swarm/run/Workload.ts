@@ -5,13 +5,16 @@
 import { Effect, Fiber, type Latch } from "effect"
 import { valuesIn } from "../kinds/arguments.ts"
 import type { Work } from "../kinds/Kind.ts"
-import { type Call, operationsOf, type Steps } from "../plan/Plan.ts"
+import { type Call, isDisturbed, mayWait, needsLock, operationsOf, type Steps } from "../plan/Plan.ts"
 import type { Actor } from "./Actor.ts"
 import { viewName } from "./Application.ts"
 import { RunningCall } from "./RunningCall.ts"
 import { Watchers } from "./Watchers.ts"
 
-/** A call may wait forever. After this time, it continues in the background, and its fiber makes the next one. */
+/**
+ * A call that may be blocked continues in the background after this time, and its fiber makes the next one. Any other
+ * call is awaited. Otherwise slow calls would pile up, and the overload would look like a stall.
+ */
 const maxAwaitMillis = 150
 
 /** Returns equal steps with values of their own. */
@@ -70,7 +73,8 @@ export class Workload {
         this.calls.push(running)
         return Effect.forkScoped(running.run(), { startImmediately: true })
       })
-      yield* Effect.timeoutOption(Fiber.awaitAll(fibers), maxAwaitMillis)
+      const mayBeBlocked = mayWait(call.steps) || needsLock(call) || isDisturbed(this.actor.plan)
+      yield* Effect.timeoutOption(Fiber.awaitAll(fibers), mayBeBlocked ? maxAwaitMillis : Infinity)
     })
   }
 }

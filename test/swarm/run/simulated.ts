@@ -21,11 +21,11 @@ import { History } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
 import { recoveryMillis } from "../kinds/Witness.ts"
 import {
-  hasEvent,
-  hasOutages,
   hasServer,
+  isDisturbed,
   type Link,
   mayWait,
+  needsLock,
   operationsOf,
   type Plan,
   type Process,
@@ -49,8 +49,6 @@ const handOverMillis = 50
 
 const user = "the administrator"
 
-const isDisturbed = (plan: Plan) => hasOutages(plan) || hasEvent(plan, "drop")
-
 /** How long a call may take if it has nothing to wait for. */
 const allowedMillis = (plan: Plan, { call, start }: RunningCall, all: ReadonlyArray<RunningCall>): number => {
   if (plan.faults.length > 0 && operationsOf(call.steps).some((each) => rowOf(each).retriesInOutages)) return Infinity
@@ -59,12 +57,12 @@ const allowedMillis = (plan: Plan, { call, start }: RunningCall, all: ReadonlyAr
     (sum, { forMillis, is }) => sum + 1_500 + (is === "pause" || is === "killServer" ? forMillis : 0),
     0
   )
-  const needsLock =
-    call.modifiers.includes("underLock") || operationsOf(call.steps).some((each) => rowOf(each).needsLock)
-  const mayAwaitTimeout = (needsLock && isDisturbed(plan)) || (hasServer(plan) && plan.faults.length > 0)
+  const mayAwaitTimeout = (needsLock(call) && isDisturbed(plan)) || (hasServer(plan) && plan.faults.length > 0)
   const ahead = all.filter((other) => other.start.tick < start.tick && other.observation!.end.tick > start.tick)
   return (
-    outageMillis + (needsLock ? ahead.length * handOverMillis : 0) + (mayAwaitTimeout ? recoveryMillis : promptMillis)
+    outageMillis +
+    (needsLock(call) ? ahead.length * handOverMillis : 0) +
+    (mayAwaitTimeout ? recoveryMillis : promptMillis)
   )
 }
 

@@ -117,10 +117,13 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     expect(longestOf(await lastRequestsOf({ work, perSecond: 20, millis: 6_000, burst: 30 }))).toBeLessThan(2_000)
   })
 
-  it("slow bodies on one key don't delay another key", async () => {
+  // A process learns that a key is slow from a turn that it has shared with the other key, and forgets it after a
+  // second. So 2 % of the fast requests are delayed, at most 8 % in 50 seeds. If the keys always share turns, 24 % are.
+  it("slow bodies on one key rarely delay another key", async () => {
     const isSlow = (id: number) => id % 32 === 0
     const work = (id: number) => Tx.transact(isSlow(id) ? Effect.andThen(add(1), Effect.sleep(100)) : add(0))
-    const requests = await lastRequestsOf({ work, perSecond: 300, millis: 2_000 })
-    expect(longestOf(requests.filter(({ id }) => !isSlow(id)))).toBeLessThan(80)
+    const requests = await requestsOf({ work, perSecond: 300, millis: 4_000 })
+    const fast = requests.filter(({ at, id }) => at > 500 && !isSlow(id))
+    expect(fast.filter(({ millis }) => millis > 50).length / fast.length).toBeLessThan(0.12)
   })
 })
