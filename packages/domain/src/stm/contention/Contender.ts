@@ -304,13 +304,15 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // has waited for.
     const lostDespiteTurn =
       ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
-    // Whether another attempt within the same turn can commit. It can after a conflict with another member. Repeated
-    // local conflicts point to a writer that takes no turns, and retries would only prolong the turn. It also can if
-    // `lostDespiteTurn` holds and the turn has a priority cell, because the other process has learned of that cell from
-    // the reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
+    // Whether another attempt within the same turn can commit. It can after a conflict with another member, or after an
+    // occasional one with another writer of this process. It also can if `lostDespiteTurn` holds and the turn has a
+    // priority cell, because the other process has learned of that cell from the reply to its commit. It can't after a
+    // conflict on other data, because a turn protects only its ranges.
     const canWinInTurn =
       turn?.isOpen === true &&
-      (outdated.local ? this.local < fewConflicts : lostDespiteTurn && turn.sharedKey !== undefined)
+      (outdated.local
+        ? this.local < fewConflicts || turn.hasWritten(outdated)
+        : lostDespiteTurn && turn.sharedKey !== undefined)
     if (!canWinInTurn) this.missTurn()
     const rangesToHeat = [
       ...(ticket?.hotRanges ?? []),

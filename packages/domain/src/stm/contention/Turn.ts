@@ -17,11 +17,12 @@ import * as Exit from "effect/Exit"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { TurnRequest, Write } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
-import { concat, distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { concat, distinct, noReads, rangeOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { channelOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import type { OutdatedRead } from "../kernel/AbortReason.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { PrioritizingEngine } from "./HeldPriority.ts"
 import type { HotRange } from "./HotRanges.ts"
@@ -142,6 +143,12 @@ export class Turn {
   /** Whether a body may still begin. */
   get isOpen(): boolean {
     return this.admitted.length > 0 && this.now < this.startMillis + admissionMillis
+  }
+
+  /** Whether a member has written one of these keys, or into one of these ranges. */
+  hasWritten({ keys, ranges }: OutdatedRead): boolean {
+    const changed = Footprint.ofTurn([...keys.map(({ key }) => rangeOf(key)), ...ranges])
+    return this.commits.some(({ writes }) => changed.overlapsWrites(writes))
   }
 
   /**
