@@ -32,6 +32,17 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     env: { WEFT_SEED: "41000452", WEFT_HISTORIES: "1" },
     testName: "calls take effect"
   },
+  // The generator had no value for a union of only `self`. The model missed that a later release can retire a Schema.
+  ...["198717768", "309064940"].map((seed) => ({
+    file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+    env: { WEFT_SEED: seed, WEFT_HISTORIES: "1" }
+  })),
+  // A member that conflicted with a blind writer of its process retried throughout three turns.
+  {
+    file: "test/recovery/law.simulation.test.ts",
+    env: { WEFT_SEED: "5099", WEFT_HISTORIES: "1" },
+    testName: "replay"
+  },
   // A slow body loses more attempts, and each of several hot keys cools later, than the test had allowed.
   ...["898152524", "898152529"].map((seed) => ({
     file: "test/recovery/law.simulation.test.ts",

@@ -171,9 +171,14 @@ export class Model {
     return this.admits(release, isToMigrate) && !this.mayBeFenced(release)
   }
 
-  /** `migrate` of an earlier version may retire a version, which must then fit the later ones anew. */
-  private mayBeRetired({ number }: Version): boolean {
-    return [...this.migrators].some(({ version }) => version.number < number)
+  /**
+   * `migrate` may retire a version, which must then fit the later ones anew. That is so if the migrating version is
+   * earlier, or later with a change for which nothing is promised.
+   */
+  private mayBeRetired(own: Version): boolean {
+    return [...this.migrators].some(
+      ({ version }) => version.number < own.number || between(own, version).some(({ edge }) => edge === "unpromised")
+    )
   }
 
   /** `migrate` fences off the versions whose values it converts. */
