@@ -65,6 +65,36 @@ const backLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a constant that a reverse migration returns does not carry one entry's hidden part into another",
+    run: Effect.gen(function* () {
+      const MaybeName = Schema.Option(name)
+      const fromName = (text: Option.Option<string>) => up({ name: Option.getOrElse(text, () => "nobody") })
+      const toName = (user: typeof New.Type) => (user.plan === "free" ? Option.some(user.name) : Option.none())
+      const migrations = [Migrations.migration(MaybeName, fromName)]
+      const next = DMap.make("law-loss-constant", { key, value: New, migrations })
+      const old = DMap.make(next.name, { key, value: MaybeName, migrations: [Migrations.migrationBack(New, toName)] })
+      yield* next.set("a", paid)
+      yield* old.modify("a", (text) => text)
+      // All calls of `Option.none` return one object.
+      yield* old.set("b", Option.none())
+      yield* gives(next.values(), [paid, fromName(Option.none())])
+    })
+  },
+  {
+    name: "a part that a reverse migration returns as it is takes the rest of its value to another key",
+    run: Effect.gen(function* () {
+      const Wrapped = Schema.Struct({ user: Old, plan })
+      const wrap = Migrations.migration(Old, (user) => ({ user, plan: "free" as const }))
+      const next = DMap.make("law-loss-part", { key, value: Wrapped, migrations: [wrap] })
+      const migrations = [Migrations.migrationBack(Wrapped, ({ user }) => user)]
+      const old = DMap.make(next.name, { key, value: Old, migrations })
+      const stored = { user: ada, plan: "paid" } as const
+      yield* next.set("a", stored)
+      yield* old.set("b", Option.getOrThrow(yield* old.get("a")))
+      yield* gives(next.values(), [stored, stored])
+    })
+  },
+  {
     name: "a codec that waits does not hide what a reverse migration drops",
     run: Effect.gen(function* () {
       const [SlowOld, SlowNew] = [Schema.Struct({ name: SlowName }), Schema.Struct({ name: SlowName, plan })] as const
