@@ -125,5 +125,6 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     const requests = await requestsOf({ work, perSecond: 300, millis: 4_000 })
     const fast = requests.filter(({ at, id }) => at > 500 && !isSlow(id))
     expect(fast.filter(({ millis }) => millis > 50).length / fast.length).toBeLessThan(0.12)
+    expect(longestOf(fast)).toBeLessThan(1_000)
   })
 })

@@ -13,6 +13,7 @@ import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { isCompatible, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
 import { equal, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
+import { hasSameContent } from "../../core/values/ValueMetadata.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { Codec } from "./Codec.ts"
 import type { Visibility } from "./replay.ts"
@@ -84,7 +85,8 @@ const transcoderOf = (shape: Shape, number: number) => {
 export interface Origin {
   readonly store: object
   readonly codec: Codec<any>
-  readonly value: Value
+  /** `undefined` if different values were decoded to this object, as by a migration that caches its results. */
+  readonly value: Value | undefined
 }
 
 /** A value that a transaction has read, and of which this process sees only a part. */
@@ -114,9 +116,12 @@ class NewerReads {
   private readonly byAttempt = new WeakMap<object, Map<Key, PartialRead>>()
 
   /** Records what a value of a newer schema was decoded to. */
-  noteOrigin(decoded: unknown, origin: Origin): void {
+  noteOrigin(decoded: unknown, origin: Origin & { readonly value: Value }): void {
     this.isAny = true
-    if (typeof decoded === "object" && decoded !== null) this.origins.set(decoded, origin)
+    if (typeof decoded !== "object" || decoded === null) return
+    const earlier = (this.origins.get(decoded) ?? origin).value
+    const isShared = earlier === undefined || !hasSameContent(earlier, origin.value)
+    this.origins.set(decoded, isShared ? { ...origin, value: undefined } : origin)
   }
 
   /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */

@@ -81,6 +81,19 @@ const backLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a reverse migration that caches its last result does not mix up entries",
+    run: Effect.gen(function* () {
+      let last = { name: "" }
+      const cached = (user: typeof New.Type) => (last.name === user.name ? last : (last = down(user)))
+      const next = DMap.make("law-loss-cached", { key, ...newer })
+      const old = DMap.make(next.name, { key, value: Old, migrations: [Migrations.migrationBack(New, cached)] })
+      yield* next.setMany(Object.entries({ a: up(ada), b: paid, c: up(eve) }))
+      const [first] = yield* old.values()
+      yield* old.set("a", first!)
+      yield* gives(next.values(), [up(ada), paid, up(eve)])
+    })
+  },
+  {
     name: "a part that a reverse migration returns as it is takes the rest of its value to another key",
     run: Effect.gen(function* () {
       const Wrapped = Schema.Struct({ user: Old, plan })
@@ -156,6 +169,22 @@ const WithPhone = Schema.Struct({ name, phone: Schema.optionalKey(Schema.String)
 const withPhone = { name: "Ada", phone: "1" }
 
 const moveLaws: ReadonlyArray<Law> = [
+  {
+    name: "a transaction does not move a partly seen value onto an entry that looks the same",
+    run: Effect.gen(function* () {
+      const old = DMap.make("law-move-alike", { key, value: Old })
+      const next = DMap.make(old.name, { key, value: WithPhone })
+      const stored = [withPhone, { ...withPhone, phone: "2" }]
+      yield* next.setMany(Object.entries({ a: stored[0]!, b: stored[1]! }))
+      const copy = Effect.andThen(old.values(), old.set("b", { ...ada }))
+      yield* fails(Tx.transact(Effect.andThen(copy, old.remove("a"))), "Undecodable", wouldLose)
+      yield* gives(next.values(), stored)
+      // The object of an entry is no copy of another. Nor is an entry that is rewritten a copy of itself.
+      yield* Tx.transact(Effect.all([old.get("a"), old.modify("b", (user) => user), old.remove("a")]))
+      yield* Tx.transact(Effect.andThen(copy, old.remove("b")))
+      yield* gives(next.values(), [])
+    })
+  },
   {
     name: "a transaction does not move a value of which it sees only a part, but may copy or consume it",
     run: Effect.gen(function* () {
