@@ -173,7 +173,7 @@ export const mayWrite = (steps: Steps): boolean => operationsOf(steps).some((ope
 export const mayWait = (steps: Steps): boolean =>
   operationsOf(steps).some((operation) => operation.isAwaited === true || rowOf(operation).mayWait === true)
 
-export const needsLock = ({ modifiers, steps }: Call): boolean =>
+export const needsLock = ({ modifiers, steps }: Pick<Call, "modifiers" | "steps">): boolean =>
   modifiers.includes("underLock") || operationsOf(steps).some((operation) => rowOf(operation).needsLock)
 
 export const kindsIn = (steps: Steps): Array<KindName> => [...new Set(operationsOf(steps).map(({ on }) => on))]

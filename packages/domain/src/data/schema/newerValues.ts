@@ -176,7 +176,7 @@ const wouldLose = (key: Key, number: number, what: string, advice: string): Stor
     { ...atKey(key), newerSchema: number }
   )
 
-const discardAdvice = "To discard the rest, remove the value, or set it without reading it first"
+const discardAdvice = "To discard the rest, remove or set the value in a transaction of its own"
 
 export const wouldLoseFields = (key: Key, number: number): StoreError =>
   wouldLose(
