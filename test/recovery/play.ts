@@ -2,7 +2,7 @@
  * Runs one history (a seeded simulation that `plan.ts` has planned) of the recovery test. It observes only what callers
  * and the store see, not the engine's state.
  */
-import { Array, Effect, Fiber, Latch, Layer, Redacted, References, Schedule } from "effect"
+import { Array, Effect, Latch, Layer, Redacted, References, Schedule } from "effect"
 import { Store as WeftStore } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
@@ -182,8 +182,9 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
   yield* Effect.sleep(times.normal + lostMillisOf(plan))
   const { audit, dead } = links
   const result = { audit, dead, outcomes: structuredClone(outcomes) }
-  yield* links.afterwards.open
-  yield* Fiber.interruptAll(neighbours)
+  // The dead process stays dead until the end. Otherwise its open requests would compete with the lone process.
+  yield* Effect.addFinalizer(() => links.afterwards.open)
+  for (const neighbour of neighbours) neighbour.interruptUnsafe()
   // Consumers run in all processes, so none of them is ever alone.
   if (consume) return { ...result, turnsAlone: 0 }
   const last = anyAlive()

@@ -67,26 +67,29 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     )
   })
 
-  // It depends on the moment whether the key is hot in the process of the slow request, so several are tried.
-  it.for([40, 50, 60, 70])(
-    "a body that outlasts a turn blocks others for at most twice its time (%i)",
-    async (slowId) => {
-      const bodyMillis = 800
-      const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
+  it("a body that outlasts a turn usually blocks other requests for twice its duration", async () => {
+    const bodyMillis = 800
+    const slow = Effect.andThen(add(0), Effect.sleep(bodyMillis))
+    /** Sums the time during which any other request that took over 100 ms was pending. */
+    const blockedMillis = async (slowId: number) => {
       const work = (id: number) => Tx.transact(id === slowId ? slow : add(0))
-      const requests = await requestsOf({ work, perSecond: 60, millis: 8_000 })
-      // Sums the time during which any other request that took over 100 ms was pending.
+      const requests = await requestsOf({ work, perSecond: 60, millis: 9_000 })
       const stopped = requests.filter(({ id, millis }) => id !== slowId && millis > 100)
-      const end = (before: ReadonlyArray<(typeof stopped)[number]>) =>
-        Math.max(0, ...before.map((r) => r.at + r.millis))
+      const end = (before: typeof stopped) => Math.max(0, ...before.map((r) => r.at + r.millis))
       const added = stopped.map(({ at, millis }, i) =>
         Math.max(at + millis - Math.max(at, end(stopped.slice(0, i))), 0)
       )
-      const total = added.reduce((sum, each) => sum + each, 0)
-      expect(total).toBeGreaterThan(bodyMillis / 2)
-      expect(total).toBeLessThan(2 * bodyMillis + 100)
+      return added.reduce((sum, each) => sum + each, 0)
     }
-  )
+    // It depends on the moment whether the key is hot in the process of the slow request. At one moment in 25, a
+    // process that has not seen the priority yet costs the request one more attempt. So this takes the median.
+    const totals: Array<number> = []
+    for (const slowId of [40, 50, 60, 70, 80]) totals.push(await blockedMillis(slowId))
+    const [, , median, , longest] = totals.toSorted((a, b) => a - b)
+    expect(median).toBeGreaterThan(bodyMillis / 2)
+    expect(median).toBeLessThan(2 * bodyMillis + 100)
+    expect(longest).toBeLessThan(4 * bodyMillis + 100)
+  })
 
   it("a burst of buyers of the first free seat stays fast, because a turn's members share fetches", async () => {
     const work = Tx.fn("buy")(function* () {
