@@ -194,8 +194,10 @@ export class History {
       const onDuplicate = this.random.pick(["keep", "replace", "debounce"] as const)
       const before = this.reference.jobs.filter(({ sharesId }) => sharesId)
       const now = yield* this.note(`submit ${planned.n}, ${onDuplicate} ${JSON.stringify(options)}`)
-      // A job that is replaced keeps its time, unless it gets an `at`.
-      const time = planned.n % 2 === 0 && delay > 0 && { at: now + delay, delay: undefined }
+      // A job that is replaced keeps its time, unless it gets an `at`. By a clock that is hours behind, a job with
+      // an `at` would rightly wait that long.
+      const hasAt = planned.n % 2 === 0 && delay > 0 && this.conditions.hasTrueTime
+      const time = hasAt && { at: now + delay, delay: undefined }
       const job = this.reference.add(planned, onDuplicate === "replace" && !time ? 0 : now + delay)
       const { outcome } = yield* this.queues[0]!.submit(planned.n, { ...options, ...time, onDuplicate })
       const after = yield* this.note(outcome)
