@@ -23,12 +23,16 @@ interface Setting {
   readonly hasNoCache?: boolean
   readonly server?: StoreServer.OptionsWithCollections
   readonly store?: Parameters<typeof Store.layer>[1]
+  /** Makes the services of a server from its backend. Default: a plain `Store`. */
+  readonly servicesOf?: (backend: Layer.Layer<Backend>) => Layer.Layer<Store, unknown>
+  /** Decides the delays of messages. */
+  readonly seed?: number
   /** Replaces what clients have received in the handshake. */
   readonly state?: (heard: ServerState | undefined) => ServerState | undefined
 }
 
 const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}, setting: Setting) {
-  const world = new World(sim, new Prng(1), yield* Effect.context<never>())
+  const world = new World(sim, new Prng(setting.seed ?? 1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
   const store = MemoryBackend.make({ limits: setting.limits ?? {} })
   const far = setting.hasNoCache === true ? FarStore.uncached : FarStore.remote
@@ -37,7 +41,8 @@ const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}, setting: Setting) 
   const serve = Effect.fnUntraced(function* (name: string, storeMillis?: number) {
     const backend = storeMillis === undefined ? store : far(store, { there: Effect.sleep(storeMillis) })
     const host = world.addHost(name)
-    const server = Layer.provideMerge(StoreServer.layerWith(api, setting.server ?? {}), open(backend))
+    const services = setting.servicesOf?.(layerOf(backend)) ?? open(backend)
+    const server = Layer.provideMerge(StoreServer.layerWith(api, setting.server ?? {}), services)
     const context = yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
     return Context.get(context, Store)

@@ -53,7 +53,7 @@ class Endpoint extends Duplex {
     this.hostName = hostName
     this.remotePort = port
     this.#send = send
-    this.on("error", () => {})
+    this.setMaxListeners(0).on("error", () => {})
   }
 
   override _read(): void {}
