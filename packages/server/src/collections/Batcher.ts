@@ -7,7 +7,8 @@
  * ones, which may be in flight:
  *
  * 1. A batch reserves a sequence number in its pipeline for each of its calls.
- * 2. The server refuses the calls behind a refused batch, and the client retries them (`serve/calls/Pipelines.ts`).
+ * 2. The server refuses the calls behind a refused batch, and the client resends them (`serve/calls/Pipelines.ts`,
+ *    `SendQueue.goBack`).
  * 3. When the refused batch leaves the send queue, its calls enter that queue with their reserved numbers.
  * 4. The later batches may be refused, too. Waiting for each refusal in turn could exceed their timeout. So the client
  *    cancels them together: it resends them empty, and the server refuses an empty batch even out of order.

@@ -48,6 +48,7 @@ const BatchRpc = Rpc.make(batchTag, {
   payload: checkedPayload(batchFields, false),
   success: Texts,
   error: JsonCodec.unambiguous(failuresOf(BatchRefused))
-})
+  // The handler makes the span, which is named after the operation of the calls.
+}).annotate(Rpc.TracingEnabled, "none")
 
 export const withBatchRpc = memoize((group: RpcGroup.RpcGroup<any>): RpcGroup.RpcGroup<any> => group.add(BatchRpc))

@@ -30,6 +30,7 @@ const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
   tag: "write",
   waits: false,
   endCopy: () => true,
+  goBack: () => {},
   setAside: () => 0,
   explained: identity,
   unknown: (message: string) => storeError(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))

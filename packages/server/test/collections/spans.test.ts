@@ -194,3 +194,17 @@ it("a typed client has a span for each call and stream, and neither side records
     expect(text()).not.toContain("secret")
   }).pipe(Effect.provide(served((url) => Client.layer(api, url))), traced, run)
 })
+
+it.each([true, false])("with traces: %s, a server names the span of a batch after its operation", (traces) => {
+  const { spans, traced } = recording()
+  return Effect.gen(function* () {
+    const { port } = yield* traced(serveApi(api, MemoryBackend.make(), { traces }))
+    const sets = Effect.forEach("abcdefghijkl", (key) => remote.stock.set(key, ""), together)
+    yield* Effect.provide(Effect.andThen(remote.stock.size, sets), Client.layer(api, `weft://127.0.0.1:${port}`))
+    const ofSets = spans
+      .filter(({ kind, name }) => kind === "server" && (name === "stock.set" || name === "batch"))
+      .map(attributesOf)
+    const single = { "rpc.system.name": "effect_rpc", "rpc.method": "stock.set" }
+    expect(ofSets).toEqual(traces ? [single, single, single, single, { ...single, "weft.batch.size": 8 }] : [])
+  }).pipe(Effect.scoped, run)
+})

@@ -79,32 +79,96 @@ it.effect("call 3 is refused after call 1 has failed, although call 2 has return
   }).pipe(withServices)
 )
 
-it.effect("if a whole burst fails, each failure is reported only to the next call", () =>
+it.effect.each(["before", "after"])(
+  "a call that ends %s the failure of an earlier call lets no later call overtake that one",
+  (when) =>
+    Effect.gen(function* () {
+      const [call, first] = [pipelineOf("gap"), Latch.makeUnsafe()]
+      const failing = yield* call(1, Effect.andThen(first.await, outage))
+      const fail = Effect.andThen(first.open, Fiber.join(failing))
+      if (when === "after") yield* fail
+      yield* Fiber.join(yield* call(2, Effect.fail("a lock is lost")))
+      const open = yield* call(3, first.await, true)
+      yield* Fiber.interrupt(yield* call(4, Effect.never))
+      yield* fail
+      assert.strictEqual(yield* Fiber.join(open), "refused")
+      assert.strictEqual(yield* Fiber.join(yield* call(5, Effect.void)), "refused")
+    }).pipe(withServices)
+)
+
+it.effect("a call runs if its client has given up the failed calls, although a function still waits", () =>
+  Effect.gen(function* () {
+    const [pipelines, client, first] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]
+    const call = (number: number, run: Parameters<Pipelines["call"]>[2]) =>
+      pipelines.call(client, { pipeline: "a", number, previous: number - 1, followsUnknown: false }, run)
+    const start = (run: Effect.Effect<unknown, unknown, any>) => Effect.forkChild(run, { startImmediately: true })
+    const failing = yield* start(call(1, () => Effect.andThen(first.await, outage)))
+    yield* start(
+      call(2, (waiter, fiber) =>
+        Effect.andThen(
+          Effect.sync(() => waiter.noteWait(fiber)),
+          Effect.never
+        )
+      )
+    )
+    yield* Effect.andThen(first.open, Fiber.await(failing))
+    yield* call(3, counted)
+    assert.strictEqual(yield* runs.get, 1)
+  }).pipe(withServices)
+)
+
+it.effect("a call that arrives behind a failure is refused without running", () =>
+  Effect.gen(function* () {
+    const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
+    const call = (number: number, work: Effect.Effect<unknown, unknown>) =>
+      pipelines.call(client, { pipeline: "a", number, previous: number - 1, followsUnknown: false }, (pipelined) =>
+        inOrder(pipelined, { store: Store, takes: false, isFunction: false }, work, identity)
+      )
+    let hasRun = false
+    yield* Effect.ignore(call(1, outage))
+    const refusal = yield* Effect.flip(
+      call(
+        2,
+        Effect.sync(() => (hasRun = true))
+      )
+    )
+    assert.deepStrictEqual([hasCode(refusal, "StoreLost"), hasRun], [true, false])
+  }).pipe(withServices)
+)
+
+it.effect("if a whole burst fails, only the first failure is reported to the later calls", () =>
   Effect.gen(function* () {
     const [pipelines, client, lost] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]
-    let told = 0
+    let reports = 0
     const call = (previous: number) =>
       pipelines.call(
         client,
         { pipeline: "burst", number: previous + 1, previous, followsUnknown: false },
         (pipelined) => {
-          pipelined.noteFailure = () => void told++
+          const report = pipelined.refuseDownTo.bind(pipelined)
+          pipelined.refuseDownTo = (...args) => {
+            reports++
+            report(...args)
+          }
           return Effect.andThen(lost.await, outage)
         }
       ) as Effect.Effect<never, unknown>
     const burst = Array.from({ length: 100 }, (_, previous) => Effect.ignore(call(previous)))
     const calls = yield* Effect.forEach(burst, (each) => Effect.forkChild(each, { startImmediately: true }))
     yield* Effect.andThen(lost.open, Fiber.joinAll(calls))
-    assert.strictEqual(told, 99)
+    assert.strictEqual(reports, 1)
   })
 )
 
-it.effect("the server remembers only a bounded number of failed calls that are never resent", () =>
+it.effect("the server remembers only a bounded number of pipelines whose failed calls are never resent", () =>
   Effect.gen(function* () {
-    const call = pipelineOf("owes")
-    // No call is the first of its pipeline, so only the bound makes the server evict a failed call.
-    for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
-    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
+    const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
+    const call = (pipeline: number, number: number, run: Parameters<Pipelines["call"]>[2]) =>
+      Effect.isSuccess(
+        pipelines.call(client, { pipeline: `${pipeline}`, number, previous: number - 1, followsUnknown: false }, run)
+      )
+    for (let pipeline = 0; pipeline <= 20_000; pipeline++) yield* call(pipeline, 1, () => outage)
+    assert.deepStrictEqual([yield* call(0, 2, counted), yield* call(20_000, 2, counted)], [true, false])
   }).pipe(withServices)
 )
 

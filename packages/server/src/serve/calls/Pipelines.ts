@@ -1,9 +1,14 @@
 /**
  * The pipelines of each connection: which calls are open, and which have failed and may be retried. `PipelinedCall.ts`
  * commits the open calls in their order.
+ *
+ * If a call fails and its client will retry it, no later call may overtake that retry. So the server refuses the later
+ * calls, and the client resends them in order, as in Go-Back-N. The server remembers only the range of their numbers.
+ * A call that ends for a reason of its own, such as an interruption, leaves no gap in that range.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import type { ServerClient } from "effect/rpc/Rpc"
 import { StoreError } from "@weft/domain/StoreError"
@@ -29,64 +34,87 @@ const retryReasonOf = (exit: Exit.Exit<unknown, unknown>): RetryReason | undefin
   return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : willBeRetried(error) ? "store" : undefined
 }
 
-interface Connection {
-  readonly pipelines: Map<string, Pipeline>
-  /** How many of its calls have failed and may be retried. */
-  failures: number
+/**
+ * The server remembers each pipeline with a call that its client may retry. To fill the server's memory, a client could
+ * make a call of each of many pipelines fail, and never retry it. So when a connection has this many pipelines, the
+ * server evicts those without an open call. A later retry may then be refused as overtaken.
+ */
+const maxPipelines = 2 * defaultMaxCalls
+
+const evictIdle = (pipelines: Map<string, Pipeline>): void => {
+  for (const [name, { open }] of pipelines) if (open === 0) pipelines.delete(name)
 }
 
 /**
- * The server remembers each failed call that its client may retry. To fill the server's memory, a client could make
- * calls fail with a wrong timestamp, and never retry them. So after every `maxFailedCalls` failures of a connection,
- * the server counts its remembered calls, and evicts them all if there are more than this. A later retry may then be
- * refused as overtaken.
+ * Notes the arrival of a copy. Returns why it must be refused, if its client has sent it behind a call of the failed
+ * range. Otherwise the client has resent or given up all calls before it, and these leave the range.
  */
-const maxFailedCalls = 2 * defaultMaxCalls
+const noteArrival = (pipeline: Pipeline, { number, previous }: Order): RetryReason | undefined => {
+  const { failed } = pipeline
+  pipeline.highest = Math.max(pipeline.highest, number)
+  if (failed === undefined) return undefined
+  // A function that waits is never resent, so the calls behind it would be refused for as long as it waits.
+  if (previous >= failed.from && pipeline.waiting?.has(previous) !== true) {
+    failed.to = pipeline.highest
+    return failed.reason
+  }
+  failed.from = Math.max(failed.from, number + 1)
+  if (failed.from > failed.to) pipeline.failed = undefined
+  return undefined
+}
 
-const limitFailedCalls = ({ pipelines }: Connection): void => {
-  if ([...pipelines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxFailedCalls) return
-  for (const [name, { open, owed }] of pipelines) open.size === 0 ? pipelines.delete(name) : owed.clear()
+/** Notes that a call has failed, and will be retried. All later calls that have arrived fail with it. */
+const noteFailure = (pipeline: Pipeline, number: number, reason: RetryReason): void => {
+  pipeline.failed = { from: Math.min(number, pipeline.failed?.from ?? number), to: pipeline.highest, reason }
+  pipeline.last?.refuseDownTo(number, reason)
+}
+
+const newPipeline = (pipelines: Map<string, Pipeline>, name: string): Pipeline => {
+  if (pipelines.size % maxPipelines === 0) evictIdle(pipelines)
+  const pipeline: Pipeline = {
+    last: undefined,
+    arrivals: 0,
+    successes: 0,
+    open: 0,
+    highest: 0,
+    failed: undefined,
+    waiting: undefined,
+    jobTimes: undefined
+  }
+  pipelines.set(name, pipeline)
+  return pipeline
 }
 
 /** The pipelines of a server. */
 export class Pipelines {
-  private readonly connections = new WeakMap<ServerClient, Connection>()
+  private readonly connections = new WeakMap<ServerClient, Map<string, Pipeline>>()
 
   /** Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. */
-  call<A>(client: ServerClient, order: Order, run: (call: PipelinedCall) => AnyEffect<A>): AnyEffect<A> {
-    let connection = this.connections.get(client)
-    if (connection === undefined) this.connections.set(client, (connection = { pipelines: new Map(), failures: 0 }))
-    const { pipelines } = connection
+  call<A>(
+    client: ServerClient,
+    order: Order,
+    run: (call: PipelinedCall, fiber: Fiber.Fiber<unknown, unknown>) => AnyEffect<A>
+  ): AnyEffect<A> {
+    const pipelines = this.pipelinesOf(client)
     return Effect.withFiber((fiber) => {
-      const pipeline: Pipeline = pipelines.get(order.pipeline) ?? {
-        last: undefined,
-        arrivals: 0,
-        successes: 0,
-        passes: 0,
-        open: new Map(),
-        owed: new Map()
-      }
-      if (pipeline.open.size === 0) pipelines.set(order.pipeline, pipeline)
-      pipeline.owed.delete(order.number)
-      // All earlier calls have ended in the client. Later ones may still come again.
-      if (order.previous === 0)
-        for (const number of pipeline.owed.keys()) if (number < order.number) pipeline.owed.delete(number)
-      const call = new PipelinedCall(order, pipeline)
-      const followers = pipeline.open.get(order.previous) ?? new Set()
-      pipeline.open.set(order.previous, followers.add(call))
-      return Effect.onExitPrimitive(run(call), (exit) => {
-        if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
+      const pipeline = pipelines.get(order.pipeline) ?? newPipeline(pipelines, order.pipeline)
+      const call = new PipelinedCall(order, pipeline, noteArrival(pipeline, order))
+      pipeline.open++
+      return Effect.onExitPrimitive(run(call, fiber), (exit) => {
         if (Exit.isSuccess(exit)) pipeline.successes++
-        const retryReason = call.earlierFailure ?? retryReasonOf(exit)
-        // Failed mutations need not be remembered here: the pipeline's entry in the store tells which one is next.
-        if (retryReason !== undefined && order.isMutation !== true) {
-          pipeline.owed.set(order.number, retryReason)
-          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(retryReason)
-          if (++connection.failures % maxFailedCalls === 0) limitFailedCalls(connection)
-        }
-        if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)
+        // A call behind a failure is in the failed range already. Failed mutations need not be remembered: the
+        // pipeline's entry in the store tells which one is next.
+        const reason = call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(exit) : undefined
+        if (reason !== undefined) noteFailure(pipeline, order.number, reason)
+        if (--pipeline.open === 0 && pipeline.failed === undefined) pipelines.delete(order.pipeline)
         return void call.end(fiber)
       })
     })
+  }
+
+  private pipelinesOf(client: ServerClient): Map<string, Pipeline> {
+    let pipelines = this.connections.get(client)
+    if (pipelines === undefined) this.connections.set(client, (pipelines = new Map()))
+    return pipelines
   }
 }

@@ -5,6 +5,7 @@
  * A `Permit` is a concurrency slot in a lane (`Lane.ts`). It has nothing to do with permissions.
  */
 import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import type { ExternalSpan } from "effect/Tracer"
 import type { Headers } from "effect/http/Headers"
@@ -46,6 +47,10 @@ interface GuardedTarget extends Target {
   readonly isRepeatable?: boolean | undefined
   /** Set if each call of the operation is a batch. Returns the number of calls in the batch. */
   readonly sizeOf?: ((payload: any) => number) | undefined
+  /** Called for the calls of a pipeline in the order of their arrival, before any limit can delay them. */
+  readonly onArrival?:
+    | ((payload: unknown, call: PipelinedCall, fiber: Fiber.Fiber<unknown, unknown>) => void)
+    | undefined
   /** The key of the store that the operation uses. */
   readonly storeKey?: string | undefined
   /**
@@ -222,7 +227,10 @@ export const guards = (limits: WorkLimits): Guards => {
         const response =
           order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
             ? guarded(payload, call)
-            : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
+            : pipelines.call(client, order, (pipelined, fiber) => {
+                target?.onArrival?.(payload, pipelined, fiber)
+                return guarded(payload, { client, headers, pipelined })
+              })
         if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, response)
         return lane === "keepAlive" ? untraced(response) : response
       }

@@ -100,6 +100,15 @@ const asBatch =
     return Effect.catchCauseIf(settled, isRefusal, () => refuse)
   }
 
+/** Gives a batch the span that `effect/rpc` would give one of its calls, and adds their number. */
+export const withBatchSpan = (tag: string, { calls = [] }: Partial<BatchPayload>, batch: AnyEffect): AnyEffect =>
+  Effect.withSpan(batch, tag, {
+    kind: "server",
+    root: true,
+    captureStackTrace: false,
+    attributes: { "rpc.system.name": "effect_rpc", "rpc.method": tag, "weft.batch.size": sizeOf({ calls }) }
+  })
+
 /** Converts the payloads and results of one operation. Each conversion fails or dies where that of a single call would. */
 const codecsOf = ({ payload, success }: SingleCall) => {
   const fastPayload = FastParser.decodeOption(JsonCodec.of(structOf(payload)), { onExcessProperty: "error" })
@@ -158,22 +167,11 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
 }
 
 /**
- * Prefetches with a concurrent dry run of the writes, and then runs them serially. This is for jobs, which are sorted
- * by a timestamp that each write takes. With `inBranches`, a write that reruns after a conflict would lose its
- * position.
- */
-const afterDryRun: typeof inBranches = (store, writes) => {
-  const dryRun = (write: AnyEffect) =>
-    Effect.catchCauseIf(Tx.transactWith(Effect.andThen(write, refuse), { store }), isCausedByCall, () => Effect.void)
-  return Effect.andThen(Effect.forEach(writes, dryRun, { concurrency: "unbounded" }), Effect.all(writes))
-}
-
-/**
  * Returns a function that runs writes with the same result as a serial run. It really runs them serially until a write
- * needs a round trip to the store, because branches cost 25% more. The rest then go to `fetchingTogether`. The round
+ * needs a round trip to the store, because branches cost 25% more. The rest then go to `inBranches`. The round
  * trips of the first write don't count, because it also does the reads that the collection needs once per transaction.
  */
-const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) => {
+const inSequence = (store: StoreKey<any>) => {
   let lastHasFetched = false
   return (writes: ReadonlyArray<AnyEffect>): AnyEffect<Array<unknown>> =>
     Effect.withFiber((fiber) => {
@@ -187,7 +185,7 @@ const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) =
         step: (result) => void (results.push(result) === 1 && ({ roundTrips } = transaction))
       })
       return Effect.map(
-        Effect.flatMap(first, () => fetchingTogether(store, writes.slice(results.length))),
+        Effect.flatMap(first, () => inBranches(store, writes.slice(results.length))),
         (rest) => {
           lastHasFetched = hasFetched()
           return [...results, ...rest]
@@ -220,7 +218,7 @@ const writeBatchRunner = (store: StoreKey<any>, single: SingleCall, handle: unkn
   const { decode, encode } = codecsOf(single)
   const description = Description.of(handle)
   const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
-  const runAll = inSequence(store, single.isOrderedByTime === true ? afterDryRun : inBranches)
+  const runAll = inSequence(store)
   const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
     // Refuse if calls are audited, because the audit log has one record per commit. Refuse for a bounded queue, because
     // one commit could add and drop an item, which no stream would show.
@@ -229,7 +227,8 @@ const writeBatchRunner = (store: StoreKey<any>, single: SingleCall, handle: unkn
     const present = calls.filter((text) => text !== absent)
     const payloads = yield* Effect.forEach(present, decode)
     yield* requireDistinctKeys(payloads)
-    const results = yield* runAll(payloads.map((payload) => single.run(payload, server)))
+    const timed = single.jobsIn === undefined ? payloads : payloads.map((job, index) => server.withJobTime(job, index))
+    const results = yield* runAll(timed.map((payload) => single.run(payload, server)))
     const texts = single.success === Schema.Void ? results.map(() => "null") : yield* Effect.forEach(results, encode)
     let next = 0
     return calls.map((text) => (text === absent ? absent : texts[next++]!))
@@ -241,7 +240,7 @@ const writeBatchRunner = (store: StoreKey<any>, single: SingleCall, handle: unkn
 /** Returns the operation that runs the batches of `single`, which is an operation of `handle`. */
 export const batchOperationOf = (store: StoreKey<any>, single: SingleCall, handle: unknown): SingleCall & Batching => ({
   mode: single.mode,
-  isOrderedByTime: single.isOrderedByTime,
+  jobsIn: single.jobsIn && sizeOf,
   payload: batchFields,
   success: Texts,
   error: BatchRefused,
