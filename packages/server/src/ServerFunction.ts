@@ -122,7 +122,7 @@ export const make = <
 /** Runs a step under the session that holds a lease. The step returns `None` if the lease was lost. */
 const underLease = <X>(
   collection: { readonly name: string },
-  { job, session }: typeof LeaseName.Type,
+  { session }: typeof LeaseName.Type,
   step: () => Effect.Effect<Option.Option<X>, StoreError, any>
 ): Effect.Effect<X, LeaseLost | StoreError, any> =>
   Effect.flatMap(Effect.andThen(onlyOnOwnStore("The lease of a client"), visibleCaller), ({ user }) => {
@@ -134,7 +134,7 @@ const underLease = <X>(
     return step().pipe(
       Effect.provideContext(ClientSessions.contextOf(store, sessionId(user, session))),
       Effect.catchIf(hasNoSession, () => Effect.succeedNone),
-      Effect.flatMap((done) => Effect.fromOption(done, () => leaseLost(collection.name, job)))
+      Effect.flatMap((done) => Effect.fromOption(done, () => leaseLost(collection.name)))
     )
   })
 

@@ -51,11 +51,10 @@ type RemoteEffect<A> = Effect.Effect<A, StoreError, Remote>
 
 /**
  * Identifies an item, a tuple or a job that a client holds. Put it into the payload of a function that calls
- * `ServerFunction.complete`. Only the user whose client holds the lease can use it.
+ * `ServerFunction.complete`. Only the user whose client holds the lease can use it. A function gets the id of its job
+ * from `ServerFunction.withRun`.
  */
 export const LeaseName = Schema.Struct({
-  /** The id of the job, if it is a job. */
-  job: Schema.optionalKey(Schema.String),
   /** The session of the client. */
   session: Name,
   /** The request by which that client took the work. */
@@ -68,8 +67,8 @@ export type WithLease = {
   readonly lease: typeof LeaseName.Type
 }
 
-export const leaseLost = (collection: string, job: string | undefined): LeaseLost => {
-  const work = job === undefined ? "The item or tuple" : `Job ${JSON.stringify(job)}`
+export const leaseLost = (collection: string, job?: string): LeaseLost => {
+  const work = job === undefined ? "The job, item or tuple" : `Job ${JSON.stringify(job)}`
   const message = `${work} of ${JSON.stringify(collection)} no longer belongs to this handler. It was completed, requeued or removed, or its client lost its lease. Nothing was done`
   return new LeaseLost({ id: job, message })
 }

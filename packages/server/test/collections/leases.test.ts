@@ -289,6 +289,8 @@ describe("a worker in a client", () => {
           .process(
             Effect.fnUntraced(function* (amount, run) {
               yield* failOver
+              // A client could lie about anything else in a lease, such as the id of its job.
+              expect(Object.keys(ServerFunction.Lease.fields)).toEqual(["session", "id"])
               yield* pay(amount, run)
               expect((yield* Effect.flip(pay(amount, run)))._tag).toBe("LeaseLost")
               expect((yield* Effect.flip(run.complete(1)))._tag).toBe("LeaseLost")
