@@ -21,6 +21,8 @@ export const payloadBytes = (value: unknown, max: number): number => {
   for (const object of objects) {
     if (bytes > max) break
     bytes += valueBytes
+    // The message of an error is not enumerable.
+    if (object instanceof Error) count(object.message)
     const isIterable = Array.isArray(object) || object instanceof Map || object instanceof Set
     if (!isIterable) for (const name of Object.keys(object)) bytes += name.length
     for (const part of isIterable ? object : Object.values(object)) count(part)

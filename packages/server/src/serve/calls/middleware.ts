@@ -210,8 +210,10 @@ export const guards = (limits: WorkLimits): Guards => {
           if (caller._tag === "Administrator") return response
           return Effect.tapError(response, (error) => Effect.replicateEffect(reportError(error), calls))
         })
-        // Backpressure: the call waits while the client has too many unread responses.
-        return withoutDefects(name, respondWhenRead(admitted, isRepeatable))
+        // Backpressure: the call waits while the client has too many unread responses. If its failure is dropped, the
+        // client sends it again, and the later calls of its pipeline must not overtake that copy.
+        const onDroppedFailure = call.pipelined && (() => call.pipelined!.noteFailure("unconfirmed"))
+        return withoutDefects(name, respondWhenRead(admitted, isRepeatable, onDroppedFailure))
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call

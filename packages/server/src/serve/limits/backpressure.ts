@@ -5,8 +5,11 @@
  * Calls and streams that are already running hold their results back. Thousands may wake at the same commit, each with
  * its own copy of a value. So beyond `maxUnreadBytes` of such results, the server interrupts further calls as they
  * finish. The client treats that as a lost response: it retries, and gets the stored outcome or the rest of the stream.
+ *
+ * Errors count as results. They can be just as large: `Unconfirmed` contains a result, and a function declares its own.
  */
 import type { Duplex } from "node:stream"
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -68,24 +71,52 @@ export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socke
   })
 
 /**
+ * Waits until the client has room for a failure, or returns `undefined` if there is no need to wait. An interruption
+ * carries no data, and does not wait.
+ */
+const untilFailureRead = (untilRead: UntilRead, cause: Cause.Cause<unknown>) =>
+  Cause.hasInterruptsOnly(cause) ? undefined : untilRead(Cause.squash(cause))
+
+/**
  * Runs a call when there is room for its response. Other calls may fill that room meanwhile. The result of a write is
  * then held back until there is room again. The result of a read is dropped instead, to save memory, and the read runs
- * again later.
+ * again later. `onDroppedFailure` is called if a write has failed, and its client gets an interruption instead.
  */
-export const respondWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: boolean): Effect.Effect<A, E, R> =>
+export const respondWhenRead = <A, E, R>(
+  call: Effect.Effect<A, E, R>,
+  isRead: boolean,
+  onDroppedFailure?: () => void
+): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const untilRead = fiber.getRef(UntilRead)
     const waiting = untilRead()
-    if (waiting !== undefined) return Effect.andThen(waiting, respondWhenRead(call, isRead))
-    return Effect.flatMap(call, (result) => {
-      const waiting = untilRead(result)
-      if (waiting === undefined) return Effect.succeed(result)
-      return isRead ? respondWhenRead(call, isRead) : Effect.as(waiting, result)
+    if (waiting !== undefined) return Effect.andThen(waiting, respondWhenRead(call, isRead, onDroppedFailure))
+    return Effect.matchCauseEffect(call, {
+      onSuccess: (result) => {
+        const waiting = untilRead(result)
+        if (waiting === undefined) return Effect.succeed(result)
+        return isRead ? respondWhenRead(call, isRead) : Effect.as(waiting, result)
+      },
+      onFailure: (cause) => {
+        const waiting = untilFailureRead(untilRead, cause)
+        if (waiting === undefined) return Effect.failCause(cause)
+        if (isRead) return respondWhenRead(call, isRead)
+        const held = Effect.onInterrupt(waiting, () => Effect.sync(() => onDroppedFailure?.()))
+        return Effect.andThen(held, Effect.failCause(cause))
+      }
     })
   })
 
 const whenRead = (chunk?: unknown) => Effect.flatMap(UntilRead, (untilRead) => untilRead(chunk) ?? Effect.void)
 
-/** Begins a stream, and sends each of its chunks, when the client has room. */
+const whenFailureRead = (cause: Cause.Cause<unknown>) =>
+  Effect.flatMap(UntilRead, (untilRead) => untilFailureRead(untilRead, cause) ?? Effect.void)
+
+/** Begins a stream, and sends each of its chunks and its error, when the client has room. */
 export const chunksWhenRead = <A, E, R>(stream: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
-  Stream.unwrap(Effect.as(whenRead(), Stream.flattenArray(Stream.tap(Stream.chunks(stream), whenRead))))
+  Stream.unwrap(
+    Effect.as(
+      whenRead(),
+      Stream.flattenArray(Stream.tap(Stream.chunks(Stream.tapCause(stream, whenFailureRead)), whenRead))
+    )
+  )
