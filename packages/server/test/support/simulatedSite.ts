@@ -17,6 +17,7 @@ import * as Live from "../../src/Live.ts"
 import * as Login from "../../src/Login.ts"
 import { OpenPort } from "../../src/serve/net/listen.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { layerConnection } from "../client/simulation/connection.ts"
 import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { blog, permissions } from "./blog.ts"
@@ -62,7 +63,7 @@ export const openPage = Effect.fnUntraced(function* (
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
   const protocol = layerProtocol(addresses, { ...transport, browser: isService ? undefined : {} })
   const remote = Collections.layerRemote(api, ofRemote)
-  const use = Effect.provideContext(yield* Layer.build(Layer.provide(remote, protocol)))
+  const use = Effect.provideContext(yield* Layer.build(Layer.provideMerge(remote, protocol)))
   const live = yield* use(Live.client)
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
     const exit = live.snapshot().get(query)
@@ -76,7 +77,8 @@ type Authenticate = (user: string) => Effect.Effect<Login.Identity | undefined, 
 const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate, api: {}) {
   const world = new World(sim, new Prng(1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
-  const backend = Layer.succeed(Backend, MemoryBackend.make())
+  const store = MemoryBackend.make()
+  const backend = Layer.succeed(Backend, store)
   const login = Login.make({ authenticate: ({ token }) => authenticate(token!), permissions })
   const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
     const host = world.addHost(name)
@@ -85,8 +87,18 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
     yield* Effect.sleep(1)
     return { kill: () => network.kill(host) }
   })
+  /** Connects over TCP, with the token `tokenOf(user)`. */
+  const service = Effect.fnUntraced(function* (user: string, servers: ReadonlyArray<string> = ["one"]) {
+    const protocol = layerConnection(network, world.addHost(user), servers, () => {})
+    return {
+      use: Effect.provideContext(yield* Layer.build(Layer.provideMerge(Collections.layerRemote(api), protocol)))
+    }
+  })
   return {
     login,
+    network,
+    service,
+    store,
     serve,
     locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))),
     page: (user: string, options: PageOptions = {}) => openPage(world, network, api, user, options)
@@ -95,10 +107,12 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
 
 export const forEver = (user: string): Login.Identity => ({ user, expiresAtMillis: Number.POSITIVE_INFINITY })
 
+export type Site = Effect.Success<ReturnType<typeof siteOf>>
+
 /** Runs a test in simulated time. The servers have `api`. */
 export const onSite = (
   authenticate: Authenticate,
-  test: (site: Effect.Success<ReturnType<typeof siteOf>>) => Effect.fn.Return<void, unknown, Scope.Scope>,
+  test: (site: Site) => Effect.fn.Return<void, unknown, Scope.Scope>,
   api: object = blog
 ): Promise<void> => {
   const sim = new Sim()

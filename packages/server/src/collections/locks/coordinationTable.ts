@@ -35,6 +35,11 @@ const OptionalElected = Schema.Option(Schema.Struct({ ...Grant.fields, term: Ter
 const Passage = Schema.Struct({ generation: Schema.Int, index: Schema.Int })
 const modeRequest = { mode: Schema.String, weight: Schema.Number, answers: Schema.Array(Answer), ...requestFields }
 
+const changingLatch = {
+  permission: "own",
+  writesTo: (p: { readonly name: string }) => ({ kind: "coordination", name: p.name }) as const
+} as const
+
 export const coordinationTable = (d: CoordinationDescription) => {
   const by = handlersIn((locks) => locks.tools(d))
   return {
@@ -50,8 +55,8 @@ export const coordinationTable = (d: CoordinationDescription) => {
     ),
     modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnPermissions),
     release: releaseCall(),
-    countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { permission: "own" }),
-    resetLatch: rpc("write", latch, Schema.Void, by("resetLatch"), { permission: "own" }),
+    countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), changingLatch),
+    resetLatch: rpc("write", latch, Schema.Void, by("resetLatch"), changingLatch),
     count: rpc("read", latch, Schema.Int, by("count"), withOwnPermissions),
     awaitLatch: rpc("wait", latch, Schema.Void, by("awaitLatch"), withOwnPermissions),
     arrive: rpc("wait", { ...barrier, id: requestFields.id }, Passage, by("arrive"), requesting),

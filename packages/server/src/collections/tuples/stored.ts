@@ -163,16 +163,15 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   }
 }
 
-/** Checks the permission to write the space that `collect` or `copyCollect` fills, and returns that space. */
-const requireTargetSpace = (name: string, { store }: SpaceForClients<any>, server: ServerCall) =>
-  Effect.flatMap(server.requireWrite([name]), () => {
-    const found = server
-      .named(name)
-      .map(forClients)
-      .find((each) => each?.store.key === store.key)
-    const message = `The server has no space "${name}" in the same store. Nothing was moved or copied. Take or read the tuples, then use out`
-    return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
-  })
+/** Returns the space that `collect` or `copyCollect` fills. */
+const requireTargetSpace = (name: string, { store }: SpaceForClients<any>, server: ServerCall) => {
+  const found = server
+    .named(name)
+    .map(forClients)
+    .find((each) => each?.store.key === store.key)
+  const message = `The server has no space "${name}" in the same store. Nothing was moved or copied. Take or read the tuples, then use out`
+  return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
+}
 
 /** What a read returns depends on the type of its template, which a server does not know. */
 type Read = Effect.Effect<any, StoreError, any>
@@ -181,6 +180,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
   const tuples = Schema.Array(tuple)
   const letters = wire<ReadonlyArray<DeadLetter<T>>>(Schema.Array(Schema.Struct(deadLetterFields(tuple))))
   const into = { into: Schema.String }
+  const writesTo = (p: { readonly into: string }) => ({ kind: "collection", name: p.into, isWrite: true }) as const
   const collectHandler =
     (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
       Effect.flatMap(requireTargetSpace(p.into, h, server), (other) => h.space[how](template, other))
@@ -191,8 +191,11 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template): Read => h.space.readIfPresent(template)),
     readAll: templates.rpc("read", {}, tuples, (template): Read => h.space.readAll(template)),
     count: templates.rpc("read", {}, Schema.Int, (template) => h.space.count(template)),
-    collect: templates.rpc("write", into, Schema.Int, collectHandler("collect")),
-    copyCollect: templates.rpc("write", into, Schema.Int, collectHandler("copyCollect"), { permission: "read" }),
+    collect: templates.rpc("write", into, Schema.Int, collectHandler("collect"), { writesTo }),
+    copyCollect: templates.rpc("write", into, Schema.Int, collectHandler("copyCollect"), {
+      permission: "read",
+      writesTo
+    }),
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: templateToJson(each.template) })))
     ),

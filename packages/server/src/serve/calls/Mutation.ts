@@ -1,7 +1,7 @@
 /**
  * Runs the mutations of a browser client in the order of their pipeline (`protocol/live/mutations.ts`), each one once.
  * When its turn comes, a mutation is *tried*: it succeeds, fails or begins to wait for data. In all three cases, its
- * number is committed to the store.
+ * number is committed to the store, unless it is denied.
  *
  * A browser client retries a mutation after each temporary refusal, on any server. So no server knows whether an
  * earlier mutation will come again, and only the store can decide which one is next. The store has an *entry* for each
@@ -11,13 +11,14 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/unstable"
-import { limitExceeded } from "@weft/domain/internal/errors"
+import { isDenial, limitExceeded } from "@weft/domain/internal/errors"
 import * as Tx from "@weft/domain/Tx"
 import { currentCaller } from "../../auth/Caller.ts"
 import { reserved } from "../../auth/needs.ts"
 import { visibleCaller } from "../../auth/visibleCaller.ts"
 import type { QueryBody } from "../../collections/Kind.ts"
 import { deduplicationMillis } from "../../protocol/calls/callId.ts"
+import type { Order } from "../../protocol/calls/callOrder.ts"
 import { Name } from "../../protocol/calls/sessionHeaders.ts"
 import { includes, maxWaitingMutations, mutationExpiryMillis, type Progress } from "../../protocol/live/mutations.ts"
 import { isTooEarly, OutOfOrder } from "../../protocol/protocolError.ts"
@@ -35,12 +36,21 @@ export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
  */
 const wouldWait = new OutOfOrder({ isPast: false })
 
+/**
+ * The last denied mutation of each connection. A caller without permission stores nothing, not even the number. Each
+ * later mutation of a burst would then be too early, and wait for a backoff. So the next one takes over the predecessor of
+ * the denied one, as its client would when it retries.
+ */
+const lastDenied = new WeakMap<object, Order>()
+
 export class Mutation {
+  private readonly connection: object
   private readonly call: PipelinedCall
   private readonly store: StoreKey<any>
   private readonly mayWait: boolean
 
-  constructor(call: PipelinedCall, store: StoreKey<any>, mayWait: boolean) {
+  constructor(connection: object, call: PipelinedCall, store: StoreKey<any>, mayWait: boolean) {
+    this.connection = connection
     this.call = call
     this.store = store
     this.mayWait = mayWait
@@ -58,18 +68,17 @@ export class Mutation {
       return Effect.andThen(Tx.transactWith(marked, { store: this.store }), tried)
     }
     const tried: AnyEffect<A> = Effect.catchIf(transactions, (error) => error === wouldWait, recordWaitAndRetry)
-    return this.call.afterEarlierWrite(tried, isTooEarly)
+    return Effect.tapError(this.call.afterEarlierWrite(tried, isTooEarly), (error) => {
+      if (isDenial(error)) lastDenied.set(this.connection, { ...this.call.order, previous: this.previous })
+      return Effect.void
+    })
   }
 
-  /**
-   * Runs the step that makes and stores the outcome, if it is this mutation's turn, and records its number. `isDenied`
-   * says that the user lacks the permission. Such a user gets no new entry, so that it can't fill the store.
-   */
-  inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
+  /** Runs the step that makes and stores the outcome, if it is this mutation's turn, and records its number. */
+  inOrder<A>(step: AnyEffect<A>): AnyEffect<A> {
     return Effect.flatMap(this.entry, (entry) => {
       const refusal = this.refusal(entry)
       if (refusal !== undefined) return Effect.fail(refusal)
-      if (isDenied && entry.last === 0) return step
       const insteadOfWait = () =>
         Effect.fail(this.otherWaiters(entry).length < maxWaitingMutations ? wouldWait : tooManyWaitingError())
       const isFirstTry = this.call.order.number > entry.last
@@ -81,11 +90,17 @@ export class Mutation {
     return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.store, user, this.call.order.pipeline))
   }
 
+  /** The number of the mutation that must have been tried before this one. */
+  private get previous(): number {
+    const { pipeline, previous } = this.call.order
+    const denied = lastDenied.get(this.connection)
+    return denied?.pipeline === pipeline && denied.number === previous ? denied.previous : previous
+  }
+
   /** Refuses a copy if the mutation has ended already, or if the previous mutation was not tried yet. */
   private refusal(progress: Progress): OutOfOrder | undefined {
-    const { number, previous } = this.call.order
-    const isPast = includes(progress, number)
-    return isPast || progress.last < previous ? new OutOfOrder({ isPast }) : undefined
+    const isPast = includes(progress, this.call.order.number)
+    return isPast || progress.last < this.previous ? new OutOfOrder({ isPast }) : undefined
   }
 
   /**
