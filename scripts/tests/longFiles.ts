@@ -78,6 +78,7 @@ const takingLong = [
   "packages/server/test/admin/secrets.test.ts",
   "packages/server/test/admin/timeoutProblems.test.ts",
   "packages/server/test/admin/workflows.test.ts",
+  "packages/server/test/auth/denials.test.ts",
   "packages/server/test/auth/login.test.ts",
   "packages/server/test/auth/loginQueue.test.ts",
   "packages/server/test/auth/lostPermissions.test.ts",
@@ -118,6 +119,8 @@ const takingLong = [
   "test/copies/sameVersion.test.ts",
   "test/effect/activities.test.ts",
   "test/joins/law.test.ts",
+  "test/roles/dashboard.test.ts",
+  "test/roles/server.test.ts",
   "test/year/deleted.test.ts"
 ]
 

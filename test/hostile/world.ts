@@ -52,7 +52,7 @@ const membersOf = (prefix: string) => {
 export type Members = ReturnType<typeof membersOf>
 
 /** The hostile user shares these with its victims, and has permission for a part of each. */
-const shared = { tree: Lock.make("default"), tools: Coordination.make() }
+export const shared = { tree: Lock.make("default"), tools: Coordination.make() }
 
 export const makeWorld = () => {
   /**

@@ -1,7 +1,7 @@
 /** Serves the dashboard over a real HTTP server, and calls it as a browser or a program does. */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
-import { Effect, Layer } from "effect"
+import { type Context, Effect, Layer } from "effect"
 import * as FetchHttpClient from "effect/http/FetchHttpClient"
 import * as HttpClient from "effect/http/HttpClient"
 import * as HttpClientRequest from "effect/http/HttpClientRequest"
@@ -36,31 +36,35 @@ const host = Effect.map(HttpServer, ({ address }) => `127.0.0.1:${"port" in addr
 export const ask = (path: string, init: RequestInit = {}) =>
   Effect.flatMap(host, (host) => Effect.promise(() => fetch(`http://${host}${path}`, { redirect: "manual", ...init })))
 
-const clientOver = (protocol: Layer.Layer<RpcClient.Protocol, never, RpcSerialization.RpcSerialization>) =>
-  Effect.flatMap(Layer.build(Layer.provide(protocol, RpcSerialization.layerJson)), (context) =>
-    Effect.provideContext(RpcClient.make(AdminRpcs), context)
-  )
+const withJson = (protocol: Layer.Layer<RpcClient.Protocol, never, RpcSerialization.RpcSerialization>) =>
+  Layer.build(Layer.provide(protocol, RpcSerialization.layerJson))
+
+const clientOver = (protocol: Context.Context<RpcClient.Protocol>) =>
+  Effect.provideContext(RpcClient.make(AdminRpcs), protocol)
 
 /** A client of the dashboard's RPCs over a WebSocket. */
 export const socketClient = Effect.flatMap(host, (host) =>
-  clientOver(
+  withJson(
     RpcClient.layerProtocolSocket().pipe(
       Layer.provide(Socket.layerWebSocket(`ws://${host}/rpc`)),
       Layer.provide(Socket.layerWebSocketConstructorGlobal)
     )
   )
-)
+).pipe(Effect.flatMap(clientOver))
 
-const clientWith = Effect.fnUntraced(function* (cookie: string) {
+const protocolWith = Effect.fnUntraced(function* (cookie: string) {
   const transformClient = HttpClient.mapRequest(HttpClientRequest.setHeader("cookie", cookie))
   const protocol = RpcClient.layerProtocolHttp({ url: `http://${yield* host}/rpc`, transformClient })
-  return yield* clientOver(Layer.provide(protocol, FetchHttpClient.layer))
+  return yield* withJson(Layer.provide(protocol, FetchHttpClient.layer))
 })
 
 /** A client over plain HTTP requests, which the dashboard itself uses. */
-export const client = clientWith("")
+export const client = Effect.flatMap(protocolWith(""), clientOver)
 
-export const loggedIn = (token: string) =>
+/** Logs in, and returns the protocol for a client over plain HTTP requests. */
+export const protocolOf = (token: string) =>
   Effect.flatMap(ask("/login", { method: "POST", body: new URLSearchParams({ token }) }), ({ headers }) =>
-    clientWith(headers.getSetCookie()[0]!.split(";")[0]!)
+    protocolWith(headers.getSetCookie()[0]!.split(";")[0]!)
   )
+
+export const loggedIn = (token: string) => Effect.flatMap(protocolOf(token), clientOver)
