@@ -13,6 +13,7 @@ import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import { isTooEarly } from "../../src/protocol/protocolError.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
+import { readEntry, writeEntry } from "../../src/serve/calls/pipelineEntries.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import { tokenOf } from "../client/simulation/Cluster.ts"
 import { forEver, onSite, type Site } from "../support/simulatedSite.ts"
@@ -127,4 +128,8 @@ test("a mutation skips a denied predecessor, but no other mutation", function* (
     })
   expect(yield* reasonOf(send("notes.clear", {}, at("p:1:0")))).toBe("Denied")
   expect([yield* add("other:2:1"), yield* add("p:3:2"), yield* add("p:2:1")]).toEqual(["early", "early", "added"])
+  // The commit of the mutation before the denied one is undone, as by a conflict.
+  expect(yield* reasonOf(send("notes.clear", {}, at("p:3:2")))).toBe("Denied")
+  yield* site.locally(Effect.flatMap(readEntry(Store, "ada", "p"), (entry) => writeEntry(Store, { ...entry, last: 1 })))
+  expect(yield* add("p:4:3")).toBe("early")
 })

@@ -71,13 +71,6 @@ export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socke
   })
 
 /**
- * Waits until the client has room for a failure, or returns `undefined` if there is no need to wait. An interruption
- * carries no data, and does not wait.
- */
-const untilFailureRead = (untilRead: UntilRead, cause: Cause.Cause<unknown>) =>
-  Cause.hasInterruptsOnly(cause) ? undefined : untilRead(Cause.squash(cause))
-
-/**
  * Runs a call when there is room for its response. Other calls may fill that room meanwhile. The result of a write is
  * then held back until there is room again. The result of a read is dropped instead, to save memory, and the read runs
  * again later. `onDroppedFailure` is called if a write has failed, and its client gets an interruption instead.
@@ -98,7 +91,7 @@ export const respondWhenRead = <A, E, R>(
         return isRead ? respondWhenRead(call, isRead) : Effect.as(waiting, result)
       },
       onFailure: (cause) => {
-        const waiting = untilFailureRead(untilRead, cause)
+        const waiting = untilRead(Cause.squash(cause))
         if (waiting === undefined) return Effect.failCause(cause)
         if (isRead) return respondWhenRead(call, isRead)
         const held = Effect.onInterrupt(waiting, () => Effect.sync(() => onDroppedFailure?.()))
@@ -109,8 +102,7 @@ export const respondWhenRead = <A, E, R>(
 
 const whenRead = (chunk?: unknown) => Effect.flatMap(UntilRead, (untilRead) => untilRead(chunk) ?? Effect.void)
 
-const whenFailureRead = (cause: Cause.Cause<unknown>) =>
-  Effect.flatMap(UntilRead, (untilRead) => untilFailureRead(untilRead, cause) ?? Effect.void)
+const whenFailureRead = (cause: Cause.Cause<unknown>) => whenRead(Cause.squash(cause))
 
 /** Begins a stream, and sends each of its chunks and its error, when the client has room. */
 export const chunksWhenRead = <A, E, R>(stream: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
