@@ -27,8 +27,9 @@ const willBeRetried = (error: unknown): boolean => {
   return reason._tag === "CommitUnknown"
 }
 
-const retryReasonOf = (exit: Exit.Exit<unknown, unknown>): RetryReason | undefined => {
+const retryReasonOf = (call: PipelinedCall, exit: Exit.Exit<unknown, unknown>): RetryReason | undefined => {
   if (Exit.isSuccess(exit)) return undefined
+  if (call.isFailureDropped) return "unconfirmed"
   const error = Option.getOrUndefined(Exit.findErrorOption(exit))
   // The client retries the calls of a refused batch one by one.
   return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : willBeRetried(error) ? "store" : undefined
@@ -104,7 +105,8 @@ export class Pipelines {
         if (Exit.isSuccess(exit)) pipeline.successes++
         // A call behind a failure is in the failed range already. Failed mutations need not be remembered: the
         // pipeline's entry in the store tells which one is next.
-        const reason = call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(exit) : undefined
+        const reason =
+          call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(call, exit) : undefined
         if (reason !== undefined) noteFailure(pipeline, order.number, reason)
         if (--pipeline.open === 0 && pipeline.failed === undefined) pipelines.delete(order.pipeline)
         return void call.end(fiber)
