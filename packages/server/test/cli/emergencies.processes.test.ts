@@ -158,7 +158,7 @@ it("lock list shows the locks of all namespaces (lock trees), and the host name 
       )
       const list = Effect.promise(() => weft("lock", "list"))
       const held = yield* Effect.repeat(list, { until: (result) => result.printed !== "" })
-      expect(held.printed).toContain(os.hostname())
+      expect(held.printed).toContain(`sh (${process.pid} on ${os.hostname()})`)
       fs.writeFileSync(end, "")
       expect(yield* Fiber.join(running)).toMatchObject({ exitCode: 0 })
     })

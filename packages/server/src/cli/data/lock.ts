@@ -47,9 +47,12 @@ const run = Command.make(
   },
   Effect.fnUntraced(function* ({ path, program, shared, timeout, ...options }) {
     const [file, ...args] = program
+    // Others can read the owner, and the arguments may contain a password. So may `file`, if it is by mistake a quoted
+    // command line or the assignment of a variable.
+    const [name] = file!.split(/[\s=]/, 1)
     const lock = tree.request(
       { [shared ? "read" : "write"]: [path] },
-      { timeout: Option.getOrUndefined(timeout), owner: `${program.join(" ")} (${process.pid} on ${hostname()})` }
+      { timeout: Option.getOrUndefined(timeout), owner: `${name} (${process.pid} on ${hostname()})` }
     )
     const started = Effect.flatMap(ChildProcessSpawner, ({ spawn }) =>
       spawn(ChildProcess.make(file!, args, { stdin: "inherit", stdout: "inherit", stderr: "inherit" }))
@@ -62,8 +65,11 @@ const run = Command.make(
       Effect.catchTags({
         LockError: ({ message }) => refuse(message),
         PlatformError: ({ reason }) => {
-          const why = reason._tag === "NotFound" ? "there is no such program" : reason.message
-          return refuse(`${file} was not started: ${why}. The lock is free again.`)
+          // The error's own message quotes the arguments.
+          const code = (reason.cause as NodeJS.ErrnoException | undefined)?.code ?? reason._tag
+          const why = reason._tag === "NotFound" ? "there is no such program" : `it can't be executed (${code})`
+          const shown = name === file ? file : `"${name} ..."`
+          return refuse(`${shown} was not started: ${why}. The lock is free again.`)
         }
       })
     )
