@@ -236,3 +236,9 @@ export class NothingThere extends Schema.TaggedError<NothingThere>()("NothingThe
 /** The command can't do what was asked. The exit code is 1. */
 export const refuse = (message: string): Effect.Effect<never, CliError.UserError> =>
   Effect.fail(new CliError.UserError({ cause: escaped(message) }))
+
+/** Warns that a command has stored the permissions of an earlier time. */
+export const warnOfOldPermissions = (source: "backup" | "export"): Effect.Effect<void> =>
+  Console.error(
+    `The users have the permissions of the ${source} now, even those that were revoked since. Check them with \`weft range weft.rights\`, and revoke those again.`
+  )

@@ -1,13 +1,14 @@
 /** `weft backup`, `restore` and `problems` with `--module`, on partitions in files. */
 import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { Effect, Schema } from "effect"
+import { Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DJobs, DRef, Partitions, Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { stableText } from "@weft/domain/test/stableText"
+import { permissions } from "../../src/auth/Permissions.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -34,6 +35,16 @@ const setUp = Effect.gen(function* () {
     Effect.promise(() => runWeft({})(...args, "--module", at("bank.mjs")))
   return { at, backend, Bank, weft }
 })
+
+it("restore warns if any partition gets its permissions back", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, Bank, weft } = yield* setUp
+      yield* permissions.set("ada", { read: ["note"] }).pipe(Effect.provide(Layer.provide(Bank.at(1), Bank.layer)))
+      yield* weft("backup", at("monday"))
+      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("revoked")
+    })
+  ))
 
 it("backs up and restores all partitions, and refuses files of different backups", () =>
   run(

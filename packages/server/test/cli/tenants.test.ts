@@ -13,6 +13,7 @@ import { restoreMarker } from "@weft/domain/core/SystemKeys"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { Operation } from "@weft/domain/unstable"
 import { stableText } from "@weft/domain/test/stableText"
+import { permissions } from "../../src/auth/Permissions.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -55,6 +56,17 @@ const setUp = Effect.gen(function* () {
   }
   return { at, backend, drop, instead, inTenant, notes, script, Orgs, weft, write }
 })
+
+it("restore warns if any tenant gets its permissions back", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, inTenant, weft, write } = yield* setUp
+      yield* write("a", "monday")
+      yield* inTenant("a", permissions.set("ada", { read: ["note"] }))
+      yield* weft("backup", at("monday"))
+      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("revoked")
+    })
+  ))
 
 it("restore keeps a tenant that was created after the backup, and does not revive a removed tenant", () =>
   run(

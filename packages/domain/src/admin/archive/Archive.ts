@@ -66,7 +66,8 @@ const relayImported = Effect.fnUntraced(function* (collection: object) {
 /**
  * Stores the collections of an export. `text` can be split anywhere. Runs while you read the stream, which reports
  * after each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run
- * when you read them. Processes should not write to the collections meanwhile.
+ * when you read them. Processes should not write to the collections meanwhile. A server's audit log is never imported,
+ * so the store keeps its own.
  *
  * - Errors: `ImportError` at an invalid line, and if the last line is missing. Steps before it remain stored, so check
  *   the input with `dryRun` before you `replace` something with it. Fails before it changes anything with

@@ -1,6 +1,9 @@
 /**
  * Imports a text that `Archive.export` has written. Checks and stores its lines in steps of up to 500. Each step is a
  * transaction.
+ *
+ * The lines of a server's audit log are skipped. An import must neither erase nor forge the record of who has changed
+ * the store.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -10,6 +13,7 @@ import { IndexRegistry } from "../../data/collections/map/IndexRegistry.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
+import { auditLog } from "../../core/SystemKeys.ts"
 import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
@@ -74,6 +78,7 @@ export class Importer {
   /** The collections that the first line names. Each is removed from this map when its lines begin. */
   private readers: Map<string, LineReader> | undefined
   private reader: LineReader | undefined
+  private isInAuditLog = false
   /** How many lines of this collection were read. */
   private lineCount = 0
   private pending: Array<PendingLine> = []
@@ -141,6 +146,7 @@ export class Importer {
         return
       }
       if ("collection" in json) return yield* this.beginCollection(json["collection"])
+      if (this.isInAuditLog) return
       if (this.reader === undefined) return yield* this.fail("belongs to no collection")
       const checked = yield* Effect.mapError(this.reader.read(json, this.partition), (why) => this.error(why))
       if (this.options.dryRun === true) return
@@ -157,6 +163,7 @@ export class Importer {
       )
       const readers = new Map<string, LineReader>()
       for (const heading of collections) {
+        if (heading.name === auditLog) continue
         const reader = yield* this.readerFor(heading)
         readers.set(heading.name, reader)
         yield* this.checkStore(reader)
@@ -204,6 +211,8 @@ export class Importer {
   private beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.flush
+      this.isInAuditLog = name === auditLog
+      if (this.isInAuditLog) return
       const reader = this.readers!.get(name as string)
       if (reader === undefined) {
         return yield* this.fail("begins a collection that the first line does not name, or that appeared earlier")

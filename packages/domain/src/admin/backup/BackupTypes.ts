@@ -17,6 +17,8 @@ export interface Summary {
   readonly checksum: string
   /** Only if this is one file of a backup of all partitions. `backup` is a random name that all its files have. */
   readonly partition?: { readonly backup: string; readonly index: number; readonly count: number }
+  /** @internal */
+  readonly hasPermissions?: true
 }
 
 /** The progress of a backup or restore. A restore verifies the backup, clears the store, and writes to it. */

@@ -3,6 +3,8 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { corrupt, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
+import { encode as encodeKey } from "../../core/keys/KeyCodec.ts"
+import { permissionsMap } from "../../core/SystemKeys.ts"
 import { Fences } from "../../stm/fences/LockFences.ts"
 import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
@@ -30,18 +32,35 @@ export const encodeFrames = (
   )
 }
 
-/** Reads a backup to its end. `use` gets each frame whose checksum is right. */
+const permissionKeys = encodeKey([permissionsMap, true])
+
+/**
+ * Reads a backup to its end. `use` gets each frame whose checksum is right. The summary also says whether the backup
+ * has permissions of users, so that `weft restore` can warn of them.
+ */
 export const readFrames = Effect.fnUntraced(function* <E, R, R2>(
   backup: Stream.Stream<Uint8Array, E, R>,
   use: (frame: CheckedFrame) => Effect.Effect<void, StoreError, R2>
 ) {
   let records = 0
+  let hasPermissions = false
   let summary: Summary | undefined
   yield* Stream.runForEach(decode(backup), (frame) => {
-    if (frame._tag === "Records") records += frame.records.length
-    else {
+    if (frame._tag === "Records") {
+      records += frame.records.length
+      hasPermissions ||= frame.records.some(({ key }) => key.startsWith(permissionKeys))
+    } else {
       const { checksum, endBytes: bytes, identity, partition, takenMillis, version } = frame
-      summary = { identity, version, takenMillis, records, bytes, checksum, ...(partition && { partition }) }
+      summary = {
+        identity,
+        version,
+        takenMillis,
+        records,
+        bytes,
+        checksum,
+        ...(partition && { partition }),
+        ...(hasPermissions && { hasPermissions })
+      }
     }
     return use(frame)
   })

@@ -15,9 +15,10 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { Archive, type Store } from "@weft/domain"
 import type { ImportError } from "@weft/domain/Archive"
+import { auditLog, permissionsMap } from "@weft/domain/core/SystemKeys"
 import * as Catalog from "@weft/domain/internal/Catalog"
 import { StoreError } from "@weft/domain/StoreError"
-import { onStore, refuse, target } from "../common.ts"
+import { onStore, refuse, target, warnOfOldPermissions } from "../common.ts"
 import { toggle } from "../flags.ts"
 import { escaped, printRows } from "../output.ts"
 import { progress } from "../progress.ts"
@@ -239,6 +240,10 @@ export const imported = Command.make(
     const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
     const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
     yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)
-    yield* printRows(json, [{ collections: collections.length, lines }])
+    const importedNames = collections.map(({ name }) => name).filter((name) => name !== auditLog)
+    yield* printRows(json, [{ collections: importedNames.length, lines }])
+    if (importedNames.length < collections.length)
+      yield* Console.error(`${auditLog} was skipped, because an import never changes the audit log.`)
+    if (!dryRun && importedNames.includes(permissionsMap)) yield* warnOfOldPermissions("export")
   }, handleErrors)
 ).pipe(Command.withDescription("Imports a file written by `weft export`"))
