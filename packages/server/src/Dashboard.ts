@@ -29,7 +29,7 @@ import { handlersFor, makeShared } from "./admin/handlers.ts"
 import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
 import { dashboardFiles } from "./admin/dashboardFiles.ts"
-import type { Identity } from "./auth/Authenticator.ts"
+import type { Caller } from "./auth/Caller.ts"
 import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
 import { duplicateProblem, failIfProblem } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
@@ -87,8 +87,9 @@ const serversOf = Effect.fnUntraced(function* (
     return description === undefined ? [] : [{ handle, ...description }]
   })
   const handles = Context.make(OwnHandles, new Map(describedHandles.map(({ base, handle }) => [base.name, handle])))
-  const lookup = Effect.fnUntraced(function* (identity: Identity) {
-    const auditedBackend = schemaNumber === undefined ? backend : withAuditLog(backend, identity, schemaNumber)
+  const lookup = Effect.fnUntraced(function* (caller: Caller) {
+    const identity = caller.user
+    const auditedBackend = schemaNumber === undefined ? backend : withAuditLog(backend, caller, schemaNumber)
     const store = yield* storeOn(
       identity === undefined
         ? auditedBackend
@@ -153,8 +154,8 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       const folder = (options.path ?? "").replace(/\/+$/, "")
       const prefixedRouter = folder === "" ? router : router.prefixed(folder)
       const call = (how: "post" | "socket") =>
-        guard(401, (request, identity) =>
-          Effect.andThen(keepOpen(request), RcMap.get(servers, identity)).pipe(
+        guard(401, (request, caller) =>
+          Effect.andThen(keepOpen(request), RcMap.get(servers, caller)).pipe(
             Effect.flatMap((server) => server[how]),
             Effect.provideService(HttpIncomingMessage.MaxBodySize, maxCallBytes)
           )

@@ -18,6 +18,7 @@ import * as UrlParams from "effect/http/UrlParams"
 import { monotonicMillis } from "@weft/domain/internal"
 import { isLoopback } from "@weft/raft/internal/net"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
+import type { Caller } from "../auth/Caller.ts"
 import { notOffered } from "../auth/rawStore.ts"
 import { type Refused, refusals } from "../auth/refusals.ts"
 import { hashOf, checkOfPlainToken } from "../protocol/connection/tokenProof.ts"
@@ -225,7 +226,7 @@ export const makeLogin = (
   /** Calls `respond` for a person who has logged in. Everyone else gets the login form, with this status. */
   const guard = <E, R>(
     status: number,
-    respond: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
+    respond: (request: HttpServerRequest, caller: Caller) => Effect.Effect<Response, E, R>
   ) =>
     fromThisDashboard((request) => {
       if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
@@ -240,8 +241,10 @@ export const makeLogin = (
         ),
         {
           onFailure: () => Effect.succeed(loginPage(status)),
-          onSuccess: (identity) =>
-            admits(identity) ? respond(request, identity) : refuse(request, notOffered("this dashboard").reason.message)
+          onSuccess: (caller) =>
+            admits(caller.user)
+              ? respond(request, caller)
+              : refuse(request, notOffered("this dashboard").reason.message)
         }
       )
     })

@@ -5,9 +5,11 @@
 import type { Socket } from "node:net"
 import { TLSSocket } from "node:tls"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Redacted from "effect/Redacted"
 import * as StoreError from "@weft/domain/StoreError"
 import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
+import { administrator, administratorNamed, type Caller, userNamed } from "./Caller.ts"
 import * as Tokens from "./Tokens.ts"
 
 /**
@@ -36,7 +38,7 @@ export const nameOf = (identity: Identity): string =>
 
 /** A token that the server accepts, and the connections that were opened with it. */
 interface Grant {
-  readonly identity: Identity
+  readonly caller: Caller
   readonly hash: Buffer
   readonly sockets: Set<Socket>
 }
@@ -68,9 +70,10 @@ export class Authenticator {
     this.#grants = new Map(
       tokensOf(identities).map(([identity, token]) => {
         const text = Redacted.value(Tokens.hash(token))
+        const caller = identity === undefined ? administratorNamed(token.label) : userNamed(identity)
         const known = before.get(text)
-        if (known !== undefined && known.identity === identity) return [text, known]
-        return [text, { identity, hash: Buffer.from(text.slice(-64), "hex"), sockets: new Set() }]
+        if (known !== undefined && Equal.equals(known.caller, caller)) return [text, known]
+        return [text, { caller, hash: Buffer.from(text.slice(-64), "hex"), sockets: new Set() }]
       })
     )
     const revoked = [...before].flatMap(([text, grant]) => (this.#grants.get(text) === grant ? [] : [...grant.sockets]))
@@ -83,11 +86,11 @@ export class Authenticator {
    * `undefined` if it has presented none. If the server needs no token, the client is identified by its certificate,
    * which TLS has checked. `socket` is closed when the client's token is revoked.
    */
-  identify(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+  identify(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Caller, StoreError.Reason> {
     return Effect.suspend(() => (this.needsToken ? this.#byToken(socket, knowsToken) : this.#byCertificate(socket)))
   }
 
-  #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+  #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Caller, StoreError.Reason> {
     if (knowsToken === undefined && this.#hasLogin)
       return denied("needs a token over TCP. For the login of an end user, connect over ws:// or wss://")
     if (knowsToken === undefined)
@@ -100,14 +103,14 @@ export class Authenticator {
       grant.sockets.add(socket)
       socket.once("close", () => grant.sockets.delete(socket))
     }
-    return Effect.succeed(grant.identity)
+    return Effect.succeed(grant.caller)
   }
 
-  #byCertificate(socket: Socket | undefined): Effect.Effect<Identity, StoreError.Reason> {
-    if (this.#admin === undefined) return Effect.undefined
+  #byCertificate(socket: Socket | undefined): Effect.Effect<Caller, StoreError.Reason> {
+    if (this.#admin === undefined) return Effect.succeed(administrator)
     const name = socket instanceof TLSSocket ? socket.getPeerCertificate().subject?.CN : undefined
     if (typeof name !== "string" || name === "") return denied("needs a certificate with a common name")
-    return Effect.succeed(name === this.#admin ? undefined : name)
+    return Effect.succeed(name === this.#admin ? administratorNamed(name) : userNamed(name))
   }
 }
 

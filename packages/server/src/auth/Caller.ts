@@ -13,6 +13,8 @@ import { covers, nameOfEndUser, type Need, nobody, type Permissions } from "./ne
 interface Administrator {
   readonly _tag: "Administrator"
   readonly user: undefined
+  /** The name of its token or certificate, if that has one. Only the audit log uses it. */
+  readonly name?: string | undefined
 }
 
 /** A caller with the token or the certificate of a user. Its permissions are in the store. */
@@ -43,6 +45,12 @@ export type Restricted = User | EndUser
 export const Caller = Context.Service<Caller>("@weft/server/Caller")
 
 export const administrator: Caller = { _tag: "Administrator", user: undefined }
+
+export const administratorNamed = (name: string | undefined): Caller => ({
+  _tag: "Administrator",
+  user: undefined,
+  name
+})
 
 export const userNamed = (user: string): Caller => ({ _tag: "User", user })
 

@@ -3,13 +3,13 @@
  * `../Permissions.ts` exports the public part.
  */
 import * as Schema from "effect/Schema"
-import { auditLog } from "@weft/domain/core/SystemKeys"
+import { auditLog, permissionsMap } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
-import { Entry, reserved } from "./needs.ts"
+import { Entry } from "./needs.ts"
 
 /** The permissions of each user, by name. A user without an entry may do nothing. */
-export const permissions: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
+export const permissions: DMap.DMap<string, typeof Entry.Type> = DMap.make(permissionsMap, {
   partitionBy: "local",
   key: Schema.String,
   value: Entry
@@ -19,6 +19,8 @@ export const permissions: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${re
 export const Commit = Schema.Struct({
   /** `undefined`: an administrator, or the server itself. */
   user: Schema.optionalKey(Schema.String),
+  /** The name of the administrator's token or certificate, if that has one. */
+  administrator: Schema.optionalKey(Schema.String),
   /** The client id and the number of the transaction, as in `Store.changes`. Only for a commit to the raw store. */
   client: Schema.optionalKey(Schema.String),
   /** The commit's sequence number within `client`. Only for a commit to the raw store. */
@@ -31,7 +33,10 @@ export const Commit = Schema.Struct({
   cleanupOf: Schema.optionalKey(Schema.Array(Schema.String))
 })
 
-/** The audit log: every client commit that changed a collection, if the server has `audit`. Kept for 90 days. */
+/**
+ * The audit log: every client commit that changed a collection, if the server has `audit`. Kept for 90 days. A named
+ * store and a partition have their own log. To read it, provide that store as `Store`.
+ */
 export const audit: DTopic.DTopic<typeof Commit.Type> = DTopic.make(auditLog, {
   value: Commit,
   partitionBy: "local",

@@ -22,10 +22,10 @@ export const isHash = (given: Redacted.Redacted): boolean => Redacted.value(give
 
 /**
  * Returns `sha256:` and 64 hex digits. A server accepts it in place of the token, but a client can't connect with it. A
- * hash is returned as it is. It is not the output of `sha256sum`.
+ * hash is returned as it is, and a label is kept. It is not the output of `sha256sum`.
  */
 export const hash = (token: Redacted.Redacted): Redacted.Redacted =>
-  isHash(token) ? token : Redacted.make(hashPrefix + hashOf(token).toString("hex"))
+  isHash(token) ? token : Redacted.make(hashPrefix + hashOf(token).toString("hex"), { label: token.label })
 
 /** Returns the first 8 digits of the hash. They name a token in lists and logs. */
 export const idOf = (token: Redacted.Redacted): string =>

@@ -6,7 +6,7 @@ export interface TokenLine {
   /** Counted from 0. */
   readonly index: number
   readonly name: string
-  /** A hash, or the token itself. */
+  /** A hash, or the token itself. Its label is `name`. */
   readonly token: Redacted.Redacted
 }
 
@@ -24,7 +24,7 @@ export const parseTokenFile = (path: string, text: string): Result.Result<Readon
       const [, name = "", token = ""] = (/^([^:]*):(.*)$/s.exec(line) ?? []).map((part) => part.trim())
       // A hash without a name would make its digits the token of a user "sha256".
       return isName(name) && name !== "sha256" && token !== ""
-        ? [Result.succeed({ index, name, token: Redacted.make(token) })]
+        ? [Result.succeed({ index, name, token: Redacted.make(token, { label: name }) })]
         : [Result.fail(`Line ${index + 1} of ${path} is not of the form name:token`)]
     })
   )

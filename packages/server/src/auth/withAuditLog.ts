@@ -1,7 +1,9 @@
 /**
  * Writes the audit log of a server: who has changed which collections. The server adds a record to each commit that
  * changes a collection, so the change and its record take effect together. For clients of the raw store, a wrapper of
- * the backend adds the record. Typed calls are transactions of the server's `Store`, so a participant adds it.
+ * the backend adds the record. Typed calls are transactions of the server's process, so a participant adds it.
+ *
+ * A commit belongs to one store, so each store of an API has a log of its own: `Store`, named stores and partitions.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -19,8 +21,15 @@ import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
-import { type Attempt, Description, IsAudited, type Participant, storeMillis } from "@weft/domain/internal"
-import type { Store } from "@weft/domain/Store"
+import {
+  type Attempt,
+  Description,
+  inBackground,
+  IsAudited,
+  type Participant,
+  storeMillis
+} from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { untraced } from "@weft/domain/internal/client"
 import { Caller } from "./Caller.ts"
@@ -29,39 +38,60 @@ import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 const { base } = Description.of(audit)!
 
-/** Registers the schema of the records in a store, and returns its number. Removes old records until the scope ends. */
-export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.gen(function* () {
-  // Reading the oldest record removes those that have expired.
-  yield* Effect.forkScoped(
-    Effect.repeat(Effect.ignore(untraced(audit.values({ limit: 1 }))), Schedule.spaced("1 hour"))
-  )
-  return yield* base.operation("audit", (tx) => base.values.registerSchema(tx))
-})
+const registerSchema: Effect.Effect<number, StoreError, Store> = base.operation("audit", (tx) =>
+  base.values.registerSchema(tx)
+)
 
-/** Returns the encoded record of a commit, or `undefined` if the commit changes no collection. */
+/** Runs forever. Reading the oldest record removes those that have expired. */
+const removeExpired = Effect.repeat(Effect.ignore(untraced(audit.values({ limit: 1 }))), Schedule.spaced("1 hour"))
+
+/** Registers the schema of the records in a store, and returns its number. Removes old records until the scope ends. */
+export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.andThen(
+  Effect.forkScoped(removeExpired),
+  registerSchema
+)
+
+/** Returns the record of a commit, or `undefined` if the commit changes no collection. */
 const recordOf = (
   writes: ReadonlyArray<Write>,
-  { atMillis, id, user }: { atMillis: number; id?: CommitId; user: string | undefined },
-  schemaNumber: number
-) => {
+  { atMillis, caller, id }: { atMillis: number; id?: CommitId; caller: Caller | undefined }
+): typeof Commit.Type | undefined => {
   const collections = namesOf(writes)
   if (collections.length === 0) return undefined
+  const user = caller?.user
+  const administrator = caller?._tag === "Administrator" ? caller.name : undefined
   const cleanupOf = usersCleanedUpBy(writes).filter((owner) => owner !== user)
-  const commit: typeof Commit.Type = {
+  return {
     ...id,
     ...(user !== undefined && { user }),
+    ...(administrator !== undefined && { administrator }),
     atMillis,
     collections,
     ...(cleanupOf.length > 0 && { cleanupOf })
   }
-  return withExpiry(base.codec!.encode(commit, schemaNumber, base.items), atMillis + base.timeToLiveMillis)
 }
 
+const encode = (commit: typeof Commit.Type, schemaNumber: number) =>
+  withExpiry(base.codec!.encode(commit, schemaNumber, base.items), commit.atMillis + base.timeToLiveMillis)
+
 /**
- * Makes two kinds of transactions of `Store` append an audit record. The first kind runs in a fiber with `IsAudited`,
+ * Makes two kinds of transactions of a store append an audit record. The first kind runs in a fiber with `IsAudited`,
  * and is recorded under that fiber's `Caller`. The second kind cleans up after a user, whichever fiber runs it.
+ *
+ * `opened` is the result of `openAudit`. Without it, the first transaction that needs a record opens the log, and fails
+ * if it can't. So a server starts while that store is down, and writes nothing to a store that its clients only read.
  */
-export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number): void => {
+export const auditTransactions = (store: Store.Shape, opened?: number): void => {
+  const { engine } = store
+  if (engine.audit !== undefined) return
+  let schemaNumber = opened
+  // The log's own upkeep gets no record.
+  const forUpkeep = Effect.provideContext(Context.add(Context.make(Store, store), IsAudited, false))
+  const open = Effect.map(forUpkeep(registerSchema), (number) => {
+    // Concurrent transactions may each get here.
+    if (schemaNumber === undefined) engine.fork(inBackground(forUpkeep(removeExpired)))
+    schemaNumber = number
+  })
   // Whether the transactions of a context are recorded under the name of its caller.
   const names = Context.get(IsAudited)
   const participantOf = (context: Context.Context<never>): Participant => {
@@ -73,10 +103,13 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
         const { journal } = attempt
         const writes = journal.writes()
         if (!names(context) && usersCleanedUpBy(writes).length === 0) return
-        const user = names(context) ? Context.getOrUndefined(context, Caller)?.user : undefined
+        const caller = names(context) ? Context.getOrUndefined(context, Caller) : undefined
         const atMillis = storeMillis(engine.backend.capabilities, attempt.transaction.clock())
-        const value = recordOf(writes, { atMillis, user }, schemaNumber)
-        if (value === undefined) return
+        const commit = recordOf(writes, { atMillis, caller })
+        if (commit === undefined) return
+        if (schemaNumber === undefined)
+          return attempt.abort({ _tag: "Restart", reason: "the audit log was not open", first: open })
+        const value = encode(commit, schemaNumber)
         const key = { prefix: base.items, index: Math.min(journal.lastAppendIndex + 1, maxAppendIndex), suffix: "" }
         // Append the record as a maintenance write. Otherwise it would prevent the requeuing of an interrupted take's
         // items.
@@ -87,20 +120,14 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
   engine.audit = { names, participantOf, callerOf: Context.pick(IsAudited, Caller) }
 }
 
-/**
- * Wraps a backend so that its commits also append their records to the audit log. `user` is `undefined` for an
- * administrator.
- */
-export const withAuditLog = (
-  backend: Backend["Service"],
-  user: string | undefined,
-  schemaNumber: number
-): ServedWrapper => {
+/** Wraps a backend so that its commits also append their records to the audit log. */
+export const withAuditLog = (backend: Backend["Service"], caller: Caller, schemaNumber: number): ServedWrapper => {
   const recorded = (request: CommitRequest, atMillis: number): CommitRequest => {
     const { id, writes } = request
     // A request without an id gets no record. If it has writes, the store refuses it anyway.
-    const value = id && recordOf(writes, { atMillis, id, user }, schemaNumber)
-    if (value === undefined) return request
+    const commit = id && recordOf(writes, { atMillis, id, caller })
+    if (commit === undefined) return request
+    const value = encode(commit, schemaNumber)
     return { ...request, writes: [...writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }] }
   }
   return {

@@ -105,6 +105,30 @@ it.live("a user sees and changes on the dashboard only what its permissions allo
   }).pipe(Effect.scoped, Effect.provide(served({ token, users, audit: true })))
 )
 
+it.live("the audit log tells apart the administrators of a dashboard, by the labels of their tokens", () =>
+  Effect.gen(function* () {
+    yield* fill
+    for (const [who, action] of [
+      ["first", "pause"],
+      ["second", "resume"],
+      ["root", "pause"]
+    ] as const)
+      yield* (yield* loggedIn(who))["Admin.changeQueue"]({ queue: "mails", action })
+    assert.deepStrictEqual(
+      (yield* audit.values({ limit: 1_000 })).map(({ administrator }) => administrator),
+      ["ada", "bob", undefined]
+    )
+  }).pipe(
+    Effect.scoped,
+    Effect.provide(
+      served({
+        token: [Redacted.make("first", { label: "ada" }), Redacted.make("second", { label: "bob" }), token],
+        audit: true
+      })
+    )
+  )
+)
+
 it.live("a readOnly dashboard denies writes even to an administrator", () =>
   Effect.gen(function* () {
     const root = yield* Effect.andThen(fill, loggedIn("root"))

@@ -172,9 +172,7 @@ describe("a function with a partition", () => {
       Effect.gen(function* () {
         const { client, local } = yield* world({ ...tokens, audit: true })
         const { use } = yield* client({ token: tokens.users.shop })
-        yield* local(Permissions.permissions.set("shop", { functions: ["deposit", "credit"] }))
-        // The first call in a partition opens its log.
-        yield* use(remote.deposit({ account: bob, amount: 1 }))
+        yield* local(Permissions.permissions.set("shop", { functions: ["credit"] }))
         yield* use(remote.credit({ account: ada, to: bob }))
         yield* until(local(Effect.provide(credits.counts, Bank.get(bob))), ({ waiting }) => waiting === 1)
         const logs = yield* local(Bank.all(Permissions.audit.values({ limit: 100 })))

@@ -2,11 +2,11 @@
  * `Router`: each rule by which a server finds the store of a call, or refuses the call. A per-user function chooses its
  * partition by the caller, not by its payload.
  */
-import { Context, Effect, Exit, Layer, Schema, type Scope } from "effect"
+import { Context, Effect, Exit, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 import { Partitions, Store } from "@weft/domain"
-import { Fences, IsAudited } from "@weft/domain/internal"
+import { Fences } from "@weft/domain/internal"
 import { denied, unauthenticated, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"
@@ -48,7 +48,7 @@ const memberOf = (name: string) => ({ name, store: name === "file" ? Archive : S
 /** Returns a function that says where a call runs, or why it does not. */
 const routerOf = Effect.fnUntraced(function* (names: ReadonlyArray<string> = Object.keys(api)) {
   const members = new Map<string, Member>(names.map((name: string) => [name, memberOf(name)]))
-  const router = new Router(api, [...members], yield* Effect.context<Scope.Scope>())
+  const router = new Router(api, [...members])
   const where = Store.useSync(({ engine }) => engine.partition?.label ?? "Store")
   return (
     name: keyof typeof api,
@@ -124,7 +124,7 @@ test("an undecodable payload fails routing only if the partition depends on it",
 })
 
 test("the progress of mutations is in the user's partition, or in Store without a login", function* () {
-  const { ofMutations } = new Router(api, [["deposit", memberOf("deposit")]], yield* Effect.context<Scope.Scope>())
+  const { ofMutations } = new Router(api, [["deposit", memberOf("deposit")]])
   expect(yield* ofMutations).toMatchObject({ name: "Bank", index: 0 })
   expect(yield* Effect.provideService(ofMutations, User, unauthenticated("Log in"))).toBeUndefined()
 })
@@ -136,17 +136,6 @@ test("a call is refused only if it runs in a partition under a lock of the serve
   expect(yield* own(call("deposit"))).toContain("outside withLock")
   expect(yield* other(call("deposit"))).toBe(inBank)
   expect(yield* own(Effect.provideService(call("visit"), User, unauthenticated("Log in")))).toBe("Store")
-})
-
-test("the audit log of a partition is opened once, and only if the server audits", function* () {
-  const { engine } = yield* Effect.provide(Store, Bank.at(0))
-  yield* (yield* routerOf())("deposit")
-  expect(engine.audit).toBeUndefined()
-  const call = yield* Effect.provideService(routerOf(), IsAudited, true)
-  yield* call("deposit")
-  const { audit, backend } = engine
-  yield* call("deposit")
-  expect([audit !== undefined, engine.audit === audit, engine.backend === backend]).toEqual([true, true, true])
 })
 
 test("an error of a partition's Layer that no client can decode is a defect", function* () {

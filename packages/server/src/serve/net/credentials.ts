@@ -11,7 +11,10 @@ import { type ServerCertificates, TlsTerminator } from "./tls.ts"
 
 /** The tokens and certificates of a server. `updates` can rotate them without a restart. */
 export interface Credentials {
-  /** Clients with one of these tokens may do everything. */
+  /**
+   * Clients with one of these tokens may do everything. The audit log names such an administrator by the token's label,
+   * as in `Redacted.make(token, { label: "ada" })`.
+   */
   readonly token?: Tokens.Accepted | undefined
   /**
    * The tokens of each user. Users may do what `Permissions.permissions` allows, which is initially nothing. An empty

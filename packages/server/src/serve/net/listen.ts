@@ -8,8 +8,7 @@ import * as SocketServer from "effect/socket/SocketServer"
 import { wholeOption } from "@weft/domain/unstable"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Identity } from "../../auth/Authenticator.ts"
-import { administrator, userNamed } from "../../auth/Caller.ts"
+import type { Caller } from "../../auth/Caller.ts"
 import type { WatchSocket } from "../../auth/disconnects.ts"
 import type { AnyLogin } from "../../auth/identity.ts"
 import { logInBy } from "../../auth/logIn.ts"
@@ -78,7 +77,7 @@ export const OpenPort: Context.Reference<typeof NodeSocketServer.make> = Context
  */
 export const listen = Effect.fnUntraced(function* (
   options: Options,
-  contextOf: (identity: Identity) => Context.Context<never>,
+  contextOf: (caller: Caller) => Context.Context<never>,
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
   const {
@@ -140,12 +139,14 @@ export const listen = Effect.fnUntraced(function* (
         if (refusal !== undefined) return Effect.fail(refusal)
         if (logIn !== undefined && upgraded !== undefined && knowsToken === undefined)
           return waitFor(logIn(upgraded, claims))
-        return Effect.map(authenticator.identify(socket, knowsToken), (user) =>
-          user === undefined ? administrator : userNamed(user)
-        )
+        return authenticator.identify(socket, knowsToken)
       }),
-    contextOf: ({ _tag, user }) =>
-      Context.add(contextOf(user), ReachesRawStore, _tag !== "EndUser" && reachesRawStore(options, user))
+    contextOf: (caller) =>
+      Context.add(
+        contextOf(caller),
+        ReachesRawStore,
+        caller._tag !== "EndUser" && reachesRawStore(options, caller.user)
+      )
   })
 })
 

@@ -8,11 +8,15 @@ import { StoreError } from "@weft/domain/StoreError"
 import type { PartitionRef } from "../../collections/Kind.ts"
 import type { Partition } from "../../collections/serverFunction.ts"
 
+/** Returns the services of the partitions in which the functions and queries of an API run. */
+export const partitionSetsOf = (collections: Readonly<Record<string, any>>): ReadonlyArray<Partition<unknown>["of"]> =>
+  Object.values(collections).flatMap(
+    (member) => (member["~serverFunction"] ?? member["~serverQuery"])?.partition?.of ?? []
+  )
+
 /** Whether a function or a query of an API runs in partitions. */
 export const hasPartitions = (collections: Readonly<Record<string, any>>): boolean =>
-  Object.values(collections).some(
-    (member) => member["~serverFunction"]?.partition ?? member["~serverQuery"]?.locatePartition
-  )
+  partitionSetsOf(collections).length > 0
 
 /** Returns the partition of a call. Does not wait for its store. */
 export const locate = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<PartitionRef, StoreError, any> =>
