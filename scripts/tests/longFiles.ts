@@ -78,6 +78,7 @@ const takingLong = [
   "packages/server/test/admin/secrets.test.ts",
   "packages/server/test/admin/timeoutProblems.test.ts",
   "packages/server/test/admin/workflows.test.ts",
+  "packages/server/test/auth/disconnectPermissions.test.ts",
   "packages/server/test/auth/login.test.ts",
   "packages/server/test/auth/loginQueue.test.ts",
   "packages/server/test/auth/lostPermissions.test.ts",

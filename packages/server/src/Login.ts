@@ -19,12 +19,19 @@ import { Caller, endUserOf } from "./auth/Caller.ts"
 import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
 import { allOf, type Permissions } from "./auth/needs.ts"
+import { isValidEndUser, isValidLoginName, nameOfEndUser } from "./auth/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
 
 /** How end users are authenticated and authorized. `R`: the services that `authenticate` needs. */
 export interface Options<I extends Identity, R> {
+  /**
+   * Tells this login's users apart from those of other logins on the same store. Give each source of users its own
+   * name, and use the same one on all its servers. The user `ada` is `login/NAME:ada`, or `login:ada` without a name.
+   * From 1 to 64 characters, without a colon.
+   */
+  readonly name?: string | undefined
   /**
    * Returns the user who opens a connection, or `undefined` if the login is missing or invalid. Any failure means that
    * it could not check: the client then retries. It runs for each connection and each renewal, not for each call.
@@ -53,7 +60,7 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
   readonly identity: Effect.Effect<I, StoreError>
   /**
    * Runs calls of functions and queries as if this user had made them, for example in a test. The expiry of the
-   * identity is ignored.
+   * identity is ignored. Throws `RangeError` if its `user` is invalid.
    *
    * - Cost: that of the call. `authenticate` does not run.
    */
@@ -61,8 +68,10 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
   /**
    * Ends the connections of a user on all servers of `Store`, as soon as each sees the commit. The clients reconnect,
    * and `authenticate` runs again. So first end the session or change the roles, or do both in one transaction.
+   * `user` is the name that `authenticate` returns, or the one that `Permissions.User` shows. Only users of a login with
+   * this login's name are affected.
    *
-   * - Errors: those of the store.
+   * - Errors: those of the store. `Denied` if this process reaches it as a user who may not write `weft.disconnects`.
    * - Conflicts: with other calls of `disconnect`.
    * - Cost: one commit, and a read on each server.
    */
@@ -72,21 +81,25 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
 const permissionNames = { read: true, write: true, locks: true, coordination: true, functions: true }
 
 /**
- * Creates a login. Pure.
+ * Creates a login. Pure. Throws `RangeError` for an invalid `name`.
  *
  * - Cost: one run of `authenticate` for each connection. The permissions that it grants cost no read of the store.
  */
 export const make = <I extends Identity, R = never>(options: Options<I, R>): Login<I, R> => {
   checkOptions("Login.make", options, {
+    name: true,
     authenticate: true,
     permissions: { nobody: permissionNames, default: permissionNames, roles: true }
   })
-  const { authenticate, permissions } = options
+  const { authenticate, name, permissions } = options
+  if (name !== undefined && !isValidLoginName(name))
+    throw new RangeError(`The name of a login needs 1 to 64 characters and no colon, but is ${JSON.stringify(name)}`)
   // A `Map` is used because role names come from the login. In a plain object, a role named `constructor` would find an
   // inherited property.
   const roles = new Map(Object.entries(permissions.roles ?? {}))
-  for (const [name, role] of roles) checkOptions(`The role ${JSON.stringify(name)}`, role, permissionNames)
+  for (const [role, granted] of roles) checkOptions(`The role ${JSON.stringify(role)}`, granted, permissionNames)
   const login: Implementation<R> = {
+    name,
     authenticate,
     admitsNobody: permissions.nobody !== undefined,
     permissionsOf: (identity) =>
@@ -105,7 +118,10 @@ export const make = <I extends Identity, R = never>(options: Options<I, R>): Log
         ? Effect.succeed(caller.identity as I)
         : noUser
     ),
-    as: (identity) => Effect.provideService(Caller, endUserOf(login, identity)),
-    disconnect
+    as: (identity) => {
+      if (!isValidEndUser(identity.user)) throw new RangeError("login.as needs a `user` of 1 to 256 characters")
+      return Effect.provideService(Caller, endUserOf(login, identity))
+    },
+    disconnect: (user) => disconnect(nameOfEndUser(login, user))
   }
 }

@@ -11,18 +11,19 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isAnonymous } from "./auth/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
-import { nobody } from "./auth/needs.ts"
 
 export { Entry } from "./auth/needs.ts"
 export { audit, Commit, permissions } from "./auth/Permissions.ts"
 
 /**
- * The name of the user who calls a function or a query, as in `permissions`. An end user's name starts with `login:`.
+ * The name of the user who calls a function or a query, as in `permissions`. The end user `ada` is `login:ada`,
+ * or `login/staff:ada` if its login has the name `staff`.
  *
  * - Errors: `Unauthenticated` for a visitor without a login, a client of a server without users, or an administrator.
  * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
  */
 export const User: Effect.Effect<string, StoreError> = Effect.flatMap(visibleCaller, ({ user }) =>
-  user === undefined || user === nobody ? noUser : Effect.succeed(user)
+  user === undefined || isAnonymous(user) ? noUser : Effect.succeed(user)
 )

@@ -9,6 +9,7 @@ import * as Redacted from "effect/Redacted"
 import * as StoreError from "@weft/domain/StoreError"
 import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
 import * as Tokens from "./Tokens.ts"
+import { isValidUser } from "./userNames.ts"
 
 /**
  * Who may connect. `token` has the administrator's tokens, and `users` those of each user. `admin` is the common name
@@ -107,6 +108,8 @@ export class Authenticator {
     if (this.#admin === undefined) return Effect.undefined
     const name = socket instanceof TLSSocket ? socket.getPeerCertificate().subject?.CN : undefined
     if (typeof name !== "string" || name === "") return denied("needs a certificate with a common name")
+    if (name !== this.#admin && !isValidUser(name))
+      return denied(`refuses the common name ${JSON.stringify(name)}, because it could be the name of an end user`)
     return Effect.succeed(name === this.#admin ? undefined : name)
   }
 }

@@ -7,7 +7,8 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { invariant } from "@weft/domain/core/invariant"
 import type { Identity, Implementation } from "./identity.ts"
-import { covers, nameOfEndUser, type Need, nobody, type Permissions } from "./needs.ts"
+import { covers, type Need, type Permissions } from "./needs.ts"
+import { nameOfEndUser } from "./userNames.ts"
 
 /** A caller who needs no permission. It has the administrator's token or certificate, or the server has no users. */
 interface Administrator {
@@ -46,17 +47,14 @@ export const administrator: Caller = { _tag: "Administrator", user: undefined }
 
 export const userNamed = (user: string): Caller => ({ _tag: "User", user })
 
-/**
- * Makes the caller for an end user. Its name gets a prefix, because end users may choose their own names. Without the
- * prefix, an end user could get the permissions and the sessions of the user with the same name.
- */
+/** Makes the caller for an end user. Its name gets the prefix of its login (`userNames.ts`). */
 export const endUserOf = (
   login: Implementation<unknown>,
   identity: Identity | undefined,
   confirm?: EndUser["confirm"]
 ): Caller => ({
   _tag: "EndUser",
-  user: identity === undefined ? nobody : nameOfEndUser(identity.user),
+  user: nameOfEndUser(login, identity?.user ?? ""),
   login,
   identity,
   permissions: login.permissionsOf(identity),

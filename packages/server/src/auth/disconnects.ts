@@ -1,8 +1,12 @@
 /**
  * Ends the connections of an end user on all servers. The store has a numbered log of the most recently disconnected
  * users, which each server follows with one waiting transaction. So a connection costs no read.
+ *
+ * A server that can't read the log would keep serving users who have logged out. So it serves no logged-in user then.
+ * An outage is the exception: see `confirmation.ts`.
  */
 import type { Duplex } from "node:stream"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Schedule from "effect/Schedule"
@@ -10,14 +14,17 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import * as DMap from "@weft/domain/DMap"
 import { inBackground } from "@weft/domain/internal"
-import type { Store } from "@weft/domain/Store"
+import { denied, isDenial } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { untraced } from "@weft/domain/internal/client"
-import { reserved } from "./needs.ts"
+import type { Implementation } from "./identity.ts"
+import { disconnectLog } from "./needs.ts"
 import { onlyOnOwnStore } from "./ownStore.ts"
+import { nameOfEndUser } from "./userNames.ts"
 
-const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
+const log = DMap.make(disconnectLog, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
 /** The number of entries that the log keeps. */
 export const logLength = 1000
@@ -25,9 +32,12 @@ export const logLength = 1000
 /** Backoff after a failure of the store, in milliseconds. */
 const retryMillis = 250
 
+/** How long a server's start waits to learn whether it may read the log, in milliseconds. An outage must not stop it. */
+const startMillis = 4000
+
 type Entry = readonly [number: number, user: string]
 
-/** Appends the user to the log. Joins the caller's transaction, if there is one. */
+/** Appends a user's full name to the log. Joins the caller's transaction, if there is one. */
 export const disconnect = (user: string): Effect.Effect<void, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
@@ -38,54 +48,100 @@ export const disconnect = (user: string): Effect.Effect<void, StoreError, Store>
     })
   )
 
+/** Takes the full name of a user. */
 type IsDisconnected = (user: string) => boolean
 
-/** Waits until the last entry of the log differs from `seen`, and returns which users were disconnected since. */
-const awaitDisconnects = Effect.fnUntraced(function* (seen: Entry | undefined) {
+/** Returns which users were disconnected since the entry `seen`. With `waits`, first waits until the log changes. */
+const readDisconnects = Effect.fnUntraced(function* (seen: Entry | undefined, waits: boolean) {
   const [last] = yield* log.entries({ reverse: true, limit: 1 })
-  yield* Tx.check(!Equal.equals(last, seen))
+  if (waits) yield* Tx.check(!Equal.equals(last, seen))
   const entries = yield* log.entries({ from: seen?.[0] ?? 0 })
   const users = new Set(entries.slice(seen === undefined ? 0 : 1).map(([, user]) => user))
   // After a long outage or a restore, the server can't tell which disconnects it has missed. So all users must log in
   // again.
-  const isComplete = seen === undefined ? entries[0]?.[0] === 1 : Equal.equals(entries[0], seen)
+  const isComplete = seen === undefined ? (entries[0]?.[0] ?? 1) === 1 : Equal.equals(entries[0], seen)
   const isEnded: IsDisconnected = (user) => !isComplete || users.has(user)
   return { last, isEnded }
+})
+
+/** Whether something other than `disconnect` has written the log, as a user with the permission could. */
+const isMalformed = ({ reason }: StoreError): boolean =>
+  reason._tag === "Undecodable" ||
+  reason._tag === "SchemaMismatch" ||
+  (reason._tag === "Corrupt" && reason.key !== undefined)
+
+/** Says why a server can't read the log, what follows from that, and what to do. */
+const describe = (error: StoreError, consequence: string): string => {
+  const advice = isDenial(error)
+    ? `Give the user of its store the permission { "read": ["${log.name}"] }`
+    : `Run \`weft drop ${log.name}\`, and restart the processes that call login.disconnect`
+  return `The server can't follow login.disconnect, so it would miss logouts. ${consequence}. ${advice}. The store said: ${error.reason.message}`
+}
+
+/**
+ * Follows the log until the scope ends, and passes each change to `notify`. All entries of the first read count as new.
+ * Returns a function that tells whether the log is denied or malformed.
+ */
+const followLog = Effect.fnUntraced(function* (notify: (isEnded: IsDisconnected) => void) {
+  // Only a user can lack the permission. So other servers start without a read, and count a denial as an outage.
+  const isUser = (yield* Store).capabilities.user !== undefined
+  let isStarting = isUser
+  const firstRead = yield* Deferred.make<void, StoreError>()
+  let seen: Entry | undefined
+  let isFailing = false
+  const onFailure = (error: StoreError) => {
+    const isDenied = isUser && isDenial(error)
+    if (isFailing || !(isDenied || isMalformed(error))) return Effect.void
+    if (isStarting && isDenied) return Deferred.fail(firstRead, denied(describe(error, "It was not started")))
+    isFailing = true
+    notify(() => true)
+    return Effect.logError(describe(error, "It has closed the connections of its logged-in users, and refuses them"))
+  }
+  const next = Effect.gen(function* () {
+    const read = Effect.suspend(() => readDisconnects(seen, !isStarting && !isFailing))
+    const { isEnded, last } = yield* Effect.tapError(Tx.transactWith(read, { label: log.name }), onFailure)
+    seen = last
+    notify(isEnded)
+    if (isFailing) yield* Effect.logInfo("The server follows login.disconnect again, and accepts its users")
+    isStarting = isFailing = false
+    yield* Deferred.succeed(firstRead, undefined)
+  })
+  yield* Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(next, Schedule.spaced(retryMillis))))))
+  if (isStarting) yield* Effect.timeoutOption(Deferred.await(firstRead), startMillis)
+  isStarting = false
+  return () => isFailing
 })
 
 /**
  * Closes a socket when its user is disconnected. Call it with the socket before `authenticate`, and call its result
  * with the user afterwards. If that user was disconnected in between, the socket closes immediately, because
- * `authenticate` may have read a session that has ended since.
+ * `authenticate` may have read a session that has ended since. The result is `false` if the server must refuse the
+ * user, because it can't read the log.
  */
-export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
+export type WatchSocket = (socket: Duplex) => (user: string | undefined) => boolean
 
-/**
- * Follows the log until the scope ends. All entries of its first read count as new, so a client that has connected
- * before that read may have to log in again.
- */
-export const followDisconnects: Effect.Effect<WatchSocket, never, Store | Scope.Scope> = Effect.gen(function* () {
+/** Watches the sockets of a login until the scope ends. Fails with `Denied` if the server may not read the log. */
+export const followDisconnects = Effect.fnUntraced(function* (
+  login: Implementation<unknown>
+): Effect.fn.Return<WatchSocket, StoreError, Store | Scope.Scope> {
   const listeners = new Map<Duplex, (isEnded: IsDisconnected) => void>()
-  let seen: Entry | undefined
-  const newDisconnects = Tx.transactWith(
-    Effect.suspend(() => awaitDisconnects(seen)),
-    { label: log.name }
-  )
-  const next = Effect.map(newDisconnects, ({ isEnded, last }) => {
-    seen = last
-    for (const listener of listeners.values()) listener(isEnded)
-  })
-  yield* Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(next, Schedule.spaced(retryMillis))))))
+  const isFailing = yield* followLog((isEnded) => listeners.forEach((listener) => listener(isEnded)))
   return (socket) => {
-    if (socket.destroyed) return () => {}
+    if (socket.destroyed) return () => true
     const meanwhile: Array<IsDisconnected> = []
     listeners.set(socket, (isEnded) => meanwhile.push(isEnded))
     socket.once("close", () => listeners.delete(socket))
     return (user) => {
-      if (user === undefined || socket.destroyed) return void listeners.delete(socket)
-      const listener = (isEnded: IsDisconnected) => void (isEnded(user) && socket.destroy())
+      listeners.delete(socket)
+      if (user === undefined || socket.destroyed) return true
+      if (isFailing()) return false
+      // `login.disconnect` also takes a full name, and adds the prefix to that, too.
+      const name = nameOfEndUser(login, user)
+      const names = [name, nameOfEndUser(login, name)]
+      const listener = (isEnded: IsDisconnected) => void (names.some(isEnded) && socket.destroy())
       listeners.set(socket, listener)
       for (const isEnded of meanwhile.splice(0)) listener(isEnded)
+      return true
     }
   }
 })

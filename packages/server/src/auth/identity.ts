@@ -32,6 +32,7 @@ export interface Request {
 
 /** The functions of a login. `authenticate` returns `undefined` for a caller who has not logged in. */
 export interface Implementation<out R> {
+  readonly name: string | undefined
   readonly authenticate: (request: Request) => Effect.Effect<Identity | undefined, unknown, R>
   /** Whether clients without a login may connect. */
   readonly admitsNobody: boolean

@@ -9,7 +9,7 @@ import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/Coordin
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-import { defaultTree, reserved, type Permissions, stepsOf } from "./needs.ts"
+import { defaultTree, disconnectLog, reserved, type Permissions, stepsOf } from "./needs.ts"
 
 /** Whether both ends of a range lie in one of the ranges. */
 export const isCovered = (ranges: ReadonlyArray<KeySpan>, { end, start }: KeySpan): boolean =>
@@ -48,7 +48,11 @@ const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {
 
 /** The cells of some collections and of their schemas. */
 export const collectionRanges = (names: ReadonlyArray<string>): ReadonlyArray<KeySpan> =>
-  prefixesOf(names).flatMap((prefix) => collectionRoots.flatMap((root) => unreserved(root, prefix)))
+  prefixesOf(names).flatMap((prefix) =>
+    collectionRoots.flatMap((root) =>
+      prefix === encodePart(disconnectLog) ? [keysWithin(root + prefix)] : unreserved(root, prefix)
+    )
+  )
 
 export const latchRanges = ({ coordination = [] }: Permissions): ReadonlyArray<KeySpan> =>
   prefixesOf(coordination).map((prefix) => keysWithin(SystemKeys.shared.latches + prefix))

@@ -15,12 +15,11 @@ import type { WatchSocket } from "./disconnects.ts"
 import type { Identity, Implementation, Request } from "./identity.ts"
 import type { LoginQueue } from "./LoginQueue.ts"
 import type { Refused } from "./refusals.ts"
+import { isValidEndUser, nameOfEndUser } from "./userNames.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({
-    // A name that is not well-formed Unicode could get the same key as another one, and the two users would then share
-    // their sessions.
-    user: Schema.String.check(Schema.makeFilter((user) => user !== "" && user.length <= 256 && user.isWellFormed())),
+    user: Schema.String.check(Schema.makeFilter(isValidEndUser)),
     expiresAtMillis: Schema.Number.check(Schema.makeFilter((millis) => !Number.isNaN(millis))),
     roles: Schema.optional(Schema.Array(Schema.String))
   })
@@ -41,6 +40,11 @@ const nameOf = (error: unknown): string => {
 
 const refusal = (why: string): Effect.Effect<never, Reason> =>
   Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in and reconnect` }))
+
+const whyUserChanged = (login: Implementation<unknown>, before: string, now: Identity | undefined): string => {
+  if (!before.startsWith(nameOfEndUser(login, ""))) return "This client started with a login of another name"
+  return now === undefined ? "The login has expired or ended" : "Another user has logged in since this client started"
+}
 
 const isSameUserAndRoles = ({ roles = [], user }: Identity, other: Identity | undefined): boolean =>
   user === other?.user && Equal.equals(new Set(roles), new Set(other.roles))
@@ -95,7 +99,11 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
   ) {
     const check = Effect.suspend(() => {
       const watchFor = watch(request.socket)
-      return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
+      return Effect.tap(identityOf(requestOf(request, bearer)), (found) =>
+        watchFor(found?.user)
+          ? Effect.void
+          : checkFailed("the server can't follow `login.disconnect`, as logged before")
+      )
     })
     const checked = yield* queue.run(address, check)
     return Option.isSome(checked) ? checked.value : yield* checkFailed("it timed out (handshakeTimeout)")
@@ -106,15 +114,11 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     { bearer, user }: Claims
   ): Effect.fn.Return<Caller, Reason> {
     // A client that reconnects says in `user` who it was at its first connection, and must be the same user now.
-    // Otherwise a call that it retries could take effect for two users. An empty `user` means that it had no login
-    // then, so it gets none now. `user` is `undefined` at the first connection.
-    const identity = user === "" ? undefined : yield* checkInQueue(request, address, bearer)
-    if (user !== undefined && user !== (identity?.user ?? ""))
-      return yield* refusal(
-        identity === undefined
-          ? "The login has expired or ended"
-          : "Another user has logged in since this client started"
-      )
+    // Otherwise a call that it retries could take effect for two users. If it had no login then, it gets none now.
+    // `user` is `undefined` at the first connection.
+    const identity = user === nameOfEndUser(login, "") ? undefined : yield* checkInQueue(request, address, bearer)
+    if (user !== undefined && user !== nameOfEndUser(login, identity?.user ?? ""))
+      return yield* refusal(whyUserChanged(login, user, identity))
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
     if (identity === undefined) return endUserOf(login, identity)
     const reauthenticate = Effect.suspend(() => queue.run(address, identityOf(requestOf(request, bearer))))

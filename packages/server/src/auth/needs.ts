@@ -5,18 +5,25 @@
  */
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
+import { isAnonymous } from "./userNames.ts"
 
-/** Collections whose names begin with this belong to the server. No permission covers them. */
+/** Collections whose names begin with this belong to the server. No permission covers them, except for the next. */
 export const reserved = "weft."
+
+/**
+ * The log of `login.disconnect`. A web server may reach its store as a user, so a permission can cover this collection.
+ * It must have the full name, so that `*` does not grant it by accident.
+ */
+export const disconnectLog: string = `${reserved}disconnects`
 
 /** `shop*` stands for all names that start with `shop`, and `*` for all. */
 const Names = Schema.Array(Schema.String)
 
 /** What a user may do. In each name, `shop*` stands for all names that start with `shop`, and `*` for all. */
 export const Entry = Schema.Struct({
-  /** Names of collections. */
+  /** Names of collections. A server with a `login` needs `weft.disconnects` here, which `*` does not match. */
   read: Schema.optionalKey(Names),
-  /** Names of collections. Users may also read what they may write. */
+  /** Names of collections. Users may also read what they may write. `login.disconnect` needs `weft.disconnects`. */
   write: Schema.optionalKey(Names),
   /**
    * Paths that the user may lock in every mode, with everything below them, such as `/shop`. `tree` is a name. Default:
@@ -60,16 +67,6 @@ export const allOf = (permissions: ReadonlyArray<Permissions | undefined>): Perm
   functions: permissions.flatMap((each) => each?.functions ?? [])
 })
 
-/** The names of end users begin with this. */
-const endUserPrefix = "login:"
-
-export const nameOfEndUser = (user: string): string => endUserPrefix + user
-
-export const isEndUser = (name: string | undefined): boolean => name?.startsWith(endUserPrefix) === true
-
-/** The user of all callers who have not logged in. No end user has an empty name. */
-export const nobody: string = nameOfEndUser("")
-
 export const defaultTree = "default"
 
 const matches = (permission: string, name: string): boolean =>
@@ -92,7 +89,9 @@ export const covers = (permissions: Permissions, need: Need): boolean => {
   }
   const isNamedIn = (names: ReadonlyArray<string>) => names.some((permission) => matches(permission, need.name))
   if (need.kind !== "collection") return isNamedIn(need.kind === "function" ? functions : coordination)
-  return !need.name.startsWith(reserved) && (isNamedIn(write) || (!need.isWrite && isNamedIn(read)))
+  const names = need.isWrite ? write : [...write, ...read]
+  if (need.name === disconnectLog) return names.includes(disconnectLog)
+  return !need.name.startsWith(reserved) && isNamedIn(names)
 }
 
 /**
@@ -117,7 +116,7 @@ const describe = (need: Need): readonly [what: string, field: keyof Permissions]
 /** Tells a user which permission is missing. */
 export const missingPermission = (user: string, need: Need): string => {
   const [what, field] = describe(need)
-  if (user === nobody)
+  if (isAnonymous(user))
     return `A caller without a login may not ${what}. Nothing was read or written. Log in and reconnect`
   return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for permission ("${field}")`
 }

@@ -9,6 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal/net"
 import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
 import * as Tokens from "./Tokens.ts"
+import { isValidUser } from "./userNames.ts"
 
 interface Options extends Identities {
   readonly host?: string | undefined
@@ -42,8 +43,17 @@ export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Pr
   return duplicateProblem(identities)
 }
 
-/** Returns a problem if a token is listed twice. Empty tokens are ignored, because they let nobody in. */
+/**
+ * Returns a problem if a token is listed twice, or a user could be mistaken for another. Empty tokens are ignored,
+ * because they let nobody in.
+ */
 export const duplicateProblem = (identities: Identities): Problem | undefined => {
+  const ambiguous = Object.keys(identities.users ?? {}).find((name) => !isValidUser(name))
+  if (ambiguous !== undefined)
+    return {
+      danger: `User ${JSON.stringify(ambiguous)} could get the permissions or the sessions of another user`,
+      advice: 'Choose a name that is valid Unicode, is not empty, and does not begin with "login:" or "login/NAME:"'
+    }
   const hashes = new Set<string>()
   for (const [identity, token] of tokensOf(identities)) {
     const hash = Redacted.value(Tokens.hash(token))

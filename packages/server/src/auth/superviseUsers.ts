@@ -22,8 +22,9 @@ import * as Tx from "@weft/domain/Tx"
 import { untraced } from "@weft/domain/internal/client"
 import { Access } from "./Access.ts"
 import { mayHold } from "./heldNeeds.ts"
-import { isEndUser, noPermissions, type Permissions } from "./needs.ts"
+import { noPermissions, type Permissions } from "./needs.ts"
 import { permissions } from "./Permissions.ts"
+import { isEndUser } from "./userNames.ts"
 
 /** The number of cleanup actions to read in one batch. */
 const pageSize = 256

@@ -28,7 +28,7 @@ const setUp = Effect.gen(function* () {
     login,
     () => Effect.void,
     noQueue,
-    () => () => {}
+    () => () => true
   )
   const caller = yield* logIn({ address: "", request: { headers: {} } as IncomingMessage }, {})
   return { state, holds: caller._tag === "EndUser" ? caller.confirm! : Effect.die(caller) }

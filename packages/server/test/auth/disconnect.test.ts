@@ -6,8 +6,9 @@ import { Clock, Effect } from "effect"
 import { expect, it } from "vitest"
 import { Tx } from "@weft/domain"
 import { logLength } from "../../src/auth/disconnects.ts"
-import { fill, posts, remote } from "../support/blog.ts"
-import { forEver, onSite } from "../support/simulatedSite.ts"
+import * as Login from "../../src/Login.ts"
+import { fill, permissions, posts, remote } from "../support/blog.ts"
+import { everyone, forEver, onSite } from "../support/simulatedSite.ts"
 
 const oneSecond = Effect.sleep(1000)
 
@@ -51,6 +52,27 @@ it.for(["a login that is being checked", "a login whose log entry is truncated"]
     expect(state()).toBe("denied")
   })
 })
+
+it.for([
+  ["ada", [2, 1, 1]],
+  ["login:ada", [2, 2, 1]],
+  ["login:login:ada", [1, 2, 1]],
+  ["login/staff:ada", [1, 1, 1]],
+  ["login:", [1, 1, 1]]
+] as const)("disconnect of %s ends the users with that name or full name, in its own login", ([name, sockets]) =>
+  onSite(everyone, function* ({ locally, login, page, serve }) {
+    const staff = Login.make({ name: "staff", authenticate: ({ token }) => everyone(token!), permissions })
+    yield* Effect.all([serve("one"), serve("two", { login: staff })])
+    const pages = [yield* page("ada"), yield* page("login:ada"), yield* page("ada", { servers: ["two"] })]
+    const opened = Effect.map(oneSecond, () => pages.map((each) => each.sockets.length))
+    yield* Effect.andThen(oneSecond, locally(login.disconnect(name)))
+    expect(yield* opened).toEqual(sockets)
+    for (const [i, form] of ["ada", "login/staff:ada"].entries()) {
+      yield* locally(staff.disconnect(form))
+      expect(yield* opened).toEqual([sockets[0], sockets[1], 2 + i])
+    }
+  })
+)
 
 it("renewing a login resends no unchanged query result, and a failed lookup only delays the renewal", () => {
   let isDown = false

@@ -9,7 +9,6 @@ import { Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Sim } from "@weft/domain/testing/Sim"
 import { until } from "@weft/domain/test/until"
-import { nobody } from "../../src/auth/needs.ts"
 import * as Login from "../../src/Login.ts"
 import { intakes } from "../../src/serve/limits/Intake.ts"
 import { Account, Memory } from "../../src/serve/limits/Memory.ts"
@@ -24,6 +23,9 @@ import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 
 const login = Login.make({ authenticate: () => Effect.undefined, permissions })
+
+/** The anonymous user of a login with a name. */
+const nobody = "login/blog:"
 
 const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))

@@ -121,6 +121,27 @@ XsxyFwaQcFLMrDGOZRwyKqaWFlahRANCAATecdU49UBa44BUGbVwqMw5jX2NL7qw
 `)
 }
 
+/** Self-signed, with the common name `login:ada`. */
+export const impostor = {
+  cert: `-----BEGIN CERTIFICATE-----
+MIIBXjCCAQSgAwIBAgIUQWhLxDqwKnnNC4UYFDYd9DPDkqswCgYIKoZIzj0EAwIw
+FDESMBAGA1UEAwwJbG9naW46YWRhMCAXDTIwMDEwMTAwMDAwMFoYDzIxMjAwMTAx
+MDAwMDAwWjAUMRIwEAYDVQQDDAlsb2dpbjphZGEwWTATBgcqhkjOPQIBBggqhkjO
+PQMBBwNCAATEsQ8LBeYAVhCepNFrO4uZGbAsb1wBK63tlHkYvavRyZXAPbyjiod7
+/OiKL8wg5WomHqXNjfrQSGTyF6sFGybDozIwMDAPBgNVHRMBAf8EBTADAQH/MB0G
+A1UdDgQWBBR84rQFgKznIqDYNz2QMk+eJjx/YDAKBggqhkjOPQQDAgNIADBFAiEA
+mBm1ztRkPqzFj8UwYioo1sdE+Pp+mxXfBfsWfD4MPf0CIAzOV9zqf/hS6rn/m4wm
+d3seImkZqz6R9dQMgRcWxDEL
+-----END CERTIFICATE-----
+`,
+  key: Redacted.make(`-----BEGIN PRIVATE KEY-----
+MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgsTyvOnFXEmp2RSxM
+REQVTSIA36Gay10ZqVleqs9klOWhRANCAATEsQ8LBeYAVhCepNFrO4uZGbAsb1wB
+K63tlHkYvavRyZXAPbyjiod7/OiKL8wg5WomHqXNjfrQSGTyF6sFGybD
+-----END PRIVATE KEY-----
+`)
+}
+
 /** A second CA that replaces the first, and the certificates that it has signed. */
 export const next = {
   authority: `-----BEGIN CERTIFICATE-----

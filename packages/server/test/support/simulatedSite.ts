@@ -3,13 +3,14 @@
  * of its user.
  */
 import { WebSocket } from "@effect/platform-node/NodeWS"
-import { Effect, Exit, Layer, References, type Scope } from "effect"
+import { Effect, Exit, Layer, Redacted, References, type Scope } from "effect"
 import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import type { RemoteOptions } from "../../src/client/Remote.ts"
+import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { layerProtocol } from "../../src/client/transport/failover.ts"
 import { webSocketTransport } from "../../src/client/transport/webSocketTransport.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -17,6 +18,8 @@ import * as Live from "../../src/Live.ts"
 import * as Login from "../../src/Login.ts"
 import { OpenPort } from "../../src/serve/net/listen.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { tokenOf } from "../client/simulation/Cluster.ts"
+import { layerConnection } from "../client/simulation/connection.ts"
 import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { blog, permissions } from "./blog.ts"
@@ -78,22 +81,37 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
   const network = new Network(world, { delay: 0, loss: 0 })
   const backend = Layer.succeed(Backend, MemoryBackend.make())
   const login = Login.make({ authenticate: ({ token }) => authenticate(token!), permissions })
-  const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
+  const serve = Effect.fnUntraced(function* (
+    name: string,
+    options: StoreServer.OptionsWithCollections = {},
+    store: Layer.Layer<Store, unknown> = Store.layer(backend)
+  ) {
     const host = world.addHost(name)
-    const server = Layer.provide(StoreServer.layerWith(api, { login, ...options }), Store.layer(backend))
+    const server = Layer.provide(StoreServer.layerWith(api, { login, ...options }), store)
     yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
     return { kill: () => network.kill(host) }
   })
+  /** Starts the server "store", and opens the store through it with the token of `user`. */
+  const storeOfUser = Effect.fnUntraced(function* (user: string) {
+    yield* serve("store", { login: undefined, rawStore: true, users: { [user]: Redacted.make(tokenOf(user)) } })
+    const connection = layerConnection(network, world.addHost(user), ["store"], () => {})
+    return Layer.succeedContext(yield* Layer.build(Store.layer(Layer.provide(RemoteBackend.layer(), connection))))
+  })
   return {
     login,
+    network,
     serve,
+    storeOfUser,
     locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))),
     page: (user: string, options: PageOptions = {}) => openPage(world, network, api, user, options)
   }
 })
 
 export const forEver = (user: string): Login.Identity => ({ user, expiresAtMillis: Number.POSITIVE_INFINITY })
+
+/** An `authenticate` that accepts each user. */
+export const everyone = (user: string): Effect.Effect<Login.Identity> => Effect.succeed(forEver(user))
 
 /** Runs a test in simulated time. The servers have `api`. */
 export const onSite = (

@@ -13,7 +13,7 @@ export const Hello = Schema.fromJsonString(
 const Claims = Schema.Struct({
   /** A token for the application's login. */
   bearer: Schema.optional(Schema.String),
-  /** The end user of the client's earlier connections. It is empty if those connections were not logged in. */
+  /** The end user of the client's earlier connections, as the server has named it. */
   user: Schema.optional(Schema.String)
 })
 /** What a client tells the login of a server. */
@@ -40,7 +40,7 @@ const ServerState = Schema.Struct({
   /** Present only for an end user, who has connected through the application's login. */
   login: Schema.optionalKey(
     Schema.Struct({
-      /** The end user's name. It is empty if the client has not logged in. */
+      /** The end user's name, with the prefix of its login. */
       user: Schema.String,
       maxRequestBytes: Schema.Finite,
       /**

@@ -17,8 +17,8 @@ import { defaultMaxQueueMillis } from "@weft/domain/internal"
 import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { wholeMillis } from "@weft/domain/internal/durations"
-import { nobody } from "../../auth/needs.ts"
 import { refusals } from "../../auth/refusals.ts"
+import { isAnonymous } from "../../auth/userNames.ts"
 import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.ts"
 import { Lane, type Policy, type Permit } from "./Lane.ts"
 import { CurrentAccount } from "./Memory.ts"
@@ -243,7 +243,7 @@ export class Workload {
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
     // All visitors without a login are one user, so one visitor could use up the limit of all visitors. They are exempt
     // here, because `Memory` bounds them, and tells them apart by their addresses.
-    const isVisitor = work.user === nobody && fiber.getRef(CurrentAccount) !== undefined
+    const isVisitor = isAnonymous(work.user) && fiber.getRef(CurrentAccount) !== undefined
     if (!isVisitor && ofUser > 0 && ofUser + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
       return tooManyBytes(name, "user", "maxUserQueueBytes", maxUserQueueBytes)
     this.add(work, lane, 1)

@@ -4,7 +4,7 @@
  * Visitors without a login share the permits of their one user in the same way, by their addresses.
  */
 import type { Identity } from "../../auth/Authenticator.ts"
-import { nobody } from "../../auth/needs.ts"
+import { isAnonymous } from "../../auth/userNames.ts"
 
 export class ConnectionPermits<Connection> {
   private readonly max: number
@@ -17,7 +17,7 @@ export class ConnectionPermits<Connection> {
   private readonly byCount = new Map<number, Set<string>>()
   /** The highest key of `byCount`, or 0. */
   private maxCount = 0
-  /** A nested instance for the connections of `nobody` (visitors without a login). It treats each address as a user. */
+  /** A nested instance for the connections of visitors without a login. It treats each address as a user. */
   private visitors: ConnectionPermits<Connection> | undefined
   private readonly addresses = new Map<Connection, string>()
   size = 0
@@ -39,7 +39,7 @@ export class ConnectionPermits<Connection> {
     if (evicted !== undefined) this.remove(evicted.user, evicted.connection)
     this.byUser.set(user, own.add(connection))
     this.recount(user, own.size - 1, own.size)
-    if (user !== nobody) return evicted
+    if (!isAnonymous(user)) return evicted
     this.visitors ??= new ConnectionPermits(Number.POSITIVE_INFINITY)
     this.visitors.add(keyOf(address), connection)
     this.addresses.set(connection, address)
@@ -52,7 +52,7 @@ export class ConnectionPermits<Connection> {
     if (own?.delete(connection) !== true) return
     if (own.size === 0) this.byUser.delete(user)
     this.recount(user, own.size + 1, own.size)
-    if (user !== nobody) return
+    if (!isAnonymous(user)) return
     this.visitors!.remove(keyOf(this.addresses.get(connection)!), connection)
     this.addresses.delete(connection)
   }
@@ -72,17 +72,17 @@ export class ConnectionPermits<Connection> {
     // With a difference of one, two users would take the permit from each other forever.
     const min = user === undefined ? 1 : (this.byUser.get(user)?.size ?? 0) + 2
     if (this.maxCount >= min) return this.newestOfLargest()
-    const other = user === nobody ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined
-    return other && { user: nobody, connection: other.connection }
+    const other = isAnonymous(user) ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined
+    return other && { user: user!, connection: other.connection }
   }
 
   /** The newest connection of the user with the most connections. The administrator is never chosen. */
   private newestOfLargest(): { user: string; connection: Connection } {
     const user = this.byCount.get(this.maxCount)!.values().next().value!
-    if (user === nobody) return { user, connection: this.visitors!.newestOfLargest().connection }
+    if (isAnonymous(user)) return { user, connection: this.visitors!.newestOfLargest().connection }
     return { user, connection: [...this.byUser.get(user)!].at(-1)! }
   }
 }
 
-/** A forged address must not look like the user name `nobody`. */
+/** A forged address must not look like the name of the anonymous user. */
 const keyOf = (address: string): string => `@${address}`

@@ -93,9 +93,9 @@ const permitGranter = ({ maxConnections, refused, unauthenticated, watch }: Opti
 /** Returns what the server tells a client of its login. */
 const loginOf = (caller: Caller, maxRequestBytes: number, nowMillis: number): Pick<ServerState, "login"> => {
   if (caller._tag !== "EndUser") return {}
-  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY, user = "" } = caller.identity ?? {}
+  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY } = caller.identity ?? {}
   const expiry = { atMillis, inMillis: atMillis - nowMillis }
-  return { login: { user, maxRequestBytes, ...(Number.isFinite(atMillis) && { expiry }) } }
+  return { login: { user: caller.user, maxRequestBytes, ...(Number.isFinite(atMillis) && { expiry }) } }
 }
 
 /** Closes a connection when its login expires. Its calls and streams end with it. */
