@@ -1,5 +1,6 @@
 /** Two customers use the page of the billing service in Chromium. Two processes serve it from one file. */
 import { execFileSync, spawn } from "node:child_process"
+import { randomUUID } from "node:crypto"
 import { once } from "node:events"
 import * as fs from "node:fs"
 import { tmpdir } from "node:os"
@@ -124,11 +125,11 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
   /** Opens a browser with cookies of its own. */
   const visitor = async () => {
     port = await servers[0]!.port()
-    const page = await browser.newPage()
+    const page = await (await browser.newContext()).newPage()
     const errors: Array<Error> = []
     page.on("pageerror", (error) => errors.push(error)).setDefaultTimeout(polling.timeout)
     onTestFinished(async () => {
-      await page.close()
+      await page.context().close()
       return expect(errors).toEqual([])
     })
     return page
@@ -137,7 +138,9 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
   /** Sets the cookie that a link would set, but with any lifetime. Returns its expiry. */
   const setCookie = async (page: Page, customerId: number, seconds: number) => {
     const exp = Math.ceil(Date.now() / 1000) + seconds
-    const token = new SignJWT({ sub: String(customerId), aud: "cookie", exp }).setProtectedHeader({ alg: "HS256" })
+    const token = new SignJWT({ sub: String(customerId), aud: "cookie", exp, jti: randomUUID() }).setProtectedHeader({
+      alg: "HS256"
+    })
     await page.context().addCookies([{ name: "login", value: await token.sign(Buffer.from(secret)), url: site() }])
     return exp * 1000
   }
@@ -221,6 +224,33 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
 
     await page.getByText("Log out").click()
     await page.getByLabel("Email").waitFor()
+  })
+
+  it("a logout stops the other tabs of its session on all servers, and no other device", async () => {
+    const [tab, device, thief] = [await visitor(), await visitor(), await visitor()]
+    for (const page of [tab, device]) await setCookie(page, ada, 3600)
+    await thief.context().addCookies(await tab.context().cookies())
+    const [otherTab, tabAtOtherServer] = [await tab.context().newPage(), await tab.context().newPage()]
+    const pages = [tab, otherTab, tabAtOtherServer, device, thief]
+    // Cookies are shared among the ports of a host.
+    const otherSite = `http://127.0.0.1:${await servers[1]!.port()}`
+    for (const page of pages) {
+      await page.goto(page === tabAtOtherServer ? otherSite : site())
+      await untilListMatchesStore(page, ada, Infinity)
+    }
+    // A form on another site sends no cookie, so it can't end the session. It must not hide the session either.
+    const forged = await fetch(`${site()}/logout`, { method: "POST", redirect: "manual" })
+    expect(forged.headers.getSetCookie()).toEqual([])
+
+    await tab.getByText("Log out").click()
+    for (const page of pages.filter((each) => each !== device)) {
+      await page.getByLabel("Email").waitFor({ timeout: hangMillis })
+      expect((await page.evaluate<Shown>(readPageScript)).rows).toEqual([])
+    }
+    await thief.reload()
+    await thief.getByLabel("Email").waitFor()
+    await store.runPromise(invoices.set(400, invoice(400, 12_345, "open")))
+    await untilListMatchesStore(device, ada, Infinity)
   })
 
   it(`never flickers or shows half a transaction in ${commits} commits, while tokens expire and a server is killed`, async () => {
