@@ -63,15 +63,19 @@ it("follows disconnects with `read`, calls disconnect with `write`, and gets not
     expect([covered({ read: [log] }, true), covered({ write: ["*"] }, false)]).toEqual([[], []])
   }))
 
-it.for([true, false])("starts during an outage, and learns later whether it may follow: %s", (may) =>
+// The first read outlasts the short outage, and times out in the long one.
+it.for([
+  [3000, true],
+  [32_000, true],
+  [32_000, false]
+] as const)("starts during an outage of %i ms, and learns later whether it may follow: %s", ([millis, may]) =>
   onSite(everyone, function* ({ locally, network, page, serve, storeOfUser }) {
     yield* locally(grant({ read: may ? [log] : [] }))
     const store = yield* storeOfUser("web")
     const heal = network.partition((from) => from === "store")
     yield* serve("one", {}, store)
     const { sockets, state } = yield* page("ada")
-    // This is longer than the timeout of a read.
-    yield* Effect.sleep(32_000)
+    yield* Effect.sleep(millis)
     expect([state(), sockets[0]!.destroyed]).toEqual(["unavailable", false])
     heal()
     yield* Effect.sleep(4000)
