@@ -11,6 +11,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
 import { administrator, administratorNamed, type Caller, userNamed } from "./Caller.ts"
 import * as Tokens from "./Tokens.ts"
+import { isValidUser } from "./userNames.ts"
 
 /**
  * Who may connect. `token` has the administrator's tokens, and `users` those of each user. `admin` is the common name
@@ -110,7 +111,10 @@ export class Authenticator {
     if (this.#admin === undefined) return Effect.succeed(administrator)
     const name = socket instanceof TLSSocket ? socket.getPeerCertificate().subject?.CN : undefined
     if (typeof name !== "string" || name === "") return denied("needs a certificate with a common name")
-    return Effect.succeed(name === this.#admin ? administratorNamed(name) : userNamed(name))
+    if (name === this.#admin) return Effect.succeed(administratorNamed(name))
+    if (!isValidUser(name))
+      return denied(`refuses the common name ${JSON.stringify(name)}, because it could be the name of an end user`)
+    return Effect.succeed(userNamed(name))
   }
 }
 
