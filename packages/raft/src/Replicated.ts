@@ -26,6 +26,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { LogStorageError } from "./LogStorageError.ts"
 import type { RaftError } from "./RaftError.ts"
 import type * as RaftNode from "./RaftNode.ts"
@@ -284,5 +285,5 @@ export const recover = (
 export const layer = <Id, Objects extends Definitions, E = never, R = never>(
   service: Context.Key<Id, Replicated<Objects>>,
   options: MakeOptions<Objects> | Effect.Effect<MakeOptions<Objects>, E, R>
-): Layer.Layer<Id, E | RaftError | LogStorageError, Exclude<R, Scope.Scope>> =>
+): Layer.Layer<Id, Types.NoInfer<E> | RaftError | LogStorageError, Exclude<Types.NoInfer<R>, Scope.Scope>> =>
   Layer.effect(service, Effect.flatMap(Effect.isEffect(options) ? options : Effect.succeed(options), make<Objects>))

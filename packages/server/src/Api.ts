@@ -13,6 +13,7 @@
  * ```
  */
 import type * as Schema from "effect/Schema"
+import type * as Types from "effect/Types"
 import type * as Coordination from "@weft/domain/Coordination"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { ByKey, DCounter } from "@weft/domain/DCounter"
@@ -423,7 +424,7 @@ export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout
   options: O = {} as O
 ): Declaration<
   ServerFunction<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>, any>,
-  O
+  Types.NoInfer<O>
 > => {
   checkOptionNames("fn", options, functionOptionNames)
   return declaration(

@@ -17,6 +17,7 @@ import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
+import type * as Types from "effect/Types"
 import type { DJobs, Run } from "@weft/domain/DJobs"
 import type { DQueue } from "@weft/domain/DQueue"
 import type { LeaseLost } from "@weft/domain/Sessions"
@@ -97,7 +98,7 @@ export const make = <
   PayloadInput<F>,
   S["Type"],
   ES["Type"] | LimitErrors<Retry, Timeout>,
-  Needs<R, Id, Set, Provided>
+  Needs<R, Types.NoInfer<Id>, Types.NoInfer<Set>, Types.NoInfer<Provided>>
 > => {
   checkFeatures("ServerFunction.make", declared, functionOptionNames)
   const { error, partition, payload, rememberKeysFor = "1 day", retry, run, store: given, success, timeout } = declared

@@ -20,6 +20,7 @@ import * as Layer from "effect/Layer"
 import type * as LayerMap from "effect/LayerMap"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { Backend } from "../backend/Backend.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { checkOptions } from "../backend/input/knownOptions.ts"
@@ -201,11 +202,19 @@ export const Service =
     <const Id extends string, D, E, R, S = never, E2 = never, R2 = never>(
       id: Id,
       options: DirectoryOptions<D, E, R, S, E2, R2>
-    ): TagClass<Self, Id, string, S, E | E2 | StoreError, R | D | Exclude<R2, Store | Backend>> & Tenants<E, R, D>
+    ): TagClass<
+      Self,
+      Id,
+      string,
+      Types.NoInfer<S>,
+      E | Types.NoInfer<E2> | StoreError,
+      R | D | Exclude<Types.NoInfer<R2>, Store | Backend>
+    > &
+      Tenants<E, R, D>
     <const Id extends string, K, E, R, S = never, E2 = never, R2 = never>(
       id: Id,
       options: Options<K, E, R, S, E2, R2>
-    ): TagClass<Self, Id, K, S, E | E2, R | Exclude<R2, Store | Backend>>
+    ): TagClass<Self, Id, K, Types.NoInfer<S>, E | Types.NoInfer<E2>, R | Exclude<Types.NoInfer<R2>, Store | Backend>>
   } =>
   // The signatures above have the exact types.
   (id: string, options: Options<any, any, any, any, any, any> & { readonly directory?: StoreKey<any> }): any => {

@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { Hint } from "../../backend/input/hints.ts"
 import { boundFields, unlessUndefined } from "../../backend/selections.ts"
 import type { CallbackArgument } from "../../backend/input/knownOptions.ts"
@@ -220,7 +221,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For a key, use DMap.make. For indexes or totals, use DMap.indexed"> & MakeOptions<S, Id>
-): DSet<S["Type"], Id> => {
+): DSet<S["Type"], Types.NoInfer<Id>> => {
   checkFeatures("DSet.make", options, setOptionNames)
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const placement = new Placement(key, options.partitionBy)

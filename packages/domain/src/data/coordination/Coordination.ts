@@ -7,6 +7,7 @@
  * checks that the lock is still held, or it can't commit. A write through another `Store` needs the lock's `token`.
  */
 import type * as Effect from "effect/Effect"
+import type * as Types from "effect/Types"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { checkDeclaration } from "../../backend/input/knownOptions.ts"
 import { electionTree, mutexTree } from "../../core/locks/CoordinationCells.ts"
@@ -69,7 +70,7 @@ export interface Options<Id = Store> {
  * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
  * ```
  */
-export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> => {
+export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Types.NoInfer<Id>> => {
   checkDeclaration("Coordination.make", options, { store: true, maxWaiters: true })
   // Without a store among the options, Id is Store.
   const store = options.store ?? (Store as StoreKey<any>)

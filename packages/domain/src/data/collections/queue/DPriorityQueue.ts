@@ -12,6 +12,7 @@
  * before those that it takes.
  */
 import type * as Schema from "effect/Schema"
+import type * as Types from "effect/Types"
 import type { Hint } from "../../../backend/input/hints.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import { checkFeatures } from "../base/features.ts"
@@ -36,7 +37,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<Queue
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
-): DPriorityQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+): DPriorityQueue<S["Type"], Types.NoInfer<Id> | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DPriorityQueue.make", options, priorityQueueOptionNames)
   return makeQueue(name, "DPriorityQueue", options, options.first ?? "lowest")
 }

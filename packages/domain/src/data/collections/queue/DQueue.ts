@@ -19,6 +19,7 @@
  * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` leave it to others, and continue.
  */
 import type * as Schema from "effect/Schema"
+import type * as Types from "effect/Types"
 import type { Hint } from "../../../backend/input/hints.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import { checkFeatures } from "../base/features.ts"
@@ -50,7 +51,7 @@ export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from ".
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For first, use DPriorityQueue.make. For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
-): DQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+): DQueue<S["Type"], Types.NoInfer<Id> | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DQueue.make", options, queueOptionNames)
   return makeQueue(name, "DQueue", options)
 }
