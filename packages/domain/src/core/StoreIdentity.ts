@@ -51,6 +51,8 @@ export interface Location {
 /** `wentBack`: an older copy has replaced the store. `emptied`: a new store has replaced it. */
 export interface LostCommits {
   readonly kind: "wentBack" | "emptied"
+  /** Names the client, if a server knows of the loss only from what that client claims to have seen. */
+  readonly claimedBy?: string | undefined
 }
 
 /** Describes the data that a move or a restore has put into a location. */

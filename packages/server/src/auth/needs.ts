@@ -122,6 +122,10 @@ export const missingPermission = (user: string, need: Need): string => {
   return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for permission ("${field}")`
 }
 
+/** Whether the permissions allow anything at all. */
+export const allowsAnything = (permissions: Permissions): boolean =>
+  Object.values(permissions).some((granted) => granted.length > 0)
+
 /** Whether a user may open sessions. Only writes and locks need one, so a user who may only read gets none. */
 export const mayHaveSessions = ({ coordination = [], locks = [], write = [] }: Permissions): boolean =>
   write.length + locks.length + coordination.length > 0

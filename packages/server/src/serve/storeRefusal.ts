@@ -26,5 +26,5 @@ export const atStore = <A, E, R>(
     : Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
         const error = needsStore && store.key === Store.key ? fiber.getRef(LostStore)() : undefined
         if (error !== undefined) return Effect.fail(error)
-        return StoreCheck.of(Context.getUnsafe(fiber.context, store).engine.backend).admit(headers, "endUser", call)
+        return StoreCheck.of(Context.getUnsafe(fiber.context, store).engine.backend).admit(headers, "typed", call)
       })

@@ -1,7 +1,8 @@
 /**
  * A client remembers the identity and the latest version of its store (`SeenStore`). A server compares these with its
  * own store (`StoreCheck`), to detect another store or lost commits ("wentBack"). `test/identity` tests this with real
- * servers. Clients of the raw store are "raw", and those of an API are "typed" or "endUser".
+ * servers. Clients of the raw store are "raw", and those of an API are "typed". `auth/lossClaims.test.ts` tests whose
+ * claims a server believes.
  */
 import { make as v } from "@weft/domain/core/commits/Version"
 import { lossKey, predecessorsKey, type Seen } from "@weft/domain/core/StoreIdentity"
@@ -9,6 +10,7 @@ import { jsonValue } from "@weft/domain/core/values/JsonValue"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Effect } from "effect"
 import { expect, it } from "vitest"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { SeenStore } from "../../src/client/SeenStore.ts"
 import { headerOf, identityHeader, seenIn } from "../../src/protocol/store/storeIdentity.ts"
 import { StoreCheck } from "../../src/serve/store/StoreCheck.ts"
@@ -20,6 +22,9 @@ const foreign = { identity: "foreign", place: "foreign" }
 
 type Client = Parameters<StoreCheck["identify"]>[1]
 
+const asAdministrator = <A>(call: Effect.Effect<A>) =>
+  Effect.runPromise(Effect.provideService(call, Caller, administrator))
+
 const serve = (capabilities: { readonly reads?: "local" } = {}) => {
   const store = MemoryBackend.make({ version: seen.version })
   const check = StoreCheck.of({
@@ -28,14 +33,14 @@ const serve = (capabilities: { readonly reads?: "local" } = {}) => {
     location: () => ({ name: "home" })
   })
   const ask = (client: Client, changes: Partial<Seen>) =>
-    Effect.runPromise(
+    asAdministrator(
       Effect.match(check.identify(headersOf(changes), client), {
         onSuccess: ({ verdict }) => verdict,
         onFailure: ({ reason }) => reason._tag
       })
     )
   const admits = (client: Client, changes: Partial<Seen>) =>
-    Effect.runPromise(Effect.isSuccess(check.admit(headersOf(changes), client, Effect.void)))
+    asAdministrator(Effect.isSuccess(check.admit(headersOf(changes), client, Effect.void)))
   return { admits, ask, store }
 }
 
@@ -45,10 +50,8 @@ it.for<[Client, string, Partial<Seen>, string, boolean]>([
   ["raw", "less", { version: v(1, 49) }, "same", false],
   ["raw", "more", ahead, "Denied", true],
   ["typed", "more", ahead, "wentBack", true],
-  ["endUser", "more", ahead, "wentBack", false],
   ["raw", "another store", foreign, "Denied", false],
-  ["typed", "another store", foreign, "Denied", false],
-  ["endUser", "another store", foreign, "Denied", false]
+  ["typed", "another store", foreign, "Denied", false]
 ])("identify gives the verdict for a %s client that has seen %s", async ([client, , changes, verdict, isRecorded]) => {
   const { admits, ask, store } = serve()
   expect(await ask(client, changes)).toBe(verdict)

@@ -97,11 +97,8 @@ export interface Page extends LoginOptions {
   readonly page?: EventTarget
 }
 
-/**
- * Connects as a browser would. Returns a function that runs a call on that connection, and the WebSockets that it has
- * opened.
- */
-export const visit = Effect.fnUntraced(function* (port: number, { credentials, headers, page }: Page = {}) {
+/** Returns the connection of a browser, and the WebSockets that it opens. */
+export const connectionOf = (port: number, { credentials, headers, page }: Page = {}) => {
   const sockets: Array<WebSocket> = []
   const open = (url: string) => {
     sockets.push(new WebSocket(url, { headers: headers?.() ?? {} }))
@@ -109,6 +106,15 @@ export const visit = Effect.fnUntraced(function* (port: number, { credentials, h
   }
   const transport = webSocketTransport({ credentials, isSecure: false, open, token: undefined })
   const connection = layerProtocol([{ host: "127.0.0.1", port, path: "/weft" }], { ...transport, browser: page })
+  return { connection, sockets }
+}
+
+/**
+ * Connects as a browser would. Returns a function that runs a call on that connection, and the WebSockets that it has
+ * opened.
+ */
+export const visit = Effect.fnUntraced(function* (port: number, page?: Page) {
+  const { connection, sockets } = connectionOf(port, page)
   const context = yield* Layer.build(Layer.provide(Collections.layerRemote(app), connection))
   return { on: Effect.provideContext(context), sockets }
 })

@@ -49,9 +49,10 @@ const recordTimeoutMillis = 2_000
  */
 export const reportLostCommits = (backend: Service, loss: LostCommits, base: Version): Effect.Effect<void> =>
   Effect.gen(function* () {
-    yield* Effect.logWarning(lossWarning(loss))
+    const { claimedBy, kind } = loss
+    yield* Effect.logWarning(lossWarning(loss) + (claimedBy === undefined ? "" : ` This is claimed by ${claimedBy}.`))
     const writer = yield* DirectWriter.make(backend)
-    const value = jsonValue({ kind: loss.kind, atMillis: yield* storeNow(backend) })
+    const value = jsonValue({ kind, ...(claimedBy !== undefined && { claimedBy }), atMillis: yield* storeNow(backend) })
     yield* writer.commit({ base, reads: [], writes: [{ _tag: "Set", key: lossKey, value }] })
   }).pipe(Effect.timeoutOption(recordTimeoutMillis), Effect.ignore)
 

@@ -15,6 +15,7 @@ export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: CheckCon
   const loss = yield* lastLostCommits((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []
   const { meaning, what } = lossInWords[loss.kind]
-  const detail = `A process noticed that at ${new Date(loss.atMillis).toISOString()}. ${meaning}`
+  const source = loss.claimedBy === undefined ? "A process noticed that" : `This was claimed by ${loss.claimedBy}`
+  const detail = `${source} at ${new Date(loss.atMillis).toISOString()}. ${meaning}`
   return problemsAbout({ subject: "store" }, { kind: "failing", level: "warning", message: what, detail })
 })

@@ -81,9 +81,7 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
  * them.
  */
 export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => ({
-  identity: Effect.flatMap(Effect.all([store, currentCaller]), ([{ engine }, caller]) =>
-    StoreCheck.of(engine.backend).identify(headers, caller._tag === "EndUser" ? "endUser" : "typed")
-  ),
+  identity: Effect.flatMap(store, ({ engine }) => StoreCheck.of(engine.backend).identify(headers, "typed")),
   open: (name, leaseMillis, owner) =>
     withId(name, (id) =>
       ClientSessions.open(
