@@ -114,7 +114,7 @@ it("the address of a Raft node sets consistency, timing and certificates", async
 
 it("the address of a server sets the client's certificates", () =>
   Effect.gen(function* () {
-    const serving = StoreServer.layer({ port: 0, tls: { ...server, ca: authority } })
+    const serving = StoreServer.layer({ port: 0, tls: { ...server, ca: authority }, skipPermissions: true })
     const { address } = Context.get(yield* Layer.build(Layer.provide(serving, Backends.layer("memory"))), SocketServer)
     const url = `wefts://localhost:${"port" in address ? address.port : 0}?tls.ca=${ca}&tls.cert=${cert}&tls.key=${key}`
     expect((yield* open(RemoteStore.layer({ url }))).reach).toBe("network")

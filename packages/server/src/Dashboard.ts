@@ -31,7 +31,7 @@ import { OwnHandles } from "./admin/maps.ts"
 import { dashboardFiles } from "./admin/dashboardFiles.ts"
 import type { Identity } from "./auth/Authenticator.ts"
 import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
-import { duplicateProblem, failIfProblem } from "./auth/safety.ts"
+import { duplicateProblem, failIfProblem, type Problem, updatesProblem } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -115,11 +115,20 @@ const serversOf = Effect.fnUntraced(function* (
   return yield* RcMap.make({ lookup, idleTimeToLive: "5 minutes" })
 })
 
+const secretProblem = ({ secret, token, users }: Options): Problem | undefined =>
+  secret === undefined || (token ?? users) !== undefined
+    ? undefined
+    : {
+        danger: "`secret` only signs logins, and a dashboard without tokens asks for no login",
+        advice: "Set `token` or `users`, or leave `secret` out"
+      }
+
 /**
  * Adds the dashboard to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve
  * it, too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
  *
- * - Errors: `Denied` if two users have the same token. With `audit`, `Unavailable` if the store does not respond.
+ * - Errors: `Denied` if two users have the same token, or if `updates` or `secret` is set without tokens. With `audit`,
+ *   `Unavailable` if the store does not respond.
  * - Cost: an open dashboard reads what it shows from the store.
  */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> => {
@@ -139,7 +148,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
   return HttpRouter.use(
     Effect.fnUntraced(function* (router) {
       const { token, users } = options
-      yield* failIfProblem(duplicateProblem({ token, users }))
+      yield* failIfProblem(duplicateProblem({ token, users }) ?? updatesProblem(options) ?? secretProblem(options))
       const updates = options.updates?.pipe(
         Stream.map((update) => ({ token: update.token, users: users && update.users })),
         Stream.filter((update) => update.token !== undefined || update.users !== undefined)

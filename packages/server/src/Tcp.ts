@@ -19,6 +19,7 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions } from "@weft/domain/internal/client"
+import { Caller } from "./auth/Caller.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { connectionOptionNames } from "./client/optionNames.ts"
 import { layerProtocol } from "./client/transport/failover.ts"
@@ -34,16 +35,30 @@ export interface ServerOptions extends ListenOptions {
 }
 
 /**
+ * A server without credentials takes each client for an administrator, which would override the `login` of
+ * `Collections.layerHandlers`. So its connections get no caller, and the handlers use their own default.
+ */
+const withoutCallers = (server: SocketServer["Service"]): SocketServer["Service"] => ({
+  address: server.address,
+  run: (handler) =>
+    server.run((connection) =>
+      Effect.updateContext(handler(connection), (context: Context.Context<any>) => Context.omit(Caller)(context))
+    )
+})
+
+/**
  * Serves the RPC groups of the application.
  *
- * - Errors: `Denied` if anyone on a network could use them. `Unavailable` if the port is taken.
+ * - Errors: `Denied` as for `StoreServer.layer`. `Unavailable` if the port is taken.
  * - Cost: one port.
  */
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> => {
   checkOptions("Tcp.layerServer", options, listenOptionNames)
+  const server = Effect.andThen(checkSafety(options), listen(options, Context.empty))
+  const knowsClients = (options.token ?? options.users ?? options.admin) !== undefined
   return Layer.fresh(RpcServer.layerProtocolSocketServer).pipe(
     Layer.provide(layerSerialization),
-    Layer.provideMerge(Layer.effect(SocketServer, Effect.andThen(checkSafety(options), listen(options, Context.empty))))
+    Layer.provideMerge(Layer.effect(SocketServer, knowsClients ? server : Effect.map(server, withoutCallers)))
   )
 }
 

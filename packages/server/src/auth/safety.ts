@@ -8,6 +8,7 @@ import { denied } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal/net"
 import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
+import { reachesRawStore } from "./rawStore.ts"
 import * as Tokens from "./Tokens.ts"
 
 interface Options extends Identities {
@@ -15,7 +16,13 @@ interface Options extends Identities {
   /** Whether the server is a part of the application's HTTP server, whose address it does not know. */
   readonly isMounted?: boolean | undefined
   readonly allowAnyone?: boolean | undefined
+  readonly skipPermissions?: boolean | undefined
   readonly tls?: { readonly ca?: string | undefined } | undefined
+  readonly updates?: object | undefined
+  readonly maxRequestBytes?: number | undefined
+  readonly maxLogins?: number | undefined
+  readonly maxSubscriptions?: number | undefined
+  readonly rawStore?: boolean | undefined
 }
 
 export interface Problem {
@@ -57,8 +64,57 @@ export const duplicateProblem = (identities: Identities): Problem | undefined =>
   return undefined
 }
 
+/** Returns a problem unless the options say, in exactly one way, what a client's certificate allows. */
+const certificateProblem = ({ admin, skipPermissions, tls }: Options, needsToken: boolean): Problem | undefined => {
+  const identifiesByCertificate = !needsToken && tls?.ca !== undefined
+  if (admin !== undefined && !identifiesByCertificate)
+    return {
+      danger: "`admin` (--admin) names a certificate, but clients are not identified by certificates here",
+      advice: "Leave it out, or set `tls.ca` (--tls-ca) and no tokens or login"
+    }
+  if (skipPermissions === true && (admin !== undefined || !identifiesByCertificate))
+    return {
+      danger: "`skipPermissions` (--skip-permissions) needs `tls.ca` (--tls-ca), and no `admin`, tokens or login",
+      advice: "Leave it out"
+    }
+  if (identifiesByCertificate && admin === undefined && skipPermissions !== true)
+    return {
+      danger:
+        "With `tls.ca` (--tls-ca) but no `admin` (--admin), permissions would have no effect: every certificate could use all that the server offers",
+      advice:
+        "Set `admin` to the common name in the administrator's certificate. If you trust all certificates equally, set `skipPermissions` (--skip-permissions)"
+    }
+  return undefined
+}
+
+/** Returns a problem if there are `updates`, but no credentials that they could replace. */
+export const updatesProblem = ({ tls, token, updates, users }: Options): Problem | undefined =>
+  updates === undefined || (token ?? users ?? tls) !== undefined
+    ? undefined
+    : {
+        danger: "`updates` only replaces credentials, and there are none, so its tokens would never be checked",
+        advice: "Also pass the first credentials as options"
+      }
+
+/** Returns a problem if a limit applies to no client that the server can have. */
+const limitProblem = (options: Options): Problem | undefined => {
+  if (options.maxSubscriptions !== undefined && !reachesRawStore(options, undefined))
+    return {
+      danger:
+        "`maxSubscriptions` (--max-subscriptions) limits only streams of the raw store, which no client reaches here",
+      advice: "Leave it out. `maxCalls` (--max-calls) limits the streams of an API"
+    }
+  const limit = (["maxRequestBytes", "maxLogins"] as const).find((name) => options[name] !== undefined)
+  return limit === undefined || options.login !== undefined
+    ? undefined
+    : {
+        danger: `\`${limit}\` limits only end users, and there is no \`login\``,
+        advice: "Set `login`, or leave it out"
+      }
+}
+
 const problemOf = (options: Options): Problem | undefined => {
-  const { admin, allowAnyone, host = "127.0.0.1", isMounted, login, tls, token, users } = options
+  const { allowAnyone, host = "127.0.0.1", isMounted, login, tls, token, users } = options
   const needsToken = (token ?? users ?? login) !== undefined
   if (isMounted === true && !needsToken && allowAnyone !== true)
     return {
@@ -70,11 +126,8 @@ const problemOf = (options: Options): Problem | undefined => {
       danger: "The list of users is empty and there is no administrator's token, so no client could connect",
       advice: "Add a user, or set a token (WEFT_TOKEN for `weft serve`)"
     }
-  if (admin !== undefined && (needsToken || tls?.ca === undefined))
-    return {
-      danger: "`admin` (--admin) names a certificate, but clients are not identified by certificates here",
-      advice: "Leave it out, or set `tls.ca` (--tls-ca) and no tokens or login"
-    }
+  const withoutEffect = certificateProblem(options, needsToken) ?? updatesProblem(options) ?? limitProblem(options)
+  if (withoutEffect !== undefined) return withoutEffect
   if (needsToken || isLoopback(host) || allowAnyone === true || tls?.ca !== undefined) return tokenProblem(options)
   return {
     danger: `Anyone who reaches ${host} could read and change the data`,
@@ -84,7 +137,7 @@ const problemOf = (options: Options): Problem | undefined => {
 
 /**
  * Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. Also if
- * no client could connect, or `admin` would have no effect.
+ * no client could connect, or an option that restricts clients would have no effect.
  */
 export const checkSafety = (options: Options): Effect.Effect<void, StoreError> => failIfProblem(problemOf(options))
 

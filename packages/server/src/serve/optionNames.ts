@@ -16,6 +16,7 @@ export const listenOptionNames = {
   host: true,
   port: true,
   admin: true,
+  skipPermissions: true,
   tls: { ca: true, cert: true, key: true }
 }
 

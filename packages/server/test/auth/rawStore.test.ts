@@ -162,7 +162,7 @@ it("an administrator reaches the raw store, and others only with the option rawS
       expect(yield* reads({ token }, { token })).toBe(true)
       expect(yield* reads({ users: { ada } }, { token: ada })).toBe(false)
       expect(yield* reads({ users: { ada }, rawStore: true }, { token: ada })).toBe(true)
-      expect(yield* reads({ tls }, { tls: { ca: authority, ...ofAda } })).toBe(false)
+      expect(yield* reads({ tls, skipPermissions: true }, { tls: { ca: authority, ...ofAda } })).toBe(false)
       expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofAda } })).toBe(true)
       expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofBob } })).toBe(false)
     })

@@ -121,7 +121,14 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
       Effect.gen(function* () {
         const write = yield* filesIn
         const own = ["--tls-cert", write("cert", server.cert), "--tls-key", write("key", server.key)]
-        const { afterChange, get, url } = yield* serveHere({}, ...own, "--tls-ca", write("ca", authority))
+        const { afterChange, get, url } = yield* serveHere(
+          {},
+          ...own,
+          "--tls-ca",
+          write("ca", authority),
+          "--admin",
+          "ada"
+        )
         const trust = (text: string) =>
           afterChange(
             Effect.sync(() => write("ca", text)),

@@ -65,7 +65,7 @@ describe("access to a served store", () => {
   it("needs a client certificate that the authority has signed, if the server has tls.ca", () =>
     run(
       Effect.gen(function* () {
-        const port = yield* serve({ tls: { ...server, ca: authority } })
+        const port = yield* serve({ tls: { ...server, ca: authority }, skipPermissions: true })
         const url = `wefts://localhost:${port}`
         expect(yield* version({ url, tls: { ca: authority, ...ada } })).toBe(0)
         for (const tls of [{ ca: authority }, { ca: authority, ...eve }]) {
@@ -133,7 +133,7 @@ describe("access to a served store", () => {
         expect((yield* Effect.flip(version({ url }))).reason._tag).toBe("Denied")
         yield* version({ url, token })
         for (const ca of ["", "\n"]) {
-          expect((yield* Effect.flip(serve({ tls: { ...server, ca } }))).reason._tag).toBe("InvalidInput")
+          expect((yield* Effect.flip(serve({ tls: { ...server, ca }, admin: "ada" }))).reason._tag).toBe("InvalidInput")
         }
       })
     ))

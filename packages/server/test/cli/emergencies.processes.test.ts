@@ -210,7 +210,7 @@ it("a command that ends with CommitUnknown gives advice for the command line, no
 it("commands reach a server that asks for certificates", () =>
   run(
     Effect.gen(function* () {
-      const port = yield* serve({ tls: { ...server, ca: authority } })
+      const port = yield* serve({ tls: { ...server, ca: authority }, skipPermissions: true })
       const pem = (name: string, text: string) => {
         fs.writeFileSync(path.join(directory, name), text)
         return [`--tls-${name}`, path.join(directory, name)]

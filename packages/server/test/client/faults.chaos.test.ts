@@ -545,7 +545,7 @@ describe.for(clients)("$name", ({ name, open }) => {
   ] as const)("is denied immediately with %s", ([, tls, text]) =>
     run(
       Effect.gen(function* () {
-        const served = yield* serveDesk(undefined, { tls: { ...server, ca: authority } })
+        const served = yield* serveDesk(undefined, { tls: { ...server, ca: authority }, skipPermissions: true })
         const { reason } = yield* Effect.flip(Effect.flatMap(open([served], { tls, timeout: "30 minutes" }), write))
         expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(text) })
       })

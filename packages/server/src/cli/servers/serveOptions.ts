@@ -67,8 +67,15 @@ export const options = {
   ),
   cert: watchedFile("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
   key: watchedFile("tls-key", "The certificate's private key, as PEM"),
-  ca: watchedFile("tls-ca", "The CAs that sign client certificates, as PEM. Others are refused"),
+  ca: watchedFile(
+    "tls-ca",
+    "The CAs that sign client certificates, as PEM. Others are refused. Without tokens, it needs --admin"
+  ),
   admin: optional(Flag.String("admin"), "Common name in the administrator's certificate. All others are users"),
+  skipPermissions: toggle(
+    "skip-permissions",
+    "With --tls-ca, instead of --admin: every certificate may use all that the server offers"
+  ),
   audit: toggle("audit", "Keeps an audit log in the collection weft.audit"),
   allowAnyone: toggle("allow-anyone", "Accepts remote connections without tokens or client certificates"),
   maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Maximum number of open connections"),
@@ -81,7 +88,7 @@ export const options = {
     "max-live-bytes",
     "Bytes of memory for the live results of a connection. Default: up to 64 MiB"
   ),
-  maxSubscriptions: setting("max-subscriptions", "Change streams that each connection may have. Default 1,024"),
+  maxSubscriptions: setting("max-subscriptions", "Raw change streams that each connection may have. Default 1,024"),
   handshakeTimeout: time("handshake-timeout", "Time that a client has to authenticate. Default 10s"),
   failoverTimeout: time(
     "failover-timeout",

@@ -3,6 +3,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { Unauthenticated } from "@weft/raft/internal/net"
 import { convertOptions, wholeMillis } from "@weft/domain/internal/durations"
+import { wholeOption } from "@weft/domain/unstable"
 import type { Refused } from "../../auth/refusals.ts"
 
 /** Limits on the number of connections, and on the time to authenticate. */
@@ -41,7 +42,7 @@ export const unauthenticatedOf = (
     Effect.context<never>(),
     (context) =>
       new Unauthenticated({
-        maxConnections,
+        maxConnections: wholeOption("maxConnections", maxConnections),
         handshakeMillis,
         onClosed: (reason, who, message) =>
           void Effect.runForkWith(context)(refused({ what: "client", reason, who, message }))

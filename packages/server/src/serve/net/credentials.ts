@@ -27,9 +27,14 @@ export interface CredentialOptions extends Credentials {
   readonly host?: string | undefined
   /**
    * Common name in the certificate of the administrator. All other certificates are those of users, by their common
-   * names. Without it, all certificates may do everything. It needs `tls.ca`, and no tokens.
+   * names. It needs `tls.ca`, and no tokens. Such a server does not start without `admin` or `skipPermissions`.
    */
   readonly admin?: string | undefined
+  /**
+   * Instead of `admin`: every client with a certificate from `tls.ca` may use all that the server offers, and has no
+   * user name. A server with an API still offers only that API.
+   */
+  readonly skipPermissions?: boolean | undefined
   /**
    * Changes credentials while the server runs. Each element replaces the options that it has, which the server must
    * have had at startup. Connections close if their token or CA is removed. An unusable element is logged, and changes
