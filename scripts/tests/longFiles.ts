@@ -84,6 +84,7 @@ const takingLong = [
   "packages/server/test/auth/owners.test.ts",
   "packages/server/test/auth/permissions.test.ts",
   "packages/server/test/auth/rotation.test.ts",
+  "packages/server/test/auth/safety.test.ts",
   "packages/server/test/auth/security.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/server/test/cli/queryGuards.test.ts",
