@@ -157,15 +157,4 @@ describe("weft serve", () => {
       })
     )
   )
-
-  it("does not ignore the login of a module, unless it authenticates its clients or may allow anyone", () =>
-    run(
-      Effect.gen(function* () {
-        const module = moduleOf("endUsers.ts")
-        expect(yield* refusalOf(...module)).toContain("exports the login `login`")
-        yield* serveHere({ WEFT_TOKEN: "secret" }, ...module)
-        yield* serveHere({}, ...module, "--allow-anyone")
-        yield* serveHere({}, ...module, ...(yield* certificateFlags(server)), "--admin", "ada")
-      })
-    ))
 })

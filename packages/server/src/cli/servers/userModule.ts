@@ -61,7 +61,7 @@ const servicesOf = (
 
 /**
  * Returns the members that a module offers: those of its default export, or else its named exports. It leaves out
- * everything else, such as Schemas. `layer` has their services. `loginName` names an exported login, if there is one.
+ * everything else, such as Schemas. `layer` has their services.
  */
 export const loadModule = Effect.fnUntraced(function* (file: string) {
   const exports: Readonly<Record<string, unknown>> = yield* Effect.tryPromise({
@@ -85,7 +85,5 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
     )
   // The cast is a claim that `servicesOf` checks by building the Layer.
   const given = (Layer.isLayer(layer) ? layer : Layer.empty) as Layer.Layer<never, unknown, Store>
-  const [loginName] =
-    Object.entries({ ...exports, ...offered }).find(([, each]) => Predicate.hasProperty(each, "~login")) ?? []
-  return { members: Object.fromEntries(members), layer: servicesOf(file, given, members), loginName }
+  return { members: Object.fromEntries(members), layer: servicesOf(file, given, members) }
 })
