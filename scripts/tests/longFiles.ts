@@ -89,6 +89,7 @@ const takingLong = [
   "packages/server/test/cli/queryGuards.test.ts",
   "packages/server/test/cli/tenants.test.ts",
   "packages/server/test/client/inbox.test.ts",
+  "packages/server/test/client/withdrawals.test.ts",
   "packages/server/test/collections/Batcher.test.ts",
   "packages/server/test/collections/collections.test.ts",
   "packages/server/test/collections/leases.test.ts",

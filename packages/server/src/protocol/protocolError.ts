@@ -32,9 +32,16 @@ export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost"
  */
 export class OutOfOrder extends Schema.TaggedError<OutOfOrder>()("@weft/OutOfOrder", { isPast: Schema.Boolean }) {}
 
+/**
+ * The response to a withdrawal (`callId.ts`): the call has taken effect, or never will. Also the stored outcome of a
+ * withdrawn call. No caller sees it.
+ */
+export class Withdrawn extends Schema.TaggedError<Withdrawn>()("@weft/Withdrawn", {}) {}
+
 export const isOutOfOrder: (error: unknown) => error is OutOfOrder = Schema.is(OutOfOrder)
 export const isTooEarly = (error: unknown): boolean => isOutOfOrder(error) && !error.isPast
 export const isClockSkew: (error: unknown) => error is ClockSkew = Schema.is(ClockSkew)
+export const isWithdrawn: (error: unknown) => error is Withdrawn = Schema.is(Withdrawn)
 export const isFenceLost: (error: unknown) => error is FenceLost = Schema.is(FenceLost)
 export const isRetriesExhausted: (error: unknown) => error is RetriesExhausted = Schema.is(RetriesExhausted)
 export const isTransactionTimeout: (error: unknown) => error is TransactionTimeout = Schema.is(TransactionTimeout)
@@ -45,6 +52,7 @@ const commonFailures = [
   ClockSkew,
   FenceLost,
   OutOfOrder,
+  Withdrawn,
   RetriesExhausted,
   TransactionTimeout
 ]

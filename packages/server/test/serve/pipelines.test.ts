@@ -79,6 +79,48 @@ it.effect("call 3 is refused after call 1 has failed, although call 2 has return
   }).pipe(withServices)
 )
 
+it.effect.each([1, 3])(
+  "the call behind %i interrupted calls is refused after the call before them has failed",
+  (count) =>
+    Effect.gen(function* () {
+      const [call, first] = [pipelineOf("interrupted"), Latch.makeUnsafe()]
+      yield* call(1, Effect.andThen(first.await, outage))
+      for (let i = 0; i < count; i++) (yield* call(2 + i, Effect.never)).interruptUnsafe()
+      // Its check follows the failure in the same task.
+      const behind = yield* call(2 + count, first.await)
+      first.openUnsafe()
+      assert.strictEqual(yield* Fiber.join(behind), "refused")
+    }).pipe(withServices)
+)
+
+it.effect("a call does not wait for an interrupted one, once the call before that has written the entry", () =>
+  Effect.gen(function* () {
+    const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
+    const call = (number: number, run: (call: PipelinedCall) => Effect.Effect<void>) => {
+      const called = pipelines.call(
+        client,
+        { pipeline: "passed", number, previous: number - 1, followsUnknown: false },
+        run
+      )
+      return Effect.forkChild(called as Effect.Effect<void>, { startImmediately: true })
+    }
+    const committed = Latch.makeUnsafe()
+    yield* call(1, (first) =>
+      Effect.andThen(
+        Effect.map(Effect.fiber, (fiber) => first.noteWrite(fiber)),
+        committed.await
+      )
+    )
+    const second = yield* call(2, () => Effect.never)
+    const third = yield* call(3, (own) => own.untilEarlierWrite())
+    second.interruptUnsafe()
+    yield* TestClock.adjust(1)
+    const hasPassed = third.pollUnsafe() !== undefined
+    yield* committed.open
+    assert.isTrue(hasPassed)
+  })
+)
+
 it.effect("if a whole burst fails, each failure is reported only to the next call", () =>
   Effect.gen(function* () {
     const [pipelines, client, lost] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]

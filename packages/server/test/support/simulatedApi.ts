@@ -1,5 +1,6 @@
 /** Real servers of one store and their typed clients, over the simulated network and in simulated time. */
 import { Context, Effect, identity, Layer, References, type Scope } from "effect"
+import type { RequestEncoded } from "effect/rpc/RpcMessage"
 import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import type { Limits } from "@weft/domain/core/commits/Limits"
@@ -18,8 +19,12 @@ import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { layerOf } from "./clients.ts"
 
+type Wrap = (store: Backend["Service"]) => Backend["Service"]
+
 interface Setting {
   readonly limits?: Partial<Limits>
+  /** The name under which clients connect, with the token of `tokenOf`. */
+  readonly user?: string
   readonly hasNoCache?: boolean
   readonly server?: StoreServer.OptionsWithCollections
   readonly store?: Parameters<typeof Store.layer>[1]
@@ -33,32 +38,44 @@ const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}, setting: Setting) 
   const store = MemoryBackend.make({ limits: setting.limits ?? {} })
   const far = setting.hasNoCache === true ? FarStore.uncached : FarStore.remote
   const open = (backend: Backend["Service"]) => Store.layer(layerOf(backend), setting.store)
-  /** Starts a server. Without `storeMillis`, it has the store in its memory. */
-  const serve = Effect.fnUntraced(function* (name: string, storeMillis?: number) {
-    const backend = storeMillis === undefined ? store : far(store, { there: Effect.sleep(storeMillis) })
+  /** Lets the server that an effect starts listen under this name. */
+  const listenAs = (name: string) => {
     const host = world.addHost(name)
+    return Effect.provideService(OpenPort, () => network.listen(host))
+  }
+  /** Starts a server. Without `storeMillis`, it has the store in its memory. `wrap` changes its calls of the store. */
+  const serve = Effect.fnUntraced(function* (name: string, storeMillis?: number, wrap: Wrap = identity) {
+    const backend = storeMillis === undefined ? wrap(store) : far(wrap(store), { there: Effect.sleep(storeMillis) })
     const server = Layer.provideMerge(StoreServer.layerWith(api, setting.server ?? {}), open(backend))
-    const context = yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
+    const context = yield* listenAs(name)(Layer.build(server))
     yield* Effect.sleep(1)
     return Context.get(context, Store)
   })
-  const connect = Effect.fnUntraced(function* (server: string, options?: RemoteOptions, ofClient = api) {
-    const host = world.addHost(`client ${world.hosts.length}`)
+  const connect = Effect.fnUntraced(function* (
+    servers: string | ReadonlyArray<string>,
+    options?: RemoteOptions,
+    ofClient = api
+  ) {
+    const host = world.addHost(setting.user ?? `client ${world.hosts.length}`)
     /** The tag of each copy of a call that the client has sent. */
     const sent: Array<string> = []
+    const requests: Array<RequestEncoded> = []
     const heard = Servers.useSync((own) => ({ ...own, state: () => (setting.state ?? identity)(own.state?.()) }))
     const protocol = Layer.provideMerge(
       Layer.effect(Servers, heard),
-      layerConnection(network, host, [server], ({ tag }) => sent.push(tag))
+      layerConnection(network, host, [servers].flat(), (request) => {
+        sent.push(request.tag)
+        requests.push(request)
+      })
     )
     const use = Effect.provideContext(
       yield* Layer.build(Layer.provide(Collections.layerRemote(ofClient, options), protocol))
     )
     const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
       Effect.forkChild(use(call), { startImmediately: true })
-    return { host, sent, start, use }
+    return { host, requests, sent, start, use }
   })
-  return { connect, local: Effect.provideContext(yield* Layer.build(open(store))), network, serve, sim }
+  return { connect, listenAs, local: Effect.provideContext(yield* Layer.build(open(store))), network, serve, sim }
 })
 
 export type SimulatedApi = Effect.Success<ReturnType<typeof setUp>>

@@ -91,7 +91,7 @@ export class Grace {
 
   /**
    * Makes closing wait for a fiber that requeues items. They were taken without a lease, so nothing else would bring
-   * them back.
+   * them back. A client also adds the withdrawals of its calls.
    */
   addRequeue<F extends AnyFiber>(fiber: F): F {
     this.requeues.add(fiber)

@@ -22,6 +22,7 @@ export interface Dated {
   readonly headers: () => Readonly<Record<string, string>>
   /** Called when a copy got no response, and so may still take effect. All further copies must have the same time. */
   readonly freeze: () => void
+  readonly isFrozen: () => boolean
   /** Learns the server's time from a refusal. Returns whether another copy may follow. */
   readonly corrects: (error: unknown) => boolean
   /** Whether a mutation is too old to run, as far as the client can tell. */
@@ -46,6 +47,7 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
         return toHeaders({ series, sequence, atMillis })
       },
       freeze: () => void (isFrozen = true),
+      isFrozen: () => isFrozen,
       isExpired,
       corrects: (error) => {
         if (!isClockSkew(error)) return false

@@ -6,6 +6,9 @@
  *
  * Stored outcomes expire, and a client can't tell how long it has slept. So an id also says when the call began, by
  * the server's clock. A server does not run a copy that is so old that the outcome of an earlier copy may have expired.
+ *
+ * If the caller of a function is interrupted, the client *withdraws* the call: it sends one more copy, with a mark in
+ * its id. That copy does not run the function, and makes sure that no other copy takes effect from then on.
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
@@ -24,6 +27,8 @@ export interface CallId {
   readonly sequence: number
   /** When the call began, in milliseconds since 1970. Without it, a server runs a call of any age. */
   readonly atMillis?: number | undefined
+  /** Whether the copy with this id withdraws the call. */
+  readonly isWithdrawal?: boolean | undefined
 }
 
 /** The minimum time for which servers keep an outcome, in milliseconds. */
@@ -46,20 +51,39 @@ export const toHeaders = ({ atMillis, sequence, series }: CallId): Record<string
   [header]: atMillis === undefined ? `${series}:${sequence}` : `${series}:${sequence}:${atMillis}`
 })
 
-/** Returns the id of a call. `undefined` for clients that send none. Their calls may take effect twice. */
-export const fromHeaders = (headers: Headers): CallId | undefined | StoreError => {
+/**
+ * The headers of a withdrawal. It needs no time, because it is harmless at any age. The mark is part of the id, which a
+ * server checks. A server that ignored a header of its own would run the function. `hasLostCopy`: a copy got no
+ * response, and so may be at another server.
+ */
+export const withdrawalHeaders = ({ sequence, series }: CallId, hasLostCopy: boolean): Record<string, string> => ({
+  [header]: `${series}:${sequence}${hasLostCopy ? "?" : "!"}`
+})
+
+/** Whether this is the withdrawal of a call of which only the last copy can take effect. */
+export const withdrawsOnlyCopy = (headers: Headers): boolean => headers[header]?.endsWith("!") === true
+
+export const isWithdrawal = (headers: Headers): boolean =>
+  withdrawsOnlyCopy(headers) || headers[header]?.endsWith("?") === true
+
+/**
+ * Returns the id of a call. `undefined` for clients that send none. Their calls may take effect twice. Only the call of
+ * a function can be withdrawn.
+ */
+export const fromHeaders = (headers: Headers, isFunction = false): CallId | undefined | StoreError => {
   const text = headers[header]
   if (text === undefined) return undefined
-  const match = /^([\w-]{1,64}):(\d{1,15})(?::(-?\d{1,16}))?$/.exec(text)
-  if (match === null) {
+  const match = /^([\w-]{1,64}):(\d{1,15})(?::(-?\d{1,16})|([!?]))?$/.exec(text)
+  if (match === null || (match[4] !== undefined && !isFunction)) {
     const message = `The header ${header} must be series:number:time, not ${JSON.stringify(text.slice(0, 100))}. Nothing was done`
     return invalidInput(message)
   }
-  const [, series, sequence, atMillis] = match
+  const [, series, sequence, atMillis, mark] = match
   return {
     series: series!,
     sequence: Number(sequence),
-    atMillis: atMillis === undefined ? undefined : Number(atMillis)
+    atMillis: atMillis === undefined ? undefined : Number(atMillis),
+    isWithdrawal: mark !== undefined
   }
 }
 

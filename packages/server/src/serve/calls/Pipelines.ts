@@ -48,6 +48,21 @@ const limitFailedCalls = ({ pipelines }: Connection): void => {
   for (const [name, { open, owed }] of pipelines) open.size === 0 ? pipelines.delete(name) : owed.clear()
 }
 
+/**
+ * Notes that a call has failed and may be retried. The next call learns of that, and passes it on when it ends. Calls
+ * don't wait for an interrupted one, so that passes it on immediately. Telling all later calls would be quadratic.
+ */
+const noteFailure = ({ open, owed }: Pipeline, number: number, retryReason: RetryReason): void => {
+  const failed = new Set([number])
+  for (const each of failed) {
+    owed.set(each, retryReason)
+    for (const next of open.get(each) ?? []) {
+      if (next.isInterrupted && next.earlierFailure === undefined) failed.add(next.order.number)
+      next.noteFailure(retryReason)
+    }
+  }
+}
+
 /** The pipelines of a server. */
 export class Pipelines {
   private readonly connections = new WeakMap<ServerClient, Connection>()
@@ -74,14 +89,14 @@ export class Pipelines {
       const call = new PipelinedCall(order, pipeline)
       const followers = pipeline.open.get(order.previous) ?? new Set()
       pipeline.open.set(order.previous, followers.add(call))
-      return Effect.onExitPrimitive(run(call), (exit) => {
+      const ended = Effect.onInterrupt(run(call), () => call.afterInterrupt(fiber))
+      return Effect.onExitPrimitive(ended, (exit) => {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
         const retryReason = call.earlierFailure ?? retryReasonOf(exit)
         // Failed mutations need not be remembered here: the pipeline's entry in the store tells which one is next.
         if (retryReason !== undefined && order.isMutation !== true) {
-          pipeline.owed.set(order.number, retryReason)
-          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(retryReason)
+          noteFailure(pipeline, order.number, retryReason)
           if (++connection.failures % maxFailedCalls === 0) limitFailedCalls(connection)
         }
         if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)

@@ -18,6 +18,7 @@ import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
+import { isWithdrawal } from "../../protocol/calls/callId.ts"
 import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
@@ -26,6 +27,7 @@ import type { Lane, Permit } from "../limits/Lane.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PartitionWatch } from "../outages/PartitionWatch.ts"
 import { requireKnownPermissions } from "../outages/knownPermissions.ts"
+import { AbortedCalls } from "./AbortedCalls.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
 
@@ -176,6 +178,7 @@ const makeWorkOf = (workload: Workload) => {
 export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
   const pipelines = new Pipelines()
+  const aborted = new AbortedCalls()
   const reportError = reportDenial(refusals())
   const workOf = makeWorkOf(workload)
   return {
@@ -183,14 +186,17 @@ export const guards = (limits: WorkLimits): Guards => {
     call: (name, target, handler) => {
       const lane = laneOf(target)
       const isRepeatable = target?.isRepeatable === true
-      const guarded = (payload: unknown, call: Call) => {
+      const mayBeWithdrawn = lane === "write" && target?.kind === "function"
+      const guarded = (payload: unknown, call: Call, withdraws = false) => {
+        let isUnderLoad = true
         const admitted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const singleCall = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const singleCall = workOf(name, withdraws ? "withdrawal" : lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
           const work = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
           const findBreaker = target?.circuitBreakerOf?.(payload)
           const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
+            isUnderLoad = callLane.isBusy
             const body = handler(payload, call, authorizerOf(caller, target))
             const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
             if (target?.kind !== "function") return run
@@ -211,17 +217,22 @@ export const guards = (limits: WorkLimits): Guards => {
           return Effect.tapError(response, (error) => Effect.replicateEffect(reportError(error), calls))
         })
         // Backpressure: the call waits while the client has too many unread responses.
-        return withoutDefects(name, respondWhenRead(admitted, isRepeatable))
+        const response = withoutDefects(name, respondWhenRead(admitted, isRepeatable))
+        if (withdraws) return aborted.withdrawOr(call, response)
+        return mayBeWithdrawn ? aborted.watch(call, response, () => isUnderLoad) : response
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
+        const withdraws = mayBeWithdrawn && isWithdrawal(headers)
         const order =
-          isRepeatable || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
+          withdraws || isRepeatable || lane === "wait" || lane === "keepAlive"
+            ? undefined
+            : orderOf(headers[orderHeader])
         // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the
         // last committed call (`pipelineEntries.ts`), and partitions share no cell.
         const response =
           order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
-            ? guarded(payload, call)
+            ? guarded(payload, call, withdraws)
             : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
         if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, response)
         return lane === "keepAlive" ? untraced(response) : response

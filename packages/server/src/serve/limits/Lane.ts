@@ -78,6 +78,8 @@ export class Lane {
   /** When the oldest queued call has arrived. */
   private oldestSince: number | undefined
   private running = 0
+  /** Until when the store counts as slow. After a slow call, the next ones may take as long to show that again. */
+  private slowUntilMillis = Number.NEGATIVE_INFINITY
   /** The total weight of each pipeline's held-up calls, which `running` does not count. No entry is 0. */
   private readonly heldUp = new Map<object, number>()
   /**
@@ -95,6 +97,11 @@ export class Lane {
     this.backlog = new Backlog(maxQueueMillis)
     this.policy = policy
     this.clock = clock
+  }
+
+  /** Whether so many calls run that the next one may have to queue. */
+  get isBusy(): boolean {
+    return this.running >= spareCalls
   }
 
   /**
@@ -124,15 +131,25 @@ export class Lane {
     })
   }
 
-  /** Idempotent. A call may leave before its end, if it no longer loads the store. */
-  leave(permit: Permit, fiber: AnyFiber): void {
+  /**
+   * Idempotent. A call may leave before its end, if it no longer loads the store.
+   *
+   * An interrupted call ends early, however slow the store is. If it counted as throughput then, callers with a timeout
+   * would raise the limit to their own rate. Otherwise it must count, or a low limit would never rise again once all
+   * calls reach their timeout.
+   */
+  leave(permit: Permit, fiber: AnyFiber, isInterrupted = false): void {
     if (permit.state === "queued") return this.dequeue(permit)
     if (permit.state === "outside") return
     const now = this.now()
     permit.state = "outside"
     this.running -= permit.weight
-    this.backlog.took(now - permit.sinceMillis)
-    this.backlog.end(permit.weight, now, this.oldestSince)
+    const millis = now - permit.sinceMillis
+    const isSlow = millis > this.backlog.targetMillis
+    if (isSlow) this.slowUntilMillis = now + 2 * millis
+    if (isSlow || !isInterrupted) this.backlog.took(millis)
+    const counts = isSlow || !isInterrupted || now >= this.slowUntilMillis
+    this.backlog.end(counts ? permit.weight : 0, now, this.oldestSince)
     // If no other call has started since this one, it has probably blocked the event loop for its whole time. If it has
     // only waited for I/O instead, the lane pauses without need, which does no harm.
     if (permit === this.lastStarted) this.busyMillis += now - permit.sinceMillis

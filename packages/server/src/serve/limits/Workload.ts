@@ -10,6 +10,7 @@
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { wholeOption } from "@weft/domain/unstable"
@@ -44,15 +45,17 @@ export interface WorkLimits {
 
 /**
  * Reads and writes have separate lanes, because fast reads say nothing about how many writes a store can do. A
- * keep-alive call keeps a session alive, or releases what it holds.
+ * keep-alive call keeps a session alive, or releases what it holds. A withdrawal must not wait behind slow functions,
+ * and a burst of them must not delay keep-alive calls.
  */
-export type LaneName = "read" | "write" | "wait" | "keepAlive"
+export type LaneName = "read" | "write" | "wait" | "keepAlive" | "withdrawal"
 
 const policies: Readonly<Record<LaneName, Policy>> = {
   read: { limitsRunning: true, sheds: true },
   write: { limitsRunning: true, sheds: true },
   wait: { limitsRunning: false, sheds: false },
-  keepAlive: { limitsRunning: true, sheds: false }
+  keepAlive: { limitsRunning: true, sheds: false },
+  withdrawal: { limitsRunning: true, sheds: false }
 }
 
 /** What a call takes in memory beside its payload: its fiber, its context and its transaction. */
@@ -69,7 +72,7 @@ const smallCallBytes = 64 * 1024
  */
 const quietCalls = 4
 
-const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, keepAlive: 0 })
+const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, keepAlive: 0, withdrawal: 0 })
 
 class Usage {
   readonly calls = perLane()
@@ -175,10 +178,10 @@ export class Workload {
           isStarted ? start(own, permit) : this.refuse(work.user, own.backlog.tooLate(work.name), work.calls)
         )
       })
-      return Effect.onExitPrimitive(counted, () => {
+      return Effect.onExitPrimitive(counted, (exit) => {
         if (lane === undefined) return undefined
         this.add(work, lane, -1)
-        lane.leave(permit, fiber)
+        lane.leave(permit, fiber, Exit.hasInterrupts(exit))
         return undefined
       })
     })
@@ -259,8 +262,8 @@ export class Workload {
       usage.calls[work.lane] += sign * (work.calls ?? 1)
       usage.bytes[work.lane] += bytes
     }
-    const { read, keepAlive, wait, write } = own.calls
-    if (read + write + wait + keepAlive === 0) connection.byStore.delete(store)
+    const { read, keepAlive, wait, withdrawal, write } = own.calls
+    if (read + write + wait + keepAlive + withdrawal === 0) connection.byStore.delete(store)
     lane.bytes += bytes
     this.lanesByUser.get(user)!.bytes[work.lane] += bytes
   }
@@ -270,11 +273,11 @@ export class Workload {
 const shareOf = (ofStore: number, ofAll: number): number => (ofStore + ofAll) / 2
 
 /**
- * The number of calls that count towards `maxCalls` for this one. Keep-alive calls are counted separately, so that
- * other calls can't crowd them out.
+ * The number of calls that count towards `maxCalls` for this one. Keep-alive calls and withdrawals are counted
+ * separately, so that other calls can't crowd them out.
  */
 const competingCalls = ({ lane }: Work, { calls }: Usage): number =>
-  lane === "keepAlive" ? calls.keepAlive : calls.read + calls.write + calls.wait
+  lane === "keepAlive" || lane === "withdrawal" ? calls[lane] : calls.read + calls.write + calls.wait
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
   overloaded(

@@ -6,6 +6,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
+import * as Headers from "effect/http/Headers"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Metric from "effect/Metric"
@@ -22,6 +23,7 @@ import { permissions } from "../../../src/auth/Permissions.ts"
 import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import * as Collections from "../../../src/Collections.ts"
 import { batchTag } from "../../../src/collections/batches.ts"
+import { type CallId, fromHeaders } from "../../../src/protocol/calls/callId.ts"
 import { account, allPermissions, bank, type Entry } from "./bank.ts"
 import { checkCalls, checkStreams } from "./check.ts"
 import { Cluster, serverNames } from "./Cluster.ts"
@@ -63,6 +65,8 @@ class History implements FaultContext {
   private doubling = 0
   /** The ids of the batches that clients have sent. */
   private readonly batches = new Set<string>()
+  /** The last copy of each payment, by its id. */
+  private readonly payments = new Map<string, RequestEncoded>()
 
   /** Each history has only some kinds of work and of faults, so that these interact more often. */
   constructor(world: World) {
@@ -201,16 +205,31 @@ class History implements FaultContext {
   }
 
   private mayDouble(user: string, request: RequestEncoded): void {
+    const { world } = this
+    if (request.tag === batchTag) this.noteBatch(user, request)
+    const withdrawn = request.tag.startsWith("pay.call") ? this.withdrawnBy(request) : undefined
+    if (world.isCalm) return
+    // The next call of a series also stops late copies. So a copy tests the withdrawal only if it follows closely.
+    if (withdrawn !== undefined && world.prng.chance(0.5)) this.double(user, withdrawn, 100)
+    if (world.prng.chance(this.doubleRate)) this.double(user, request, 2000)
+  }
+
+  /** Remembers the copy of a payment. For a withdrawal, returns the last copy of its call. */
+  private withdrawnBy(request: RequestEncoded): RequestEncoded | undefined {
+    const { isWithdrawal, sequence, series } = fromHeaders(Headers.fromInput(request.headers), true) as CallId
+    if (isWithdrawal === true) return this.payments.get(`${series}:${sequence}`)
+    return void this.payments.set(`${series}:${sequence}`, request)
+  }
+
+  private double(user: string, request: RequestEncoded, maxMillis: number): void {
     const { network, world } = this
     const { payload, tag } = request
-    if (tag === batchTag) this.noteBatch(user, request)
-    if (world.isCalm || !world.prng.chance(this.doubleRate)) return
     const text = payload instanceof Uint8Array ? Buffer.from(payload).toString() : JSON.stringify(payload)
     const ops = text.match(/[a-z]+\.[a-z]+\d+;/g) ?? []
     // A take has no name in its payload.
     const polls = this.ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
     for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : ops) this.ledger.doubled.add(each)
-    const [millis, server] = [2000 ** world.prng.unit(), world.prng.pick(serverNames)]
+    const [millis, server] = [maxMillis ** world.prng.unit(), world.prng.pick(serverNames)]
     world.note("fault: doubled request", `${tag} ${ops[0] ?? user}, to ${server} in ${Math.round(millis)} ms`)
     this.doubling++
     const sent = Effect.delay(sendAgain(network, this.proxy, user, server, request), millis)

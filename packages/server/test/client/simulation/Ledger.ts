@@ -25,6 +25,12 @@ export interface Call {
   result?: unknown
   /** The version of the store when the call ended. */
   endVersion?: number
+  /** Set if it is the interrupted call of a function, and must not take effect after its end. */
+  isWithdrawn?: boolean
+  /** Set if its user had so many calls in flight that the server may have been busy. */
+  isCrowded?: boolean
+  /** Set if it may wait for data, so that later calls may overtake it. */
+  mayWait?: boolean
   /** The lock under which it ran. */
   readonly hold?: Hold | undefined
 }

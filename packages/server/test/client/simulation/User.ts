@@ -2,10 +2,12 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Options } from "@weft/domain/Changes"
+import { defaultGraceMillis } from "@weft/domain/internal/client"
 import { LockError } from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../../src/Collections.ts"
@@ -16,6 +18,9 @@ import type { World } from "./World.ts"
 
 /** Servers and clients check each other four times a second, which is most of what a history costs. So all times are short. */
 export const leaseMillis = 1500
+
+/** So many payments of a user, with their duplicates and lost copies, can make its lane at a server busy. */
+const crowd = 5
 
 export type Activity = "note" | "pay" | "lock" | "queue"
 
@@ -62,6 +67,8 @@ export class User {
   private readonly running: Map<Hold, User>
   private fork: (work: Work) => unknown = () => {}
   private count = 0
+  /** Its payments that have not ended. */
+  private readonly paying = new Set<Call>()
 
   constructor(world: World, host: Host, shared: Shared) {
     this.host = host
@@ -108,6 +115,8 @@ export class User {
   /** Starts enough calls of one operation that the later ones travel in batches. */
   crowd(): void {
     const { prng } = this.world
+    if (this.activities.includes("pay") && prng.chance(0.15))
+      for (let left = prng.between(10, 14); left > 0; left--) this.start(this.pay(0.6))
     const offers = this.activities.includes("queue") && prng.chance(0.2)
     const [count, mayFail] = [prng.between(6, offers ? 7 : 11), prng.chance(0.4)]
     for (let i = 0; i < count; i++) {
@@ -153,11 +162,18 @@ export class User {
       this.world.violate(`outcome: ${what} has ended with ${outcome}`)
   }
 
-  private call(member: string, op: string, send: Work, hold?: Hold): Effect.Effect<Call, never, Remote> {
+  private call(
+    member: string,
+    op: string,
+    send: Work,
+    hold?: Hold,
+    onStart?: (call: Call) => void
+  ): Effect.Effect<Call, never, Remote> {
     return Effect.suspend(() => {
       const { calls } = this.ledger
       const call: Call = { op, pipeline: `${this.host.name} ${member}`, number: calls.length, hold }
       calls.push(call)
+      onStart?.(call)
       this.world.trace(`call ${op}`)
       const recorded = Effect.onExit(send, (exit) =>
         Effect.sync(() => {
@@ -182,14 +198,23 @@ export class User {
 
   /**
    * Half of the payments have an idempotency key. These are retried until their outcome is known, and sometimes after
-   * that.
+   * that. Some are interrupted, and only those may wait for money.
    */
-  private pay(): Work {
+  private pay(interruptionRate = 0.3): Work {
     const world = this.world
     const op = this.name("pay")
-    const payload = { op, amount: world.prng.between(-12, 10) }
-    if (world.prng.chance(0.5)) return this.call("pay", op, remote.pay(payload))
-    const pay = this.call("pay", op, remote.pay(payload, { idempotencyKey: op }))
+    const isImpatient = world.prng.chance(interruptionRate)
+    const payload = { op, amount: world.prng.between(-12, 10), waits: isImpatient && world.prng.chance(0.3) }
+    const idempotencyKey = world.prng.chance(0.5) ? op : undefined
+    const pay = Effect.suspend(() =>
+      this.payOnce(
+        op,
+        remote.pay(payload, { idempotencyKey }),
+        payload.waits,
+        isImpatient ? 1500 ** world.prng.unit() - 1 : undefined
+      )
+    )
+    if (idempotencyKey === undefined) return pay
     return Effect.gen(function* () {
       for (let tries = 0; tries < 4; tries++) {
         const { outcome } = yield* pay
@@ -197,6 +222,27 @@ export class User {
         yield* Effect.sleep(world.prng.between(1, 400))
         world.note(outcome === "CommitUnknown" ? "key: repeated after CommitUnknown" : "key: repeated")
       }
+    })
+  }
+
+  /** Interrupts the payment after `millis`. It is withdrawn then, unless its user was refused or had an outage. */
+  private payOnce(op: string, send: Work, mayWait: boolean, millis: number | undefined) {
+    const { paying, world } = this
+    let call: Call
+    const paid = this.call("pay", op, send, undefined, (started) => {
+      paying.add((call = Object.assign(started, { mayWait })))
+      if (paying.size >= crowd) for (const each of paying) each.isCrowded = true
+    })
+    return Effect.gen({ self: this }, function* () {
+      const fiber = yield* Effect.forkChild(paid, { startImmediately: true })
+      yield* Effect.timeoutOption(Fiber.await(fiber), millis ?? Number.POSITIVE_INFINITY)
+      const sinceMillis = world.sim.elapsedMillis
+      yield* Fiber.interrupt(fiber)
+      paying.delete(call)
+      const hadOutage = world.sim.elapsedMillis - sinceMillis >= defaultGraceMillis / 2
+      call.isWithdrawn = call.outcome === "interrupted" && !this.wasRefused && !hadOutage
+      if (call.isWithdrawn) world.note(call.isCrowded === true ? "call: withdrawn in a crowd" : "call: withdrawn")
+      return call
     })
   }
 

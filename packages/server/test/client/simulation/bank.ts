@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { DMap, DQueue, DRef } from "@weft/domain"
+import { DMap, DQueue, DRef, Tx } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as Collections from "../../../src/Collections.ts"
 import * as ServerFunction from "../../../src/ServerFunction.ts"
@@ -23,13 +23,14 @@ export const account = entry("account")
 
 class Overdrawn extends Schema.TaggedError<Overdrawn>()("Overdrawn", {}) {}
 
-/** A payment that has failed would often succeed a moment later. */
+/** A payment that has failed would often succeed a moment later. With `waits`, it waits for that instead. */
 const pay = ServerFunction.make("pay", {
-  payload: { op: Schema.String, amount: Schema.Int },
+  payload: { op: Schema.String, amount: Schema.Int, waits: Schema.optionalKey(Schema.Boolean) },
   success: Schema.Int,
   error: Overdrawn,
-  run: Effect.fnUntraced(function* ({ amount, op }) {
+  run: Effect.fnUntraced(function* ({ amount, op, waits }) {
     const balance = (yield* account.get).balance + amount
+    if (waits === true) yield* Tx.check(balance >= 0)
     if (balance < 0) return yield* new Overdrawn()
     yield* account.set({ op, balance })
     return balance

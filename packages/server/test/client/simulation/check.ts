@@ -10,6 +10,10 @@ const refusals = new Set(["Denied", "Overloaded", "Unavailable"])
 const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
   isOpen(call) || (doubled.has(call.op) && refusals.has(call.outcome!))
 
+/** A busy server does not store a withdrawal, either. */
+const isWithdrawnBefore = ({ version }: Write, call: Call, { doubled }: Ledger): boolean =>
+  call.isWithdrawn === true && call.endVersion! < version && !(call.isCrowded === true && doubled.has(call.op))
+
 const cellOf = ({ pipeline }: Call): Cell | undefined =>
   ({ note: "note", guarded: "guarded", pay: "account", cells: "cells" } as const)[pipeline.split(" ")[1]!]
 
@@ -20,7 +24,10 @@ function* outcomes(ledger: Ledger): Generator<string> {
     const [write, ...more] = writes.get(op) ?? []
     if (more.length > 0) yield `outcome: ${op} has taken effect ${more.length + 1} times`
     const told = copies.map(({ outcome }) => outcome)
-    const mayWrite = told.includes("ok") || copies.some((call) => mayHaveWritten(call, ledger))
+    const writers = copies.filter((call) => call.outcome === "ok" || mayHaveWritten(call, ledger))
+    const mayWrite = writers.length > 0
+    if (write !== undefined && mayWrite && writers.every((call) => isWithdrawnBefore(write, call, ledger)))
+      yield `outcome: ${op} has taken effect after its interruption had returned`
     if (write !== undefined && (!mayWrite || told.includes("Overdrawn")))
       yield `outcome: ${op} has taken effect, but its caller was told ${told.join(", ")}`
     for (const { endVersion, outcome, result } of copies) {
@@ -44,6 +51,7 @@ function* order(ledger: Ledger): Generator<string> {
     const copies = calls.get(op)
     // The network has sent it again after its refusal, which the client can't know.
     if (copies === undefined || copies.some((call) => !isOpen(call) && mayHaveWritten(call, ledger))) continue
+    if (copies[0]!.mayWait === true) continue
     const last = lastOf.get(copies[0]!.pipeline)
     const call = copies.find(({ number }) => number >= (last?.number ?? 0))
     if (call === undefined) yield `order: ${op} has taken effect after ${last!.op}`

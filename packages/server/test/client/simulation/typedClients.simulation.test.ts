@@ -25,6 +25,7 @@ const mustOccur = [
   ...kindsOf("fault", ["delayed request", "delayed response", "lost request", "lost response", "doubled request"]),
   ...kindsOf("fault", ["call to the store", "wrong clock", "reconnect in a busy store"]),
   ...kindsOf("call", ["ok", "Overdrawn", "NotUnique", "CommitUnknown", "Unavailable", "Denied", "interrupted"]),
+  ...kindsOf("call", ["withdrawn", "withdrawn in a crowd"]),
   ...kindsOf("batch", ["sent", "sent again"]),
   ...kindsOf("key", ["repeated", "repeated after CommitUnknown"]),
   ...kindsOf("holder", ["got the lock", "got an item", "replaced while it stood still"]),
