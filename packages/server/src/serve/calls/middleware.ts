@@ -19,6 +19,7 @@ import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
+import { isWithdrawal } from "../../protocol/calls/callId.ts"
 import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
@@ -27,6 +28,7 @@ import type { Lane, Permit } from "../limits/Lane.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PartitionWatch } from "../outages/PartitionWatch.ts"
 import { requireKnownPermissions } from "../outages/knownPermissions.ts"
+import { AbortedCalls } from "./AbortedCalls.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
 
@@ -178,9 +180,32 @@ const makeWorkOf = (workload: Workload) => {
   }
 }
 
+/** Runs the call of a function, which may be slow or wait, so that it holds up no other call of its lane. */
+const asFunction = <A, E, R>(
+  run: Effect.Effect<A, E, R>,
+  { pipelined }: Call,
+  lane: Lane,
+  permit: Permit,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<A, E, R> => {
+  if (pipelined !== undefined) {
+    // While a slow earlier call of its pipeline blocks it, the lane doesn't count it as running.
+    pipelined.whileHeldUp = (wait) => lane.whileHeldUp(permit, fiber, wait)
+    // If the pipeline's calls conflict instead, the queueing time of those in the lane's queue starts over.
+    pipelined.onEarly = () => lane.restartTime(permit)
+  }
+  // The server can't know beforehand whether a function waits for data. If it does, it frees its slot in the lane and in
+  // its pipeline, because a call behind it may bring that data.
+  return Effect.provideService(run, OnWait, () => {
+    lane.leave(permit, fiber)
+    pipelined?.noteWait(fiber)
+  })
+}
+
 export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
   const pipelines = new Pipelines()
+  const aborted = new AbortedCalls()
   const reportError = reportDenial(refusals())
   const workOf = makeWorkOf(workload)
   return {
@@ -188,29 +213,20 @@ export const guards = (limits: WorkLimits): Guards => {
     call: (name, target, handler) => {
       const lane = laneOf(target)
       const isRepeatable = target?.isRepeatable === true
-      const guarded = (payload: unknown, call: Call) => {
+      const mayBeWithdrawn = lane === "write" && target?.kind === "function"
+      const guarded = (payload: unknown, call: Call, withdraws = false) => {
+        let isUnderLoad = true
         const admitted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const singleCall = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const singleCall = workOf(name, withdraws ? "withdrawal" : lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
           const work = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
           const findBreaker = target?.circuitBreakerOf?.(payload)
           const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
+            isUnderLoad = callLane.isBusy
             const body = handler(payload, call, authorizerOf(caller, target))
             const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
-            if (target?.kind !== "function") return run
-            if (call.pipelined !== undefined) {
-              // While a slow earlier call of its pipeline blocks it, the lane doesn't count it as running.
-              call.pipelined.whileHeldUp = (wait) => callLane.whileHeldUp(permit, fiber, wait)
-              // If the pipeline's calls conflict instead, the queueing time of those in the lane's queue starts over.
-              call.pipelined.onEarly = () => callLane.restartTime(permit)
-            }
-            // The server can't know beforehand whether a function waits for data. If it does, it frees its slot in the
-            // lane and in its pipeline, because a call behind it may bring that data.
-            return Effect.provideService(run, OnWait, () => {
-              callLane.leave(permit, fiber)
-              call.pipelined?.noteWait(fiber)
-            })
+            return target?.kind === "function" ? asFunction(run, call, callLane, permit, fiber) : run
           })
           if (caller._tag === "Administrator") return response
           return Effect.tapError(response, (error) => Effect.replicateEffect(reportError(error), calls))
@@ -218,17 +234,22 @@ export const guards = (limits: WorkLimits): Guards => {
         // Backpressure: the call waits while the client has too many unread responses. If its failure is dropped, the
         // client sends it again, and the later calls of its pipeline must not overtake that copy.
         const onDroppedFailure = call.pipelined && (() => void (call.pipelined!.isFailureDropped = true))
-        return withoutDefects(name, respondWhenRead(admitted, isRepeatable, onDroppedFailure))
+        const response = withoutDefects(name, respondWhenRead(admitted, isRepeatable, onDroppedFailure))
+        if (withdraws) return aborted.withdrawOr(call, response)
+        return mayBeWithdrawn ? aborted.watch(call, response, () => isUnderLoad) : response
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
+        const withdraws = mayBeWithdrawn && isWithdrawal(headers)
         const order =
-          isRepeatable || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
+          withdraws || isRepeatable || lane === "wait" || lane === "keepAlive"
+            ? undefined
+            : orderOf(headers[orderHeader])
         // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the
         // last committed call (`pipelineEntries.ts`), and partitions share no cell.
         const response =
           order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
-            ? guarded(payload, call)
+            ? guarded(payload, call, withdraws)
             : pipelines.call(client, order, (pipelined, fiber) => {
                 target?.onArrival?.(payload, pipelined, fiber)
                 return guarded(payload, { client, headers, pipelined })
