@@ -102,7 +102,9 @@ export const auditTransactions = (store: Store.Shape, opened?: number): void => 
         recorded = attempt
         const { journal } = attempt
         const writes = journal.writes()
-        if (!names(context) && usersCleanedUpBy(writes).length === 0) return
+        // If this process reaches the store as a user, it cleans up only after itself.
+        const isOwn = (owner: string) => owner === engine.backend.capabilities.user
+        if (!names(context) && usersCleanedUpBy(writes).every(isOwn)) return
         const caller = names(context) ? Context.getOrUndefined(context, Caller) : undefined
         const atMillis = storeMillis(engine.backend.capabilities, attempt.transaction.clock())
         const commit = recordOf(writes, { atMillis, caller })
@@ -128,7 +130,11 @@ export const withAuditLog = (backend: Backend["Service"], caller: Caller, schema
     const commit = id && recordOf(writes, { atMillis, id, caller })
     if (commit === undefined) return request
     const value = encode(commit, schemaNumber)
-    return { ...request, writes: [...writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }] }
+    // The client may be a server with an audit log, whose own record is in the request.
+    let index = 0
+    for (const write of writes)
+      if (write._tag === "Append" && write.prefix === base.items) index = Math.max(index, write.index + 1)
+    return { ...request, writes: [...writes, { _tag: "Append", prefix: base.items, index, suffix: "", value }] }
   }
   return {
     capabilities: backend.capabilities,

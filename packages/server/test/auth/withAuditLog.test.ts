@@ -196,6 +196,30 @@ describe("the log of a named store", () => {
   )
 
   it(
+    "has both records if the store is behind another server with an audit log",
+    withStores(function* () {
+      const behind = RemoteStore.layer({ url: `weft://127.0.0.1:${yield* serve({ audit: true })}` })
+      const written = Effect.gen(function* () {
+        yield* (yield* (yield* audited(api))())(map.set("a", "x"))
+        expect(yield* inOther(writersOf("map"))).toEqual(["clerk", undefined])
+      })
+      yield* Effect.provide(written, Other.layer(behind))
+    })
+  )
+
+  it(
+    "is not needed by the server's own workers, if they reach the store as a user",
+    withStores(function* () {
+      const port = yield* serve({ token: Redacted.make("root"), users: { shop: Redacted.make("shop") } })
+      const as = (user: string) => RemoteStore.layer({ url: `weft://${user}@127.0.0.1:${port}` })
+      yield* Effect.provide(permissions.set("shop", { write: ["orders"] }), Store.layer(as("root")), { local: true })
+      const orders = DQueue.make("orders", { value, store: other })
+      const worked = Effect.all([audited(api), orders.offer("a"), orders.process(() => Effect.void)])
+      yield* Effect.provide(worked, Other.layer(as("shop")))
+    })
+  )
+
+  it(
     "refuses writes while it can't be opened, but no reads",
     withStores(function* () {
       const inTheWay = mapIn(other, audit.name)
