@@ -83,14 +83,13 @@ const describe = (error: StoreError, consequence: string): string => {
  * Returns a function that tells whether the log is denied or malformed.
  */
 const followLog = Effect.fnUntraced(function* (notify: (isEnded: IsDisconnected) => void) {
-  // Only a user can lack the permission. So other servers start without a read, and count a denial as an outage.
-  const isUser = (yield* Store).capabilities.user !== undefined
-  let isStarting = isUser
+  // Only a user can lack the permission at the start, so other servers don't wait for their first read.
+  let isStarting = (yield* Store).capabilities.user !== undefined
   const firstRead = yield* Deferred.make<void, StoreError>()
   let seen: Entry | undefined
   let isFailing = false
   const onFailure = (error: StoreError) => {
-    const isDenied = isUser && isDenial(error)
+    const isDenied = isDenial(error)
     if (isFailing || !(isDenied || isMalformed(error))) return Effect.void
     if (isStarting && isDenied) return Deferred.fail(firstRead, denied(describe(error, "It was not started")))
     isFailing = true

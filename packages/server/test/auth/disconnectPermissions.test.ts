@@ -2,8 +2,10 @@
 import { Clock, Effect, Layer, Logger, References, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DMap, Migrations, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { fromCounter, type Value } from "@weft/domain/core/values/Value"
+import { denied } from "@weft/domain/internal/errors"
 import { Operation } from "@weft/domain/unstable"
 import { disconnect } from "../../src/auth/disconnects.ts"
 import { covers } from "../../src/auth/needs.ts"
@@ -83,6 +85,20 @@ it.for([
     expect(state()).toBe(may ? "connected" : "reconnecting")
   })
 )
+
+it("refuses its users if it is denied later, although it has started with all permissions", () =>
+  onSite(everyone, function* ({ locally, login, page, serve, store }) {
+    let isDenied = false
+    const { changes, commit, outcome } = store
+    const read: typeof store.read = (request) => (isDenied ? Effect.fail(denied("no permission")) : store.read(request))
+    const capabilities = { ...store.capabilities, reach: "network" } as const
+    yield* serve("one", {}, Store.layer(Layer.succeed(Backend, { capabilities, changes, commit, outcome, read })))
+    const { sockets } = yield* page("ada")
+    yield* oneSecond
+    isDenied = true
+    yield* Effect.andThen(locally(login.disconnect("ada")), oneSecond)
+    expect(sockets[0]!.destroyed).toBe(true)
+  }))
 
 const strings = DMap.make(log, { key: Schema.String, value: Schema.String })
 /** Appends an entry, and then a cell with this key. Its value is `value`, or else that of the entry. */

@@ -34,16 +34,17 @@ const app = {
 }
 const remote = Collections.remote(app)
 
+const granted = {
+  functions: ["add", "open"],
+  write: ["notes", "total", "inbox", "reports", "tasks"],
+  locks: [{ tree: "locks", path: "/" }],
+  coordination: ["ready"]
+}
+
 const login = Login.make({
-  authenticate: () => Effect.succeed({ user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }),
-  permissions: {
-    default: {
-      functions: ["add", "open"],
-      write: ["notes", "total", "inbox", "reports", "tasks"],
-      locks: [{ tree: "locks", path: "/" }],
-      coordination: ["ready"]
-    }
-  }
+  authenticate: ({ token }) =>
+    Effect.succeed(token === "visitor" ? undefined : { user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }),
+  permissions: { default: granted, nobody: granted }
 })
 
 /** Starts a server whose store fails once there is a fault. */
@@ -69,6 +70,9 @@ const served = Effect.gen(function* () {
     faults,
     locally: Effect.provideContext(yield* Layer.build(Store.layer(layerOf(memory)))),
     asEndUser: Effect.provideContext(yield* Layer.build(Client.layer(app, url))),
+    asVisitor: Effect.provideContext(
+      yield* Layer.build(Client.layer(app, url, { credentials: Effect.succeed("visitor") }))
+    ),
     asAdministrator: Effect.provide(Client.layer(app, url, { token }))
   }
 })
@@ -101,9 +105,11 @@ it.each([
 ])("every kind of call hides the message of a store error from an end user: $reason._tag", (error) =>
   run(
     Effect.gen(function* () {
-      const { asAdministrator, asEndUser, faults } = yield* served
+      const { asAdministrator, asEndUser, asVisitor, faults } = yield* served
       faults.ofAll = error
-      for (const [name, call] of Object.entries(calls)) expectHidden(yield* asEndUser(reasonOf(call)), name)
+      // A server that is denied its log of disconnects serves only visitors.
+      const asCaller = error.reason._tag === "Denied" ? asVisitor : asEndUser
+      for (const [name, call] of Object.entries(calls)) expectHidden(yield* asCaller(reasonOf(call)), name)
       expect((yield* asAdministrator(reasonOf(remote.notes.get(1)))).message).toContain(secret)
     })
   )
