@@ -100,6 +100,22 @@ it("the claim of a user without permissions does not make other clients look as 
     })
   ))
 
+it.for(["Store.open", "Store.outcome"] as const)(
+  "a loss that has taken a user's grant is reported after a new grant, although the store has passed its version: %s",
+  (tag) =>
+    run(
+      Effect.gen(function* () {
+        const { callAs, locally, loss, seen } = yield* start()
+        const lost = { ...seen, version: seen.version + 2, atMillis: 0 }
+        const call = (who: string) => Effect.isSuccess(callAs(who, tag, paths[tag][0], lost))
+        expect([yield* call("guest"), yield* loss]).toEqual([false, undefined])
+        for (let i = 0; i < 3; i++) yield* locally(permissions.set("guest", { read: [`notes${i}`] }))
+        expect([yield* call("reader"), yield* call("guest")]).toEqual([true, false])
+        expect(yield* loss).toMatchObject({ kind: "wentBack", claimedBy: 'user "guest"' })
+      })
+    )
+)
+
 it.for([
   ["reader", 'user "reader"'],
   ["administrator", "a client without a user name"]
