@@ -53,6 +53,20 @@ describe.each([
   )
 })
 
+it.each([
+  { name: "retry", call: mails.retry("first") },
+  { name: "change", call: mails.change("first", { delay: 0 }) }
+])("a job that $name makes ready comes before the job that the next call adds", ({ call }) =>
+  withApi(api, function* ({ connect, local, serve }) {
+    yield* serve("server", storeMillis)
+    const { use } = yield* connect("server")
+    yield* use(mails.counts)
+    yield* local(api.mails.add(1, { id: "first", delay: "1 hour" }))
+    yield* use(Effect.all([mails.add(0, { id: "0" }), call, mails.add(2)], { concurrency: "unbounded" }))
+    expect(yield* local(valuesIn("waiting"))).toEqual([0, 1, 2])
+  })
+)
+
 const many = Array.makeBy(4000, (value) => ({ value }))
 
 it("a job that the server adds after a client's jobs comes after them, even in the same millisecond", () =>

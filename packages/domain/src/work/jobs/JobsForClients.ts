@@ -61,6 +61,8 @@ export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, Act
     schedules: ReadonlyArray<DeclaredSchedule<A>>,
     last: Look | undefined
   ) => Effect.Effect<DeclarationState, StoreError, any>
+  /** Like `DJobs.retry`. `options` may have the reserved time of the job (`withReservedTime`). */
+  readonly retry: (id: string, options: {}) => Effect.Effect<boolean, StoreError, any>
   /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
   readonly bulkStep: (
     action: BulkAction,

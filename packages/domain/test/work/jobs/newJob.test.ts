@@ -25,3 +25,17 @@ it.effect.each([
     assert.isBelow(reserveJobTimes(engine, 1, times).startMillis, now + 1)
   }).pipe(Effect.provide(Store.layerMemory))
 )
+
+it.effect("a reserved job is not delayed further if the clock was set back before the reservation", () =>
+  Effect.gen(function* () {
+    yield* TestClock.setTime(hourMillis)
+    const { engine } = yield* Store
+    yield* mails.add(0)
+    const before = reserveJobTimes(engine, 1, undefined)
+    yield* TestClock.setTime(hourMillis - 30_000)
+    for (const times of [reserveJobTimes(engine, 1, undefined), reserveJobTimes(engine, 1, before)]) {
+      const job = yield* Effect.flatMap(mails.add(1, withReservedTime({ delay: 1000 }, times, 0)), mails.get)
+      assert.strictEqual(Math.floor(Option.getOrThrow(job).readyMillis), hourMillis - 29_000)
+    }
+  }).pipe(Effect.provide(Store.layerMemory))
+)
