@@ -22,6 +22,9 @@ export const leaseMillis = 1500
 /** So many payments of a user, with their duplicates and lost copies, can make its lane at a server busy. */
 const crowd = 5
 
+/** All writes of a user share that lane, which is busy with this many calls (`Lane.ts`). */
+const busyCalls = 8
+
 export type Activity = "note" | "pay" | "lock" | "queue"
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
@@ -174,6 +177,8 @@ export class User {
       const call: Call = { op, pipeline: `${this.host.name} ${member}`, number: calls.length, hold }
       calls.push(call)
       onStart?.(call)
+      const open = calls.filter((each) => each.outcome === undefined && each.op.startsWith(`${this.host.name}.`))
+      if (this.paying.size >= crowd || open.length >= busyCalls) for (const each of this.paying) each.isCrowded = true
       this.world.trace(`call ${op}`)
       const recorded = Effect.onExit(send, (exit) =>
         Effect.sync(() => {
@@ -231,7 +236,6 @@ export class User {
     let call: Call
     const paid = this.call("pay", op, send, undefined, (started) => {
       paying.add((call = Object.assign(started, { mayWait })))
-      if (paying.size >= crowd) for (const each of paying) each.isCrowded = true
     })
     return Effect.gen({ self: this }, function* () {
       const fiber = yield* Effect.forkChild(paid, { startImmediately: true })
