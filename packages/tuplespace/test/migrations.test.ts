@@ -64,17 +64,21 @@ for (const [what, kind] of [
   )
 }
 
-it.live("moving a tuple to another space fails if an older Schema would drop its new field", () =>
+it.live("an older release moves a tuple to another space with its new field, and a changed copy without it", () =>
   Effect.gen(function* () {
     const fields = { id: Schema.Int }
     const older = { tuple: Schema.Tuple([Schema.Struct(fields)]) }
     const newer = { tuple: Schema.Tuple([Schema.Struct({ ...fields, note: Schema.optionalKey(Schema.String) })]) }
     const [from, into] = [StoreTupleSpace.make("from", older), StoreTupleSpace.make("into", older)]
-    yield* StoreTupleSpace.make("from", newer).out([{ id: 1, note: "new" }])
+    const [newFrom, newInto] = [StoreTupleSpace.make("from", newer), StoreTupleSpace.make("into", newer)]
+    yield* newInto.out([{ id: 0 }])
+    yield* newFrom.out([{ id: 1, note: "forwarded" }])
     assert.include((yield* Effect.flip(from.collect([any], into))).message, "would lose")
-    const changed = Effect.flatMap(from.take([any]), ([{ id }]) => into.out([{ id: id + 1 }]))
-    assert.include((yield* Effect.flip(Tx.transact(changed))).message, "would lose")
-    assert.deepEqual(yield* from.takeAll([any]), [[{ id: 1 }]])
+    yield* Tx.transact(Effect.flatMap(from.take([any]), (tuple) => into.out(tuple)))
+    yield* newFrom.out([{ id: 2, note: "copied" }])
+    yield* Tx.transact(Effect.flatMap(from.take([any]), ([{ id }]) => into.out([{ id: id + 1 }])))
+    const expected = [[{ id: 0 }], [{ id: 1, note: "forwarded" }], [{ id: 3 }]] as const
+    assert.deepEqual(yield* newInto.takeAll([any]), expected)
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

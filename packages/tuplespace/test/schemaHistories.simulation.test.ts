@@ -22,15 +22,17 @@ const kind: Kind = {
         Migrations.migration(tupleOf(from), ([, value]) => ["value", convert(value, from, version)] as const)
       )
     })
+    // A move must put back the very tuple that it has taken. A new one would have only the known fields.
+    let taken: readonly [string, unknown] | undefined
     return {
       collection: space,
-      write: (_, value) => space.out(["value", value]),
+      write: (_, value) => space.out(taken !== undefined && taken[1] === value ? taken : ["value", value]),
       values: Effect.map(space.readAll(["value", any]), (tuples) => tuples.map(([, value]) => value)),
       take: () =>
         present(
           Effect.map(
             space.takeIfPresent(["value", any]),
-            Option.map(([, value]) => value)
+            Option.map((tuple) => (taken = tuple)[1])
           )
         )
     }

@@ -181,7 +181,7 @@ it.effect("an index read fails with SchemaMismatch after a default has changed, 
       })
     // Each process compares the first and the last entries anyway, so only one in the middle needs the default.
     yield* usersWith("free").setMany(Array.from({ length: 200 }, (_, id) => [id, { name: "Bob", plan: "paid" }]))
-    yield* mapOf(Named).set(100, { name: "Ada" })
+    yield* mapOf(Named).getAndSet(100, { name: "Ada" })
     for (const name of ["field", "of"] as const) yield* gives(usersWith("free").by[name].count({ equals: "free" }), 1)
     const basic = { equals: "basic" }
     for (const name of ["field", "of"] as const)

@@ -15,7 +15,10 @@ type Any = Schema.Codec<any, any>
 type InProcess = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.Effect<A, unknown>
 
 const [key, text] = [Schema.Int, Schema.String]
-/** The entry `oldKey` is outside the sample that each process compares with the index. */
+/**
+ * The entry `oldKey` is outside the sample that each process compares with the index. An old release replaces it with
+ * `getAndSet`, because `set` would keep the field.
+ */
 const [size, oldKey] = [800, 700]
 
 const test = (name: string, steps: (run: InProcess) => Generator<Effect.Effect<any, unknown>, void>) =>
@@ -52,7 +55,9 @@ const count = (users: Users, equals: string) => users.by.main.count({ equals })
 const refuses = <A>(work: Effect.Effect<A, any, Store>) => fails(work, "SchemaMismatch", /default .*`version: 2`/)
 const fill = (value: Any, user: unknown = bob) =>
   plain(value).setMany(Array.from({ length: size }, (_, id) => [id, user]))
-const withOldEntry = Effect.suspend(() => Effect.andThen(fill(withDefaultPlan("free")), plain(Named).set(oldKey, ada)))
+const withOldEntry = Effect.suspend(() =>
+  Effect.andThen(fill(withDefaultPlan("free")), plain(Named).getAndSet(oldKey, ada))
+)
 
 /** Runs a request, and says when the process makes a pass: before the response ("first"), "later", or "never". */
 const passOf = Effect.fnUntraced(function* (request: Effect.Effect<unknown, unknown, Store>) {
@@ -82,7 +87,7 @@ for (const [name, [nest, wrap, unwrap]] of Object.entries(nestings)) {
     const users = (plan: string, version = 1) =>
       indexed(nest(withDefaultPlan(plan)), { keyOf: (each) => unwrap(each).plan, version })
     yield* run(fill(nest(withDefaultPlan("free")), wrap(bob)))
-    yield* run(plain(nest(Named)).set(oldKey, wrap(ada)))
+    yield* run(plain(nest(Named)).getAndSet(oldKey, wrap(ada)))
     yield* run(gives(count(users("free"), "free"), 1))
     yield* run(refuses(count(users("basic"), "basic")))
     yield* run(gives(count(users("basic", 2), "basic"), 1))
@@ -118,7 +123,7 @@ test("an index refuses a changed Redacted value inside a default", function* (ru
   const value = (plan: string) =>
     Schema.Struct({ name: text, plans: Plans.pipe(Schema.withDecodingDefaultKey(Effect.succeed([plan]))) })
   const keyOf = (user: any) => user.plans.map(Redacted.value).join()
-  yield* run(Effect.andThen(fill(value("free"), { name: "Bob", plans: [] }), plain(Named).set(oldKey, ada)))
+  yield* run(Effect.andThen(fill(value("free"), { name: "Bob", plans: [] }), plain(Named).getAndSet(oldKey, ada)))
   yield* run(gives(count(indexed(value("free"), { keyOf }), "free"), 1))
   yield* run(refuses(count(indexed(value("basic"), { keyOf }), "basic")))
 })
@@ -144,7 +149,7 @@ test("an index refuses a changed default in the old Schema of a migration", func
 
 test("an index refuses a changed default if an older release first writes after the build", function* (run) {
   const free = count(indexed(withDefaultPlan("free")), "free")
-  yield* run(Effect.all([fill(withDefaultPlan("free")), free, plain(Named).set(oldKey, ada), gives(free, 1)]))
+  yield* run(Effect.all([fill(withDefaultPlan("free")), free, plain(Named).getAndSet(oldKey, ada), gives(free, 1)]))
   yield* run(refuses(count(indexed(withDefaultPlan("basic")), "basic")))
 })
 
@@ -156,7 +161,7 @@ for (const [name, make] of Object.entries({ token: () => `${tokens++}`, time: ()
     yield* run(fill(value))
     yield* run(plain(Schema.Struct({ ...value.fields, note: Schema.optionalKey(text) })).set(0, bob))
     expect([yield* start, yield* start]).toEqual(["first", "never"])
-    yield* run(plain(Named).set(oldKey, ada))
+    yield* run(plain(Named).getAndSet(oldKey, ada))
     expect(yield* start).toBe("later")
   })
 }

@@ -73,7 +73,8 @@ it("an older release detects that its callback has mutated a newer release's val
     yield* run(newer.set("b", { n: 0, plan: "paid", note: "keep me" }))
     yield* run(older.update("a", increment))
     expect(yield* run(newer.get("a"))).toEqual(Option.some({ n: 1, plan: "paid" }))
-    expect((yield* Effect.flip(run(older.modify("b", increment)))).reason._tag).toBe("Undecodable")
+    yield* run(older.modify("b", increment))
+    expect(yield* run(newer.get("b"))).toEqual(Option.some({ n: 1, plan: "paid", note: "keep me" }))
   }))
 
 it("a migration that changes a kept field in place is refused", () =>

@@ -38,8 +38,13 @@ describe.each([
   ["a new literal", wider, { state: "void" }],
   ["a new field", { note }, { note: "new" }],
   ["a new literal and a new field", { ...wider, note }, { note: "new" }]
-])("after %s, the old release updates only values that don't use the addition", (_, fields, news) => {
-  const testRollingDeploy = (name: string, schemaOf: (more: typeof fields | {}) => AnySchema, order: object) =>
+])("after %s, an update by the old release keeps the addition or fails", (_, fields, news) => {
+  const testRollingDeploy = (
+    name: string,
+    schemaOf: (more: typeof fields | {}) => AnySchema,
+    order: object,
+    isKept: boolean
+  ) =>
     inStore(name, function* () {
       const [old, next] = [mapOf(schemaOf({})), mapOf(schemaOf(fields))]
       yield* old.set(0, order)
@@ -47,19 +52,19 @@ describe.each([
       yield* next.set(2, { ...order, ...news })
       const before = yield* next.values()
       yield* old.update(1, pay)
-      expect(yield* refusal(old.update(2, pay))).toContain("Undecodable")
-      expect(yield* next.values()).toEqual([before[0], pay(before[1]), before[2]])
+      if (isKept) yield* old.update(2, pay)
+      else expect(yield* refusal(old.update(2, pay))).toContain("Undecodable")
+      expect(yield* next.values()).toEqual([before[0], pay(before[1]), isKept ? pay(before[2]) : before[2]])
     })
-  const testNextToField = (name: string, field: AnySchema, extra: unknown) =>
-    testRollingDeploy(`next to ${name}`, (more) => Schema.Struct({ extra: field, state, ...more }), {
-      extra,
-      state: "open"
-    })
+  const testNextToField = (name: string, field: AnySchema, extra: unknown) => {
+    const schemaOf = (more: {}) => Schema.Struct({ extra: field, state, ...more })
+    testRollingDeploy(`next to ${name}`, schemaOf, { extra, state: "open" }, "note" in news)
+  }
 
   for (const [name, sealed] of Object.entries(sealedStrings)) {
     testNextToField(name, Schema.Array(sealed), ["a", "b", "a"])
     const inJson = (more: {}) => sealed.pipe(Schema.decodeTo(Schema.fromJsonString(Schema.Struct({ state, ...more }))))
-    testRollingDeploy(`inside JSON text with ${name}`, inJson, { state: "open" })
+    testRollingDeploy(`inside JSON text with ${name}`, inJson, { state: "open" }, false)
   }
   testNextToField("JSON text", Schema.fromJsonString(Schema.String), "a")
   testNextToField("a field that normalizes", Lowercase, "Ada")
@@ -73,13 +78,14 @@ describe.each(Object.entries(sealedStrings))("with %s", (_, card) => {
   const Old = Schema.Struct({ card, state: Schema.mutableKey(state) })
   const order = { card: "a", state: "open" } as const
 
-  inStore("an unchanged value keeps its new field, and a change in place is refused", function* () {
+  inStore("a value keeps its new field, whether it is unchanged or changed in place", function* () {
     const [old, next] = [mapOf(Old), mapOf(Schema.Struct({ card, state, note }))]
     yield* old.set(1, order)
     yield* next.set(1, { ...order, note: "new" })
     yield* old.update(1, (same) => ({ ...same }))
-    expect(yield* refusal(old.update(1, (own) => Object.assign(own, pay(own))))).toContain("would lose a field")
     expect(yield* next.values()).toEqual([{ ...order, note: "new" }])
+    yield* old.update(1, (own) => Object.assign(own, pay(own)))
+    expect(yield* next.values()).toEqual([pay({ ...order, note: "new" })])
   })
 
   inStore("a reverse migration allows an update only if the value round-trips through it", function* () {

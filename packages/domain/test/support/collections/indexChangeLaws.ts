@@ -175,6 +175,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* newer.setMany([2, 3].map((key) => [key, { email: "bob", phone: "1" }] as const))
       yield* older.by.phone.entries()
       yield* older.set(3, { email: "eve" })
+      assert.deepEqual(yield* keysOf(newer.by.phone.entries()), [2, 3, 1])
+      yield* older.getAndSet(3, { email: "eve" })
       assert.deepEqual(yield* keysOf(newer.by.phone.entries()), [2, 1, 3])
     })
   },

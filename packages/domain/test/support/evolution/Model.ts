@@ -2,13 +2,17 @@
  * The oracle: what a collection contains, and what the guide promises to each release that reads it. It knows how each
  * Schema came about, and never compares Schemas or looks at the store.
  */
-import { exactText, textWithout } from "../schemas/exactText.ts"
+import { exactText, hasFields, textWithout } from "../schemas/exactText.ts"
+import type { Kind } from "./kinds.ts"
 import { convert, convertBack, isAllowed, type Ranks, type Release, type Version, versionsAfter } from "./releases.ts"
+import { refused, withFieldsOf } from "./unknownFields.ts"
 
 /** A value, and the version that it is stored under. */
 export interface Stored {
   readonly value: unknown
   readonly version: Version
+  /** The fields of the other versions that have written parts of a document. */
+  readonly otherFields?: ReadonlyArray<string>
 }
 
 export interface Entry {
@@ -38,8 +42,8 @@ const between = (a: Version, b: Version) => (a.number < b.number ? versionsAfter
 const migrationFor = ({ migrations }: Release, version: Version): Version | undefined =>
   migrations.find((from) => from.number >= version.number && between(version, from).every(isAllowed))
 
-const unknownFields = (release: Release, { fields }: Version) =>
-  fields.filter((name) => !release.version.fields.includes(name))
+const unknownFields = (release: Release, { otherFields = [], version }: Stored) =>
+  [...version.fields, ...otherFields].filter((name) => !release.version.fields.includes(name))
 
 /**
  * Whether the reverse migration of a release may convert the values of a version, because they mean the same as its
@@ -73,7 +77,7 @@ export const readingOf = (release: Release, stored: Stored): Reading | undefined
     version.number < own.number ? isAllowed(each) : each.edge === "extended" || each.edge === "reordered"
   )
   const whole = exactText(value)
-  const unknown = unknownFields(release, version)
+  const unknown = unknownFields(release, stored)
   const text = unknown.length === 0 ? whole : textWithout(unknown, value)
   if (text !== whole) return { stored, how: "without new fields", text, rewritten: stored, isPartial: true, isPromised }
   const how = version === own ? "as written" : "as written, by another Schema"
@@ -86,23 +90,91 @@ export const readingsOf = (release: Release, { candidates }: Entry): ReadonlyArr
 export const isReadable = (release: Release, { candidates }: Entry): boolean =>
   candidates.every((stored) => readingOf(release, stored)?.isPromised === true)
 
-const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === "object" && value !== null && Object.getPrototypeOf(value) === Object.prototype
-
-const withFieldsOf = (unknown: ReadonlyArray<string>, old: unknown, next: unknown): unknown => {
-  if (textWithout(unknown, old) === exactText(next)) return old
-  if (!isPlain(old) || !isPlain(next)) return next
-  return Object.fromEntries([
-    ...Object.entries(old).filter(([name]) => unknown.includes(name)),
-    ...Object.entries(next).map(([name, field]) => [name, withFieldsOf(unknown, old[name], field)])
-  ])
+/** How a write may end. */
+export interface Outcome {
+  /** What becomes of the part that the writer can't see. `converted`: there was none. */
+  readonly how: "kept" | "refused" | "discarded" | "converted"
+  /** Set if a newer release has written the old value, and the writer can't read it as it is. */
+  readonly over: "with a new field" | "through a reverse migration" | undefined
+  /** The candidates afterwards. */
+  readonly stored: ReadonlyArray<Stored>
 }
 
-/** A document after an update: it keeps the fields that the release lacks, and unchanged leaves keep their version. */
-export const merged = (release: Release, next: unknown, before: ReadonlyArray<Stored>): ReadonlyArray<Stored> => {
-  const unknown = before.flatMap(({ version }) => unknownFields(release, version))
-  const value = withFieldsOf(unknown, before[0]!.value, next)
-  return [...new Set([...before.map(({ version }) => version), release.version])].map((version) => ({ value, version }))
+const outcome = (reading: Reading | undefined, how: Outcome["how"], stored: ReadonlyArray<Stored>): Outcome => {
+  const over = reading?.how === "migrated back" ? "through a reverse migration" : "with a new field"
+  if (reading?.isPartial === true) return { how, over, stored }
+  return { how: "converted", over: reading?.how === "migrated back" ? over : undefined, stored }
+}
+
+/** A write that takes nothing from the old value, as after `remove`, or by `getAndSet`. */
+export const replacedBy = ({ version }: Release, value: unknown, old?: Reading): Outcome =>
+  outcome(old, "discarded", [{ value, version }])
+
+/** A document after a write of some of its parts. Unchanged leaves keep their version. */
+export const inParts = (release: Release, before: Stored, value: unknown): ReadonlyArray<Stored> => {
+  const otherFields = [...new Set([...before.version.fields, ...(before.otherFields ?? []), ...release.version.fields])]
+  return [...new Set([before.version, release.version])].map((version) => ({ value, version, otherFields }))
+}
+
+/** The candidates of a value that a write leaves as it is. */
+const unchanged = ({ how, rewritten, stored }: Reading) =>
+  how.startsWith("migrated") ? [rewritten] : [...new Set([stored, rewritten])]
+
+/** A write over a value that the release can read. What the transaction has read plays no part. */
+export const afterEdit = (kind: Kind, release: Release, old: Reading, next: unknown): Outcome => {
+  const { how, isPartial, rewritten, stored } = old
+  const isDocument = kind.root === "document"
+  // Any write of a document converts all of it.
+  if (how === "migrated back" && isPartial && isDocument) return outcome(old, "refused", [])
+  if (exactText(next) === old.text && !isDocument) return outcome(old, "kept", unchanged(old))
+  if (!isPartial && !isDocument) return replacedBy(release, next, old)
+  // A position does not identify an item of a list.
+  if (isPartial && (how === "migrated back" || kind.layout === "sequence")) return outcome(old, "refused", [])
+  const unknown = isPartial ? unknownFields(release, stored) : []
+  const value = withFieldsOf(unknown, stored.value, next)
+  if (value === refused) return outcome(old, "refused", [])
+  const isKept = exactText(value) !== exactText(next)
+  if (isDocument)
+    return outcome(
+      old,
+      isKept ? "kept" : "discarded",
+      inParts(release, how.startsWith("migrated") ? rewritten : stored, value)
+    )
+  const merged = { value, version: stored.version }
+  return isKept
+    ? outcome(old, "kept", [merged])
+    : outcome(old, "discarded", [merged, { value, version: release.version }])
+}
+
+/** A write that has not read the entry. It replaces a value that the release can't read at all. */
+export const afterBlindWrite = (
+  kind: Kind,
+  release: Release,
+  entry: Entry | undefined,
+  next: unknown
+): ReadonlyArray<Outcome> => {
+  const replaced = replacedBy(release, next)
+  if (entry === undefined) return [replaced]
+  const edits = readingsOf(release, entry).map((old) => afterEdit(kind, release, old, next))
+  return isReadable(release, entry) ? edits : [...edits, replaced]
+}
+
+/**
+ * A write of the very value that a read has returned, over another entry or none. An object brings its own unknown
+ * fields, and gets no others. A migration may return a constant, so its result counts only if Weft can copy it.
+ */
+export const afterCopy = (
+  kind: Kind,
+  release: Release,
+  source: Reading,
+  value: unknown,
+  target: Entry | undefined
+): ReadonlyArray<Outcome> => {
+  const isObject = typeof value === "object" && value !== null
+  const isPlain = isObject && (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype)
+  if (isPlain || source.how === "without new fields" || (hasFields(value) && !source.how.startsWith("migrated")))
+    return [outcome(source, "kept", unchanged(source))]
+  return target === undefined ? [replacedBy(release, value, source)] : afterBlindWrite(kind, release, target, value)
 }
 
 /** An entry after a call of `migrate`. If the call is not complete, the value may be rewritten or not. */

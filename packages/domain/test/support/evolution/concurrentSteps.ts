@@ -6,14 +6,15 @@ import type { DMap } from "../../../src/data/collections/map/DMap.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { exactText } from "../schemas/exactText.ts"
 import type { Target } from "./kinds.ts"
-import { afterMigrate, type Entry, readingsOf } from "./Model.ts"
-import { afterUpdate, drawEntry, valueSteps } from "./valueSteps.ts"
+import { afterBlindWrite, afterEdit, afterMigrate, type Entry, readingsOf } from "./Model.ts"
+import { valueSteps } from "./valueSteps.ts"
 import type { Process, World } from "./World.ts"
+import { drawValue, writeSteps } from "./writeSteps.ts"
 
 /** A change that has succeeded. `seen` is the text of the value that it was given, or `undefined` for a blind write. */
 interface Change {
   readonly process: Process
-  readonly next: Entry
+  readonly value: unknown
   readonly seen: string | undefined
 }
 
@@ -22,7 +23,7 @@ const changeSlowly = (world: World, process: Process, target: Target & Entry) =>
   const { random } = world
   const { handle } = process
   // With equal ranks, the order of the changes makes no difference to an index.
-  const { entry: next, value } = drawEntry(world, process, target.ranks)
+  const { value } = drawValue(world, process, target.ranks)
   const isBlind = world.kind.layout !== "sequence" && random.chance(0.3)
   const pause = (iterations: number) => Effect.replicateEffect(Effect.yieldNow, iterations, { discard: true })
   let seen: string | undefined
@@ -35,7 +36,7 @@ const changeSlowly = (world: World, process: Process, target: Target & Entry) =>
   const slowly = Effect.andThen(pause(random.below(6)), Tx.transact(Effect.andThen(change, pause(random.below(6)))))
   const text = `at the same time, ${isBlind ? "write" : "update"} ${target.key} to ${exactText(value)}`
   return Effect.map(world.attempt(process, text, slowly, false, ["NotUnique"]), (result): ReadonlyArray<Change> =>
-    Result.isSuccess(result) ? [{ process, next, seen }] : []
+    Result.isSuccess(result) ? [{ process, value, seen }] : []
   )
 }
 
@@ -49,12 +50,15 @@ const outcomesOf = (
   const entry = migrator === undefined ? before : afterMigrate(migrator.release, before, false)
   if (changes.length === 0) return [entry]
   return changes.flatMap((change) => {
-    const { next, process, seen } = change
+    const { process, seen, value } = change
     const readings = readingsOf(process.release, entry).filter(({ text }) => text === seen)
-    if (seen !== undefined && readings.length === 0) return []
-    const after = seen === undefined ? next : afterUpdate(world.kind, process.release, readings, entry.ranks, next)
+    const outcomes =
+      seen === undefined
+        ? afterBlindWrite(world.kind, process.release, entry, value)
+        : readings.map((reading) => afterEdit(world.kind, process.release, reading, value))
+    const after = { ranks: entry.ranks, candidates: outcomes.flatMap(({ stored }) => stored) }
     const others = changes.filter((each) => each !== change)
-    return after === undefined ? [] : outcomesOf(world, after, others, migrator)
+    return after.candidates.length === 0 ? [] : outcomesOf(world, after, others, migrator)
   })
 }
 
@@ -63,7 +67,7 @@ export const together = Effect.fnUntraced(function* (world: World, process: Proc
   // The model needs the order of first writes, so these have a step of their own.
   const writers = world.processes.filter(({ release }) => model.hasWritten(release))
   if (process.handle.update === undefined || entries.length === 0 || writers.length === 0)
-    return yield* valueSteps.write(world, process)
+    return yield* writeSteps.write(world, process)
   const target = random.pick(entries)
   const migrator = random.chance(0.5) ? writers.at(-1) : undefined
   const actors = Array.from({ length: random.between(2, 3) }, () => changeSlowly(world, random.pick(writers), target))

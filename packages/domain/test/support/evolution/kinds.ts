@@ -47,6 +47,8 @@ export interface Handle {
   readonly values: Operation<ReadonlyArray<unknown>>
   readonly get?: (target: Target) => Operation<unknown>
   readonly update?: (target: Target, f: (value: unknown) => unknown) => Operation<unknown>
+  /** `getAndSet`. */
+  readonly exchange?: (target: Target, value: unknown) => Operation<unknown>
   /** Removes a value and returns it. A queue takes its first one. */
   readonly take?: (target: Target) => Operation<unknown>
   /** Removes a value, also one that this release can't read. */
@@ -113,6 +115,7 @@ const mapHandle = (map: DMap.DMap<string, unknown>): Handle => ({
   values: map.values(),
   get: ({ key }) => present(map.get(key)),
   update: ({ key }, f) => map.modify(key, f),
+  exchange: ({ key }, value) => present(map.getAndSet(key, value)),
   take: ({ key }) => present(map.remove(key)),
   remove: ({ key }) => map.removeMany([key]),
   clear: map.clear,
@@ -230,5 +233,6 @@ const singleHandle = (single: DRef.DRef<unknown> | DDoc.DDoc<unknown>): Handle =
   write: (_, value) => single.set(value),
   values: Effect.map(single.get, (value) => [value]),
   get: () => single.get,
-  update: (_, f) => single.update(f)
+  update: (_, f) => single.update(f),
+  ...("getAndSet" in single ? { exchange: (_: Target, value: unknown) => single.getAndSet(value) } : {})
 })

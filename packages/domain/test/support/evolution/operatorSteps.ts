@@ -20,8 +20,9 @@ import {
   type Version,
   versionsAfter
 } from "./releases.ts"
-import { drawEntry, valueSteps } from "./valueSteps.ts"
+import { valueSteps } from "./valueSteps.ts"
 import type { Process, World } from "./World.ts"
+import { drawValue, writeSteps } from "./writeSteps.ts"
 
 /** The maximum number of Schemas of one collection. With more, few processes could read each other's values. */
 const maxVersions = 4
@@ -32,8 +33,22 @@ export const begin = Effect.fnUntraced(function* (world: World, version: Version
   const hasIndex = kind === mapKind && version.hasRanks && random.chance(0.6)
   const index = hasIndex ? nextIndex(random, undefined, world.serial())[1] : undefined
   const process = yield* world.deploy({ version, migrations: [], index })
-  for (let left = random.between(1, 4); left > 0; left--) yield* valueSteps.write(world, process)
+  for (let left = random.between(1, 4); left > 0; left--) yield* writeSteps.write(world, process)
 })
+
+const { copy, exchange, overwrite, update, writeAfterExpiry, writePart } = writeSteps
+const stepsOfOldRelease = [
+  update,
+  update,
+  overwrite,
+  overwrite,
+  copy,
+  exchange,
+  writeAfterExpiry,
+  writePart,
+  writePart,
+  valueSteps.remove
+]
 
 const changeSchema = Effect.fnUntraced(function* (world: World) {
   const { kind, random, releases } = world
@@ -57,11 +72,10 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
   // The most interesting moment of a deploy is when the previous release reads the first values of the new one.
   const previous = world.processes.findLast(({ release }) => release.version === last.version)
   if (previous === undefined || random.chance(0.4)) return
-  yield* valueSteps.write(world, process)
-  yield* random.pick([valueSteps.update, valueSteps.writePart, valueSteps.writePart, valueSteps.remove])(
-    world,
-    previous
-  )
+  for (const step of random.shuffle(stepsOfOldRelease).slice(0, version.edge === "extended" ? 5 : 1)) {
+    yield* writeSteps.write(world, process)
+    yield* step(world, previous)
+  }
 })
 
 const changeIndex = Effect.fnUntraced(function* (world: World) {
@@ -95,7 +109,7 @@ const restart = Effect.fnUntraced(function* (world: World) {
 /** Lets an old process try to write and to clear. Both must fail, and leave the collection as it is. */
 const expectFenced = Effect.fnUntraced(function* (world: World, old: Process, by: "migrate" | "drop") {
   const { handle } = old
-  const { value } = drawEntry(world, old)
+  const { value } = drawValue(world, old)
   const writes = { write: handle.write(`${world.serial()}`, value), clear: handle.clear }
   for (const [what, write] of world.random.shuffle(Object.entries(writes))) {
     if (write === undefined) continue
@@ -148,7 +162,7 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   if (error !== undefined) return
   yield* world.attempt(process, "values, after the check", process.handle.values, true)
   // Each update prefers an entry that the release sees only in part.
-  for (let left = Math.min(3, model.entries.size); left > 0; left--) yield* valueSteps.update(world, process, true)
+  for (let left = Math.min(3, model.entries.size); left > 0; left--) yield* writeSteps.update(world, process, true)
 })
 
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {

@@ -4,8 +4,8 @@ import * as Schema from "effect/Schema"
 import { isCompatible, isSame } from "../../../src/core/values/ShapeOrder.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
 import { Prng } from "../../../testing/Prng.ts"
-import { drawAllowedChange, drawNarrowing, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
-import { exactText } from "../schemas/exactText.ts"
+import { drawAllowedChange, drawNarrowing, drawNewField, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
+import { exactText, hasFields } from "../schemas/exactText.ts"
 import { build, type Built, drawPlan, drawStruct, fieldNames, formatPlan, leaf, type Plan } from "../schemas/Plan.ts"
 
 /**
@@ -161,7 +161,7 @@ export const firstVersion = (random: Prng, root: Root): Version => {
   const literals: Plan = { t: "literals", values: random.pick([["a", "007"], [10]]) }
   if (root === "key") return versionOf({ t: "tuple", of: random.shuffle([literals, int]) }, root, false)
   if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
-  const drawn = drawStruct(random, random.chance(0.3) ? 2 : 1)
+  const drawn = drawStruct(random, random.chance(0.5) ? 2 : 1)
   if (root === "document" && hasLoneBranch(drawn)) return firstVersion(random, root)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
   if (random.chance(0.4)) fields.push({ name: "f", presence: "required", plan: literals })
@@ -190,14 +190,21 @@ const edgeOfKind: Readonly<Record<string, Edge>> = {
   "fields reordered": "reordered"
 }
 
+/** The changes that deserve more than their share of the histories. `undefined` stands for any change. */
+const preferredChanges = {
+  allowed: [drawNewField, drawNewField, drawNewLiteral, undefined],
+  migrated: [undefined],
+  unpromised: [drawNarrowing, undefined]
+}
+
 /** Draws the next version. Half of the migrations come with a change that old values still fit. */
 export const nextVersion = (random: Prng, last: Version, root: Root): Version | undefined => {
   const how =
-    root === "key" ? "allowed" : random.pick(["allowed", "allowed", "migrated", "migrated", "unpromised"] as const)
+    root === "key"
+      ? "allowed"
+      : random.pick([...Array<"allowed">(3).fill("allowed"), "migrated", "migrated", "unpromised"] as const)
   const draw = how === "allowed" || (how === "migrated" && random.chance(0.5)) ? drawAllowedChange : drawOtherChange
-  const prefersLiteral = root === "key" || (how === "allowed" && random.chance(0.4))
-  const narrows = how === "unpromised" && random.chance(0.5)
-  const preferred = prefersLiteral ? drawNewLiteral : narrows ? drawNarrowing : undefined
+  const preferred = root === "key" ? drawNewLiteral : random.pick(preferredChanges[how])
   for (let attempt = 0; attempt < 6; attempt++) {
     const change = preferred?.(random, last.plan) ?? draw(random, last.plan)
     if (change === undefined || !keepsRoot(change.plan, last, root)) continue
@@ -252,6 +259,21 @@ export const convertBack = (value: unknown, from: Version, to: Version): unknown
   const survivors = survivorsOf(to, to.hasRanks ? shifted(value as Ranks, to.era - from.era) : undefined)
   const position = survivors.findIndex((each) => exactText(convert(each, to, from)) === text)
   return position < 0 ? convert(value, from, to) : survivors[position]
+}
+
+/** Returns an edited copy of a value: with the ranks of `other` and some of its parts, and arrays in another order. */
+export const edited = (plan: Plan, seen: unknown, other: unknown, random: Prng): unknown => {
+  if (plan.t === "container" && Array.isArray(seen) && Array.isArray(other)) {
+    const elements = random.shuffle([...seen.filter(() => random.chance(0.8)), ...other.slice(0, random.below(2))])
+    return elements.length > 0 ? elements : other
+  }
+  if (plan.t !== "struct" || !hasFields(seen) || !hasFields(other)) return random.pick([seen, other])
+  const fields = { ...other }
+  for (const { name, plan: part } of plan.fields) {
+    if (!(name in seen) || name === "id" || name === "group") continue
+    fields[name] = name in other && random.chance(0.6) ? edited(part, seen[name], other[name], random) : seen[name]
+  }
+  return plan.isClass === true ? Reflect.construct(other.constructor, [fields]) : fields
 }
 
 export const shifted = ({ group, id }: Ranks, eras: number): Ranks => ({

@@ -10,15 +10,20 @@ import { begin, operatorSteps } from "./operatorSteps.ts"
 import { firstVersion } from "./releases.ts"
 import { valueSteps } from "./valueSteps.ts"
 import { type Backends, type Counts, type Process, type Step, World } from "./World.ts"
+import { writeSteps } from "./writeSteps.ts"
 
-const steps = { ...valueSteps, ...mapSteps, ...operatorSteps, together, compareCopies } satisfies Record<
+const steps = { ...writeSteps, ...valueSteps, ...mapSteps, ...operatorSteps, together, compareCopies } satisfies Record<
   string,
   (world: World, process: Process) => Step
 >
 
 const weights: Record<keyof typeof steps, number> = {
-  write: 14,
+  write: 12,
+  overwrite: 3,
   update: 9,
+  copy: 3,
+  exchange: 1,
+  writeAfterExpiry: 1,
   writePart: 4,
   together: 4,
   read: 5,

@@ -37,6 +37,13 @@ export const textWithout = (omitted: ReadonlyArray<string>, value: unknown): str
 /** Whether two values are the same, as `exactText` defines it. */
 export const isExactly = (a: unknown, b: unknown): boolean => exactText(a) === exactText(b)
 
+/** Whether a value is a plain object or an instance of a Schema's class, and not a container such as a `Map`. */
+export const hasFields = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === "object" &&
+  value !== null &&
+  !Array.isArray(value) &&
+  (builtInText(value, () => "") ?? effectText(value, () => "")) === undefined
+
 type TextOf = (part: unknown) => string
 
 const builtInText = (value: object, text: TextOf): string | undefined => {
