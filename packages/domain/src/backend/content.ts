@@ -37,7 +37,8 @@ const fieldsOf = (value: object, mode: Mode): ReadonlyArray<unknown> => {
 
 type Parts = readonly [kind: string, parts: ArrayLike<unknown>]
 
-const partsOf = (value: object, mode: Mode): Parts => {
+/** Returns the kind of an object, and the data that it holds. */
+export const partsOf = (value: object, mode: Mode): Parts => {
   if (Array.isArray(value)) return ["Array", value]
   const prototype = Object.getPrototypeOf(value)
   if (prototype === Object.prototype || prototype === null || Schema.isSchema(prototype.constructor))

@@ -7,7 +7,7 @@ import { schemaMismatch } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { equal } from "../../core/values/Shape.ts"
 import { incompatibilities } from "../../data/schema/Comparison.ts"
-import { lifted } from "../../data/schema/revision.ts"
+import { lifted, raiseRevision } from "../../data/schema/revision.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import type { Heading } from "./exportFormat.ts"
@@ -165,6 +165,8 @@ export class ExportedSchemas {
       dropped: history.dropped.filter((number) => !numbers.includes(number))
     }
     if (JSON.stringify(next) !== JSON.stringify(history)) SchemaCells.writeHistory(tx, name, next, this.subSchema)
+    // Running processes must learn of a further schema before they overwrite one of its values.
+    if (previouslyLive.length > 0 && inUse.some((number) => !previouslyLive.includes(number))) raiseRevision(tx, name)
     return numbers
   }
 }

@@ -11,7 +11,7 @@ import * as Description from "../../data/collections/base/Description.ts"
 import { IndexRegistry, rangeWithin } from "../../data/collections/map/IndexRegistry.ts"
 import type { Page, PageOptions } from "../../data/collections/map/MapTypes.ts"
 import { planPage } from "../../data/collections/map/pages.ts"
-import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
+import { cellPrefix, forNewerRelease, splitIndexCell } from "../../core/commits/Generations.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import { isCompatible } from "../../core/values/ShapeOrder.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -76,7 +76,8 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
               rangeOf(prefix, indexKey, options, context, pageOptionNames),
               options
             )
-            const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
+            const todos = cellPrefix(base.meta, "todo", generation)
+            const pending = { start: todos, end: todos + forNewerRelease, limit: 1 }
             pageTx.prefetch([registry.listKey], [pending, cells])
             if (registry.stateOf(pageTx, id) !== "ready" || pageTx.range(pending).length > 0)
               throw staleIndexError(base.name, label)

@@ -78,6 +78,13 @@ export const missingFields = (old: Shape, next: Shape): ReadonlySet<Field> => {
   return comparison.missing
 }
 
+/** Returns the paths of the fields that `next` has added. */
+export const addedFields = (old: Shape, next: Shape): ReadonlyArray<string> => {
+  const comparison = new Comparison(old, next)
+  comparison.compareRoots(old, next, "value")
+  return [...comparison.added]
+}
+
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
 
 /**
@@ -144,6 +151,7 @@ const isPassThrough = (shape: Shape): boolean => shape.t === "leaf" || shape.t =
 class Comparison {
   readonly found = new Set<string>()
   readonly missing = new Set<Field>()
+  readonly added = new Set<string>()
   private readonly layouts: Layouts
   private readonly isJson: boolean
   /** Whether the fields that are optional in the old shape are left out. */
@@ -240,6 +248,7 @@ class Comparison {
       if (Object.hasOwn(old.fields, name)) continue
       this.missing.add(field)
       const at = `${path}.${name}`
+      this.added.add(at)
       if (!field.optional) this.report(at, newRequiredField)
       else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")
     }

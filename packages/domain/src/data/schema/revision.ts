@@ -1,10 +1,10 @@
 /**
  * Decides which processes may still write to a collection after `migrate` and `drop`.
  *
- * The *revision* of a collection is a counter in the cell `(name)`, which only `migrate` and `drop` raise. Every commit
- * checks that cell (`writeFences.ts`). If it has changed, the process opens the collection again, and learns from the
- * `History` what has happened since it first opened the collection. A schema is fenced off if `migrate` has forbidden
- * writes under it.
+ * The *revision* of a collection is a counter in the cell `(name)`, which `migrate`, `drop` and each further
+ * schema raise. Every commit checks that cell (`writeFences.ts`). If it has changed, the process opens the collection
+ * again, and learns from the `History` what has happened since it first opened the collection. A schema is fenced off if
+ * `migrate` has forbidden writes under it.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import { schemaMismatch } from "../../backend/errors.ts"

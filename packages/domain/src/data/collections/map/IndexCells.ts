@@ -22,6 +22,7 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import {
   cellPrefix,
+  forNewerRelease,
   type Generation,
   labelOf,
   staleFlagOf,
@@ -337,6 +338,31 @@ export class IndexCells<K, V> {
 
   // Writes -----------------------------------------------------------------------------------------------------------
 
+  /** The range of the `todo` cells of the entries that are pending for this process. */
+  pendingRange(tx: TxView): CellRange {
+    const start = this.changedEntries
+    return { start, end: this.base.values.hasNewerSchema(tx) ? start + forNewerRelease : prefixEnd(start) }
+  }
+
+  /**
+   * Call this after indexing a value. If a newer release may find other keys for it, the entry becomes pending for that
+   * release. It can't if the index only names fields.
+   */
+  leaveToNewerRelease(tx: TxView, entrySuffix: Key, value: Value | undefined): void {
+    const { fields, sum } = this.options
+    if (!this.base.values.hasNewerSchema(tx) || (fields !== undefined && sum === undefined)) return
+    const todo = this.changedEntries + forNewerRelease + entrySuffix
+    if (value !== undefined && this.isNewer(tx, value)) tx.set(todo, presenceMarker)
+    else tx.delete(todo)
+  }
+
+  /** Leaves out the entries that have a `todo` cell after one of these markers. */
+  private unlessPending(tx: TxView, entrySuffixes: ReadonlyArray<Key>, markers: ReadonlyArray<Key>) {
+    const todosOf = (entrySuffix: Key) => markers.map((marker) => this.changedEntries + marker + entrySuffix)
+    tx.prefetch(entrySuffixes.flatMap(todosOf), [])
+    return entrySuffixes.filter((entrySuffix) => todosOf(entrySuffix).every((todo) => tx.get(todo) === undefined))
+  }
+
   /**
    * Updates the index for an entry that changes from `old` to `next`. `after` has the index cells of `next`. If the
    * entry claims unique keys, this first calls `beforeUniqueCheck` with their cells, and then checks them. Throws
@@ -588,12 +614,7 @@ export class IndexCells<K, V> {
       if (this.canDecode(tx, items + entrySuffix, value)) failed.push(entrySuffix)
       return []
     })
-    const suspects = [...new Set([...this.lacking(tx, postings), ...failed])]
-    tx.prefetch(
-      suspects.map((entrySuffix) => this.changedEntries + entrySuffix),
-      []
-    )
-    return suspects.filter((entrySuffix) => tx.get(this.changedEntries + entrySuffix) === undefined)
+    return this.unlessPending(tx, [...new Set([...this.lacking(tx, postings), ...failed])], ["", forNewerRelease])
   }
 
   /**
@@ -763,7 +784,9 @@ export class IndexCells<K, V> {
   private withoutStaleFlag(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
     const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
     tx.prefetch(staleFlags, [])
-    return stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
+    const unflagged = stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
+    // An older release has written these cells, and its garbage collection takes them for current.
+    return this.unlessPending(tx, unflagged, [forNewerRelease])
   }
 
   /**

@@ -26,7 +26,8 @@ import {
   cellPrefix,
   type Generation,
   entryCellPrefixes,
-  flagAsStale
+  flagAsStale,
+  forNewerRelease
 } from "../../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import * as Shape from "../../../core/values/Shape.ts"
@@ -296,14 +297,15 @@ export class MapIndexes<K, V> {
     const beforeUniqueCheck = (cellKey: Key, cells: ReadonlyArray<Key>) => {
       if (prepared === undefined) {
         assumeNew(tx, this.base.items, cells)
-        tx.prefetch(cells, [Entries.firstPending(index), index.firstFlaw])
+        tx.prefetch(cells, [Entries.firstPending(index, tx), index.firstFlaw])
       }
-      mayHavePending &&= tx.range(Entries.firstPending(index)).length > 0
+      mayHavePending &&= tx.range(Entries.firstPending(index, tx)).length > 0
       if (mayHavePending) this.catchUpExcept(tx, index, cellKey, cells)
     }
     return (cellKey, before, after) => {
       const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
       index.update(tx, cellKey, before, after, cells, beforeUniqueCheck)
+      index.leaveToNewerRelease(tx, index.suffixOf(cellKey), after)
     }
   }
 
@@ -394,7 +396,7 @@ export class MapIndexes<K, V> {
     const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
     const uniqueKeys = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
     const keysToRead = this.keysOfEntries(tx, keys).concat(...uniqueKeys)
-    const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
+    const ranges = unique.flatMap((index) => [Entries.firstPending(index, tx), index.firstFlaw])
     assumeNew(tx, this.base.items, keysToRead)
     tx.prefetch(this.declared.length === 0 ? keysToRead : [...keysToRead, this.registry.listKey], ranges)
     for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
@@ -433,7 +435,7 @@ export class MapIndexes<K, V> {
     const { items, meta } = this.base
     const isRemoved = after === undefined
     const entrySuffix = cellKey.slice(items.length)
-    const todo = cellPrefix(meta, "todo", generation) + entrySuffix
+    const todos = cellPrefix(meta, "todo", generation)
     if (isRemoved && generation.isTotal === true) new TotalCounters(this.base, generation).setShare(tx, entrySuffix, "")
     if (isRemoved && generation.isTotal !== true) requestSearch(tx, this.base)
     if (isRemoved && generation.isUnique) tx.delete(cellPrefix(meta, "flaw", generation) + entrySuffix, presenceMarker)
@@ -441,8 +443,9 @@ export class MapIndexes<K, V> {
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
     // generation any more, that cell would otherwise stay forever.
-    if (isRemoved) return tx.delete(todo, presenceMarker)
-    tx.set(todo, presenceMarker)
+    if (isRemoved && this.base.values.hasNewerSchema(tx)) tx.delete(todos + forNewerRelease + entrySuffix)
+    if (isRemoved) return tx.delete(todos + entrySuffix, presenceMarker)
+    tx.set(todos + entrySuffix, presenceMarker)
     const { isUnique, name } = generation
     if (!isUnique || this.declared.some(({ definition }) => definition.name === name)) return
     Entries.warnOnce(

@@ -18,8 +18,8 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
-import { splitIndexCell } from "../../../core/commits/Generations.ts"
-import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { flagAsStale, forNewerRelease, splitIndexCell } from "../../../core/commits/Generations.ts"
+import { type Key, successor } from "../../../core/keys/Key.ts"
 import { atKey } from "../../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
@@ -66,7 +66,7 @@ export type OnUnreadable = (entry: UnreadableEntry) => void
 
 /** Whether an operation would need more than one fetch for the pending entries. */
 export const hasBacklog = (index: Index, tx: TxView): boolean =>
-  tx.peek(firstPending(index)).length >= firstPendingItems
+  tx.peek(firstPending(index, tx)).length >= firstPendingItems
 
 /** The error for an operation that needs the index keys of an entry that this process can't index. */
 export const notIndexedError = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
@@ -104,6 +104,9 @@ export const warnOnce = (tx: TxView, owner: object, topic: string, message: () =
   tx.onCommit({ effect, allowsRequeue: true })
 }
 
+/** Takes the marker off the suffix of a `todo` cell. */
+const entryOf = (suffix: Key): Key => (suffix.startsWith(forNewerRelease) ? suffix.slice(1) : suffix)
+
 const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => {
   const cellKey = index.base.items + entrySuffix
   const value = tx.get(cellKey)
@@ -125,10 +128,11 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => 
 const readEntries = (
   index: Index,
   tx: TxView,
-  entrySuffixes: ReadonlyArray<Key>,
+  suffixes: ReadonlyArray<Key>,
   maxWrites: number,
   onUnreadable?: OnUnreadable
 ) => {
+  const entrySuffixes = suffixes.map(entryOf)
   const isBackgroundStep = onUnreadable === undefined
   const itemKeys = entrySuffixes.map((entrySuffix) => index.base.items + entrySuffix)
   const bytesPerWrite = isBackgroundStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
@@ -196,7 +200,8 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
   for (const { cell, entrySuffix } of uniqueCells) {
     const other = holders.get(cell) ?? index.otherHolder(tx, cell, entrySuffix)
     holders.set(cell, entrySuffix)
-    if (other === undefined) continue
+    // An entry may have two `todo` cells, and then comes twice.
+    if (other === undefined || other === entrySuffix) continue
     const both = `entries ${[other, entrySuffix].sort().map(formatEntry).join(" and ")}`
     flaws.set(
       entrySuffix,
@@ -210,13 +215,21 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
  * Indexes pending entries, records their flaws, and removes their `todo` cells. An entry that this process
  * can't index stays pending.
  */
-const indexPendingEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
+const indexPendingEntries = (
+  index: Index,
+  tx: TxView,
+  suffixes: ReadonlyArray<Key>,
+  entries: ReadonlyArray<IndexedEntry>
+): void => {
   const flaws = flawsOf(index, tx, entries)
   index.store(tx, entries)
   for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
-  for (const { entrySuffix, found } of entries) {
+  for (const [i, { entrySuffix, found }] of entries.entries()) {
     if (Result.isFailure(found)) continue
-    tx.delete(index.changedEntries + entrySuffix)
+    tx.delete(index.changedEntries + suffixes[i]!)
+    // An older release has indexed the entry, maybe under other keys.
+    if (suffixes[i] !== entrySuffix && index.kind === "index") flagAsStale(tx, index.staleFlags, entrySuffix)
+    index.leaveToNewerRelease(tx, entrySuffix, tx.get(index.base.items + entrySuffix))
     if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
   }
   // The writers of these entries may have left the cells of earlier values, and no read might ever come across these
@@ -224,16 +237,16 @@ const indexPendingEntries = (index: Index, tx: TxView, entries: ReadonlyArray<In
   if (index.kind === "index" && entries.some(({ found }) => Result.isSuccess(found))) index.onStaleFlags(tx)
 }
 
-/** Returns the suffixes of the entries that have a cell under `prefix`, beginning after the suffix `after`. */
+/** Returns what follows the start of a range in the keys of its cells, beginning after the suffix `after`. */
 const suffixesIn = (
   tx: TxView,
-  prefix: Key,
+  { end, start: prefix }: CellRange,
   after: Key | undefined,
   limit?: number,
   read: "range" | "peek" = "range"
 ) =>
-  tx[read]({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit }).map(
-    ({ key }) => key.slice(prefix.length)
+  tx[read]({ start: after === undefined ? prefix : successor(prefix + after), end, limit }).map(({ key }) =>
+    key.slice(prefix.length)
   )
 
 /**
@@ -244,21 +257,18 @@ const suffixesIn = (
  * conflicts only with the writers of the entries that it indexes.
  */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
-  const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
-  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
-  indexPendingEntries(index, tx, entries)
-  return entrySuffixes.length === limit || entries.length < entrySuffixes.length
-    ? entries.at(-1)!.entrySuffix
-    : undefined
+  const suffixes = suffixesIn(tx, index.pendingRange(tx), after, limit, "peek")
+  const entries = readEntries(index, tx, suffixes, maxIndexWrites)
+  indexPendingEntries(index, tx, suffixes, entries)
+  return suffixes.length === limit || entries.length < suffixes.length ? suffixes[entries.length - 1] : undefined
 }
 
 /**
  * The range of the `todo` cells that `catchUp` reads first. It has a limit, because an import may have left one for
  * each entry of the map.
  */
-export const firstPending = (index: Index): CellRange => ({
-  start: index.changedEntries,
-  end: prefixEnd(index.changedEntries),
+export const firstPending = (index: Index, tx: TxView): CellRange => ({
+  ...index.pendingRange(tx),
   limit: maxIndexWrites + 1
 })
 
@@ -267,20 +277,20 @@ export const firstPending = (index: Index): CellRange => ({
  * Throws `outdatedIndex` if the work needs more than `maxWrites`.
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
-  const read = (limit: number | undefined): ReadonlyArray<IndexedEntry> => {
-    const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
-    if (entrySuffixes.length === 0) return []
-    if (entrySuffixes.length > firstPendingItems) index.onBacklog(tx)
+  const indexUpTo = (limit: number | undefined): void => {
+    const suffixes = suffixesIn(tx, index.pendingRange(tx), undefined, limit)
+    if (suffixes.length === 0) return
+    if (suffixes.length > firstPendingItems) index.onBacklog(tx)
     // Stay well below the store's limit of writes, because the operation also has writes of its own. Otherwise a store
     // with a low limit would refuse the commit at each try.
     const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
-    const entries = readEntries(index, tx, entrySuffixes, allowed, onUnreadable)
-    if (entries.length < entrySuffixes.length) throw outdatedIndex
+    const entries = readEntries(index, tx, suffixes, allowed, onUnreadable)
+    if (entries.length < suffixes.length) throw outdatedIndex
     // If the range was cut off by its limit, read it again without one.
-    return entries.length === limit ? read(undefined) : entries
+    if (entries.length === limit) indexUpTo(undefined)
+    else tx.asMaintenance(() => indexPendingEntries(index, tx, suffixes, entries))
   }
-  const entries = read(firstPending(index).limit)
-  if (entries.length > 0) tx.asMaintenance(() => indexPendingEntries(index, tx, entries))
+  indexUpTo(firstPending(index, tx).limit)
 }
 
 /**
@@ -289,7 +299,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
  * owner of its unique keys, and its flaw cell is deleted.
  */
 export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {
-  const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
+  const entrySuffixes = suffixesIn(tx, rangeWithin(index.flawedEntries), after, limit)
   const entries = readEntries(index, tx, entrySuffixes, Infinity)
   const flaws = flawsOf(index, tx, entries)
   // An expired entry keeps its flaw cell. If the index had no flaw cell at all, the entry's removal would not look for
@@ -312,7 +322,7 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
  * Describes the flaws of the first `limit` pending entries. After a catch-up, only flawed entries are still pending.
  */
 export const flawsOfPending = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
-  flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
+  flawsAmong(index, tx, suffixesIn(tx, index.pendingRange(tx), undefined, limit))
 
 /**
  * Makes a *witness* of a stored entry: a hash of the index keys that this process's `of` gives it. A process with

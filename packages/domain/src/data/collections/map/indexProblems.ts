@@ -65,7 +65,7 @@ const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declar
   return yield* map.operation((tx) => {
     const index = stored ?? openCells(base, key, registry.plan(tx, declared).generation, declared.options)
     const isReady = registry.stateOf(tx, index.id) === "ready"
-    const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
+    const isComplete = isReady && tx.peek({ ...index.pendingRange(tx), limit: 1 }).length === 0
     const hasServed = hasServedIn(map, tx, index)
     const isDoubted = isReady && registry.needsVerification(tx, index.id, declared)
     return { declared, index, isReady, hasServed, isComplete, isDoubted }

@@ -115,7 +115,7 @@ export const read = <K, V, P extends Plan, A>(
     const context = schemaContextOf(tx)
     const plan = label === "page" ? Result.try(() => planOf(index, context)) : Result.succeed(planOf(index, context))
     const { keys, ranges } = Result.isSuccess(plan) ? readsOf(plan.success) : noReads
-    const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index), ...ranges] }
+    const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index, tx), ...ranges] }
     return (planned = { index, plan, reads })
   }
   // `writes` says what becomes of the writes that index pending entries. `keep` commits them, and `undo` takes them
