@@ -234,5 +234,5 @@ const singleHandle = (single: DRef.DRef<unknown> | DDoc.DDoc<unknown>): Handle =
   values: Effect.map(single.get, (value) => [value]),
   get: () => single.get,
   update: (_, f) => single.update(f),
-  ...("getAndSet" in single ? { exchange: (_: Target, value: unknown) => single.getAndSet(value) } : {})
+  exchange: (_, value) => single.getAndSet(value)
 })

@@ -39,23 +39,21 @@ const withPartsOf = (unknown: ReadonlyArray<string>, old: Fields, next: Fields):
   return unlessRefused(Object.values(fields), Object.setPrototypeOf(fields, Object.getPrototypeOf(next)))
 }
 
-/** An element keeps its fields wherever it moves, if it is unchanged. Elements that look alike keep their order. */
+/**
+ * An unchanged element keeps its fields wherever it moves, and elements that look alike keep their order. A write that
+ * both removes and adds elements may have edited any of them, so it must leave those with unknown fields in their place.
+ */
 const withElementsOf = (unknown: ReadonlyArray<string>, old: ReadonlyArray<unknown>, next: ReadonlyArray<unknown>) => {
-  const alike = Map.groupBy(old, (element) => textWithout(unknown, element))
-  const uses = new Map<string, number>()
-  let hasNewElement = false
-  const elements = next.map((element) => {
-    const text = exactText(element)
-    const [originals = [], used = 0] = [alike.get(text), uses.get(text)]
-    uses.set(text, used + 1)
-    hasNewElement ||= used >= originals.length
-    return used < originals.length ? originals[used] : element
+  const [seen, whole] = [old.map((element) => textWithout(unknown, element)), old.map(exactText)]
+  const left = new Set(old.keys())
+  const sources = next.map((element) => {
+    const source = [...left].find((i) => seen[i] === exactText(element))
+    if (source !== undefined) left.delete(source)
+    return source
   })
-  const isInDoubt = [...alike].some(([seen, originals]) => {
-    const used = uses.get(seen) ?? 0
-    const mayBeEdited = hasNewElement && originals.slice(used).some((element) => exactText(element) !== seen)
-    const isUnclearWhichStays = used > 0 && used < originals.length && new Set(originals.map(exactText)).size > 1
-    return mayBeEdited || isUnclearWhichStays
-  })
-  return isInDoubt ? refused : elements
+  const mayHaveEdited = left.size > 0 && sources.includes(undefined)
+  if (mayHaveEdited && old.some((_, i) => seen[i] !== whole[i] && sources[i] !== i)) return refused
+  // Nothing tells which of two elements that look alike was removed.
+  const hasTwin = (gone: number) => sources.some((i) => i !== undefined && seen[i] === seen[gone] && whole[i] !== whole[gone])
+  return [...left].some(hasTwin) ? refused : sources.map((source, i) => (source === undefined ? next[i] : old[source]))
 }
