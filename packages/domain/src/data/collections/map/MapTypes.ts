@@ -328,10 +328,12 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly getVersioned: (key: K) => Effect.Effect<Option.Option<Versioned<V>>, StoreError, R>
   /**
-   * Sets a value.
+   * Sets a value. If a newer release has written to the map, this reads the old value, and keeps the fields that only
+   * that release knows.
    *
    * - Errors: `InvalidInput` if the value does not match its Schema. `NotUnique` if it violates a unique index.
-   * - Conflicts: none, the later commit wins. With an index or a TTL, writers of the key.
+   *   `Undecodable` if it can't keep an unknown field.
+   * - Conflicts: none, the later commit wins. With an index, a TTL or a newer release, writers of the key.
    * - Cost: 1 write, and no round trip before the commit. With an index or a TTL, also 1 read. Outside a transaction,
    *   that needs no round trip while most keys are new.
    *
@@ -353,11 +355,11 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /**
-   * Like `set`, and returns the previous value, or `None` if there was none.
+   * Replaces the value, and returns the previous one, or `None` if there was none. Unlike `set`, it discards the fields
+   * that only a newer release knows.
    *
-   * - Errors: `Undecodable` if this process can't read the previous value, or sees only a part of it. Use `set` to
-   *   replace such a value. `InvalidInput` if the key or the new value does not match its Schema. `NotUnique` if it
-   *   violates a unique index.
+   * - Errors: `Undecodable` if this process can't read the previous value. Use `set` to replace such a value.
+   *   `InvalidInput` if the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write. A new key also adds to the size.
    */
@@ -400,7 +402,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * earlier write of the same transaction changes the version, too. Keeps the expiry time as `modify` does.
    *
    * - Errors: `InvalidInput` if a key or value does not match its Schema. `NotUnique` if it violates a unique index.
-   *   `Undecodable` if this process can't read the stored value, or sees only a part of it.
+   *   `Undecodable` if this process can't read the stored value, or keep its unknown fields.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
@@ -455,7 +457,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * TTL.
    *
    * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes
-   *   nothing. `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   *   nothing. `Undecodable` if this process can't read the stored value, or keep its unknown fields. `InvalidInput` if
    *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
@@ -486,7 +488,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Replaces an existing value with the result of `f` and returns the previous one. Keeps its expiry time unless
    * `options` has a TTL. Returns `None` and writes nothing if the key is absent. If it must be there, use `update`.
    *
-   * - Errors: `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   * - Errors: `Undecodable` if this process can't read the stored value, or keep its unknown fields. `InvalidInput` if
    *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
@@ -513,7 +515,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
    * as `modify` does.
    *
-   * - Errors: `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   * - Errors: `Undecodable` if this process can't read the stored value, or keep its unknown fields. `InvalidInput` if
    *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.

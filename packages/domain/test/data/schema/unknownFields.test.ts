@@ -1,0 +1,239 @@
+/** What surrounds the rule that unknown fields stay with their key. The rule itself is a law of `CollectionSuite`. */
+import { Effect, Logger, Option, Schema, SchemaGetter, Stream } from "effect"
+import { describe, expect, it } from "vitest"
+import { Archive, DDoc, DMap, DQueue, Migrations, Store, Tx } from "../../../src/index.ts"
+import { permissionsMap } from "../../../src/core/SystemKeys.ts"
+
+const key = Schema.String
+const n = Schema.Int
+const x = Schema.optionalKey(Schema.String)
+const [Old, New] = [Schema.Struct({ n }), Schema.Struct({ n, x })]
+const mapOf = <S extends Schema.Codec<unknown, unknown>>(value: S, name = "m") => DMap.make(name, { key, value })
+const got = <A, E, R>(read: Effect.Effect<Option.Option<A>, E, R>) => Effect.map(read, Option.getOrThrow)
+const messageOf = <A, E extends Error, R>(effect: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(effect), ({ message }) => message)
+
+const run = <A, E>(body: (logs: ReadonlyArray<string>) => Generator<Effect.Effect<any, E, any>, A, any>) => {
+  const logs: Array<string> = []
+  const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
+  const program = Effect.gen(() => body(logs) as Generator<Effect.Effect<unknown, E, Store.Store>, A>)
+  return Effect.runPromise(Effect.provide(program, [Store.layerMemory, logger]))
+}
+
+describe("an object that was read", () => {
+  it("takes the current fields of its own key, and getAndSet discards them", () =>
+    run(function* () {
+      const [old, next] = [mapOf(Old), mapOf(New)]
+      yield* next.set("a", { n: 1, x: "first" })
+      const read = yield* got(old.get("a"))
+      yield* next.set("a", { n: 2, x: "second" })
+      yield* old.set("a", read)
+      expect(yield* next.values()).toEqual([{ n: 1, x: "second" }])
+      yield* old.getAndSet("a", yield* got(old.get("a")))
+      expect(yield* next.values()).toEqual([{ n: 1 }])
+    }))
+
+  it("is swapped with its fields, even if that read is the first to meet the new release", () =>
+    run(function* () {
+      const [old, next] = [mapOf(Old), mapOf(New)]
+      yield* old.set("a", { n: 1 })
+      yield* next.set("b", { n: 2, x: "of 2" })
+      const [a, b] = yield* old.values()
+      yield* Effect.andThen(old.set("a", b!), old.set("b", a!))
+      expect(yield* next.values()).toEqual([{ n: 2, x: "of 2" }, { n: 1 }])
+    }))
+
+  it("brings nothing if it is a constant", () =>
+    run(function* () {
+      const constant = { n: 0 }
+      const interned = (schema: typeof Old | typeof New) =>
+        schema.pipe(
+          Schema.decodeTo(Schema.Any, {
+            decode: SchemaGetter.transform((value) => (schema === Old ? constant : value)),
+            encode: SchemaGetter.passthrough()
+          })
+        )
+      const [old, next] = [mapOf(interned(Old)), mapOf(interned(New))]
+      yield* next.set("a", { n: 0, x: "of a" })
+      yield* old.set("b", yield* got(old.get("a")))
+      expect(yield* next.values()).toEqual([{ n: 0, x: "of a" }, { n: 0 }])
+    }))
+})
+
+describe("a forwarded object", () => {
+  const [oldPaid, paid] = [DQueue.make("paid", { value: Old }), DQueue.make("paid", { value: New })]
+  const Equal = Schema.Struct({ n })
+  const forwardTo = (target: DMap.DMap<string, typeof Old.Type>) =>
+    Effect.andThen(
+      paid.offer({ n: 1, x: "kept" }),
+      Effect.flatMap(oldPaid.take, (item) => target.set("a", item))
+    )
+
+  it("keeps its fields under an equal Schema, where the new release has never written", () =>
+    run(function* () {
+      const bystander = mapOf(Old)
+      yield* bystander.set("b", { n: 0 })
+      yield* forwardTo(mapOf(Equal))
+      yield* Effect.andThen(bystander.set("a", { n: 2 }), mapOf(Old).set("a", { n: 3 }))
+      expect(yield* mapOf(New).values()).toEqual([{ n: 3, x: "kept" }, { n: 0 }])
+      yield* mapOf(New).set("b", { n: 0, x: "new" })
+      expect(yield* Migrations.check([mapOf(New)])).toEqual([])
+    }))
+
+  it("keeps them through an update in the same transaction", () =>
+    run(function* () {
+      const target = mapOf(Old)
+      const edit = target.update("a", () => ({ n: 2 }))
+      yield* Tx.transact(Effect.andThen(forwardTo(target), edit))
+      expect(yield* mapOf(New).values()).toEqual([{ n: 2, x: "kept" }])
+    }))
+
+  const Other = Schema.Struct({ n, box: x })
+
+  it("stops no release that gives the target another field", () =>
+    run(function* () {
+      yield* forwardTo(mapOf(Old))
+      yield* mapOf(Other).update("a", (value) => ({ ...value, box: "large" }))
+      expect(yield* mapOf(Other).values()).toEqual([{ n: 1, box: "large" }])
+    }))
+
+  it("has only the known fields if the new release has no place for the others", () =>
+    run(function* () {
+      yield* mapOf(Other).set("b", { n: 0 })
+      yield* forwardTo(mapOf(Old))
+      expect(yield* got(mapOf(Schema.Struct({ n, box: x, x })).get("a"))).toEqual({ n: 1 })
+    }))
+
+  it("stays readable for a release that is about to migrate the target", () =>
+    run(function* () {
+      const migrations = [Migrations.migration(Old, (value) => value.n)]
+      const migrated = DMap.make("m", { key, value: n, migrations })
+      yield* Effect.andThen(mapOf(Old).set("b", { n: 0 }), migrated.values())
+      yield* forwardTo(mapOf(Old))
+      expect(yield* migrated.values()).toEqual([1, 0])
+    }))
+})
+
+describe("a check of the application", () => {
+  const isValid = Schema.makeFilter(() => true)
+  const period = Schema.Struct({ from: n }).check(isValid)
+
+  it("prevents no merge if it can't see the new field", () =>
+    run(function* () {
+      const next = mapOf(Schema.Struct({ period, x }))
+      yield* next.set("a", { period: { from: 1 }, x: "kept" })
+      yield* mapOf(Schema.Struct({ period })).set("a", { period: { from: 2 } })
+      expect(yield* next.values()).toEqual([{ period: { from: 2 }, x: "kept" }])
+    }))
+
+  class OldClass extends Schema.Class<OldClass>("Checked")(Old.check(isValid)) {}
+  class NewClass extends Schema.Class<NewClass>("Checked")(New.check(isValid)) {}
+
+  it.each([
+    ["struct", mapOf(Old.check(isValid)), mapOf(New.check(isValid)), { n: 2 }, { n: 1, x: "" }],
+    ["class", mapOf(OldClass), mapOf(NewClass), new OldClass({ n: 2 }), new NewClass({ n: 1, x: "" })]
+  ])("prevents the merge of a %s with a new field, and `check` reports that", (_, old, next, edited, stored) =>
+    run(function* () {
+      yield* next.set("a", stored)
+      expect(yield* messageOf(old.set("a", edited))).toContain("does not know, at value.x.")
+      expect(yield* Migrations.check([old])).toContainEqual(expect.objectContaining({ severity: "error" }))
+    })
+  )
+})
+
+it("refuses to move an unknown field into a member of a union where the writer knows its name", () =>
+  run(function* () {
+    const unionOf = (more: {}) => Schema.Union([Schema.TaggedStruct("A", more), Schema.TaggedStruct("B", { x })])
+    yield* mapOf(unionOf({ x })).set("a", { _tag: "A", x: "" } as never)
+    expect(yield* messageOf(mapOf(unionOf({})).set("a", { _tag: "B" }))).toContain("would lose")
+  }))
+
+it("merges a recursive leaf of a document, and getAndSet discards all unknown fields of a part", () =>
+  run(function* () {
+    const docOf = (more: {}): DDoc.DDoc<any> => {
+      const Tree: Schema.Codec<unknown> = Schema.Union([
+        Schema.TaggedStruct("Leaf", { n, ...more }),
+        Schema.TaggedStruct("Node", { child: Schema.suspend(() => Tree) })
+      ])
+      const value = Schema.Struct({ part: Schema.Struct({ tree: Tree, ...more }), ...more })
+      return DDoc.make("d", { value, initial: { part: { tree: { _tag: "Leaf", n: 0 } } } }) as DDoc.DDoc<any>
+    }
+    const [old, next] = [docOf({}), docOf({ x })]
+    const tree = (leaf: {}) => ({ _tag: "Node", child: { _tag: "Leaf", ...leaf } })
+    yield* next.set({ part: { tree: tree({ n: 1, x: "1" }), x: "2" }, x: "3" })
+    yield* old.set({ part: { tree: tree({ n: 2 }) } })
+    expect(yield* next.get).toEqual({ part: { tree: tree({ n: 2, x: "1" }), x: "2" }, x: "3" })
+    expect(yield* old.at("part").getAndSet({ tree: tree({ n: 3 }) })).toEqual({ tree: tree({ n: 2 }) })
+    expect(yield* next.get).toEqual({ part: { tree: tree({ n: 3 }) }, x: "3" })
+    yield* Effect.flatMap(old.get, old.getAndSet)
+    expect(yield* next.get).toEqual({ part: { tree: tree({ n: 3 }) } })
+  }))
+
+it("each write replaces a user's permissions whole", () =>
+  run(function* () {
+    const [old, next] = [mapOf(Old, permissionsMap), mapOf(New, permissionsMap)]
+    yield* next.setMany(["a", "b", "c"].map((user) => [user, { n: 1, x: "grants more" }]))
+    yield* Effect.andThen(
+      old.set("a", { n: 0 }),
+      old.update("b", (entry) => entry)
+    )
+    yield* old.set("d", yield* got(old.remove("c")))
+    expect(yield* next.values()).toEqual([{ n: 0 }, { n: 1 }, { n: 1 }])
+  }))
+
+it("a running process learns of a Schema that an import brings", () =>
+  run(function* () {
+    const [old, next] = [mapOf(Old), mapOf(New)]
+    const exported = Effect.andThen(next.set("a", { n: 1, x: "kept" }), Stream.runCollect(Archive.export([next])))
+    const lines = yield* Effect.provide(exported, Store.layerMemory, { local: true })
+    yield* old.set("a", { n: 0 })
+    yield* Stream.runDrain(Archive.import([next], Stream.fromIterable(lines), { replace: true }))
+    yield* old.set("a", { n: 2 })
+    expect(yield* next.values()).toEqual([{ n: 2, x: "kept" }])
+  }))
+
+it("a process warns once of a collection's unknown fields, and `check` reports no error for them", () =>
+  run(function* (logs) {
+    const [old, next] = [mapOf(Old), mapOf(New)]
+    yield* Effect.andThen(old.set("a", { n: 0 }), next.set("a", { n: 1, x: "" }))
+    yield* next.values()
+    expect(logs).toEqual([])
+    yield* Effect.all([old.values(), old.set("a", { n: 2 }), mapOf(Old).values()])
+    yield* Effect.provide(Effect.andThen(next.set("a", { n: 1 }), old.values()), Store.layerMemory, { local: true })
+    expect(logs).toEqual([expect.stringContaining('"m" has fields that this process does not know: value.x.')])
+    expect(yield* Migrations.check([old])).not.toContainEqual(expect.objectContaining({ severity: "error" }))
+  }))
+
+describe("an index and a total that read the new field", () => {
+  type Value = typeof New.Type
+  const releaseOf = (value: typeof Old | typeof New, unique: boolean) =>
+    DMap.indexed("m", {
+      key,
+      value: value as typeof New,
+      indexes: { label: { key, unique, of: (each: Value) => [`${each.n}${each.x ?? ""}`] } },
+      totals: { all: { key, of: () => [""], sum: (each: Value) => each.n * (each.x === undefined ? 1 : 10) } }
+    })
+
+  it.each([false, true])("are right for the new release after edits by the old one (unique: %s)", (unique) =>
+    run(function* () {
+      const [old, next] = [releaseOf(Old, unique), releaseOf(New, unique)]
+      const readAll = (map: typeof old, ...labels: Array<string>) =>
+        Effect.all([
+          Effect.forEach(labels, (equals) => map.by.label.keys({ equals })),
+          map.by.label.count(),
+          map.totals.all.get("")
+        ])
+      yield* old.set("a", { n: 1 })
+      yield* Effect.all([readAll(old), readAll(next)])
+      yield* next.setMany(["a", "b", "c"].map((id, i) => [id, { n: i + 1, x: id }]))
+      yield* old.setMany(["a", "b", "c"].map((id, i) => [id, { n: i + 4 }]))
+      // The entry "b" is then pending for two reasons.
+      yield* Effect.andThen(mapOf(Old).set("b", { n: 7 }), old.remove("c"))
+      expect(yield* readAll(old, "4", "7")).toEqual([[["a"], ["b"]], 2, { count: 2, sum: 11 }])
+      yield* mapOf(Old).set("b", { n: 5 })
+      for (const map of [releaseOf(New, unique), next])
+        expect(yield* readAll(map, "4a", "5b")).toEqual([[["a"], ["b"]], 2, { count: 2, sum: 90 }])
+      expect(yield* Migrations.check([next])).toEqual([])
+    })
+  )
+})
