@@ -4,7 +4,7 @@
  */
 import { assert, it } from "vitest"
 import { Effect, Schema, Stream } from "effect"
-import { Archive, DJobs, Migrations, Store } from "../../src/index.ts"
+import { Archive, DJobs, DQueue, Migrations, Store } from "../../src/index.ts"
 import * as InspectJobs from "../../src/admin/inspect/jobs.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
@@ -78,6 +78,26 @@ it("an old worker skips more than a batch of a newer release's jobs, and deliver
       yield* leave(old, [{ n: -1 }])
       assert.deepStrictEqual(yield* work(old), [{ n: -1 }])
       assert.strictEqual((yield* work(newer)).filter(({ note }) => note === "new").length, 270)
+    })
+  ))
+
+it("an old release delivers the job that it has sent, although it had read its value from a newer one", () =>
+  simulate(
+    Effect.gen(function* () {
+      const Shards = new Servers().partitions(2)
+      const Old = Schema.Struct({ n: Schema.Int })
+      const New = Schema.Struct({ ...Old.fields, note: Schema.optionalKey(Schema.String) })
+      const queue = DQueue.make("queue", { value: Old, partitionBy: "local" })
+      const jobs = DJobs.make("jobs", { value: Old })
+      const ran: Array<unknown> = []
+      yield* Effect.gen(function* () {
+        const newer = DQueue.make("queue", { value: New, partitionBy: "local" })
+        const sent = Effect.flatMap(queue.take, (value) => Shards.send(jobs, target, value))
+        yield* Effect.provide(Effect.andThen(newer.offer({ n: 1, note: "new" }), sent), Shards.at(0))
+        const worker = Shards.worker(jobs, (value) => Effect.sync(() => void ran.push(value)))
+        yield* Effect.timeoutOption(worker, "12 seconds")
+      }).pipe(Effect.provide(Shards.layer))
+      assert.deepStrictEqual(ran, [{ n: 1 }])
     })
   ))
 

@@ -1,7 +1,7 @@
 /** What surrounds the rule that unknown fields stay with their key. The rule itself is a law of `CollectionSuite`. */
 import { Effect, Logger, Option, Schema, SchemaGetter, Stream } from "effect"
 import { describe, expect, it } from "vitest"
-import { Archive, DDoc, DMap, DQueue, Migrations, Store, Tx } from "../../../src/index.ts"
+import { Archive, DDoc, DJobs, DMap, DQueue, Migrations, Store, Tx } from "../../../src/index.ts"
 import { permissionsMap } from "../../../src/core/SystemKeys.ts"
 
 const key = Schema.String
@@ -86,6 +86,22 @@ describe("a forwarded object", () => {
       const edit = target.update("a", () => ({ n: 2 }))
       yield* Tx.transact(Effect.andThen(forwardTo(target), edit))
       expect(yield* mapOf(New).values()).toEqual([{ n: 2, x: "kept" }])
+    }))
+
+  it("has only the known fields if it is a leaf of a document or a job's result, whose bytes are of another kind", () =>
+    run(function* () {
+      const docOf = (leaf: typeof Old) =>
+        DDoc.make("d", { value: Schema.Struct({ all: Schema.Array(leaf) }), initial: { all: [] } })
+      const jobsOf = (result: typeof Old) => DJobs.make("j", { value: key, result })
+      const value = { n: 1, x: "" }
+      yield* docOf(New).set({ all: [value] })
+      yield* mapOf(Schema.Array(Old), "lists").set("a", yield* docOf(Old).at("all").get)
+      expect(yield* mapOf(Schema.Array(New), "lists").values()).toEqual([[{ n: 1 }]])
+      expect(yield* Migrations.check([mapOf(Schema.Array(Old), "lists")])).toEqual([])
+      yield* jobsOf(New).add("", { id: "a", keepResult: "1 hour" })
+      yield* jobsOf(New).process(() => Effect.succeed(value))
+      yield* mapOf(Old).set("a", yield* jobsOf(Old).awaitResult("a"))
+      expect(yield* mapOf(New).values()).toEqual([{ n: 1 }])
     }))
 
   const Other = Schema.Struct({ n, box: x })
