@@ -124,6 +124,7 @@ const takingLong = [
   "test/copies/sameVersion.test.ts",
   "test/effect/activities.test.ts",
   "test/joins/law.test.ts",
+  "test/newFields/matrix.test.ts",
   "test/roles/dashboard.test.ts",
   "test/roles/server.test.ts",
   "test/year/deleted.test.ts"

@@ -25,6 +25,8 @@ export interface Change {
   readonly contentsOf: (value: any) => Contents
   /** Which writes over a value can't keep its field, and so must be refused. */
   readonly refuses?: "edits" | "all"
+  /** Whether all programs run after this change even without `WEFT_SCALE=full`. */
+  readonly isSample?: boolean
 }
 
 export interface Around {
@@ -80,6 +82,7 @@ const down = ({ x: _, ...value }: typeof Required.Type) => value
 const migrated = (hasUp: boolean): Change => ({
   ...flat,
   refuses: "all",
+  isSample: hasUp,
   declare: (isNew, { convert, schema } = bare) => ({
     value: schema(isNew ? Required : Old),
     migrations: [
@@ -94,12 +97,14 @@ export const changes: Readonly<Record<string, Change>> = {
   "an optional field": flat,
   "a field with a default": {
     ...flat,
+    isSample: true,
     declare: adding((more) => Schema.Struct({ name, edits, ...more }), {
       x: Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("default")))
     })
   },
   "a field of a class": {
     ...flat,
+    isSample: true,
     declare: adding((more) => ("x" in more ? NewClass : OldClass)),
     make: (name, x) => new (x === undefined ? OldClass : NewClass)(flat.make(name, x)),
     edit: (value) => new OldClass(flat.edit(value))

@@ -8,6 +8,7 @@
 import { Effect, Layer, Logger, Result } from "effect"
 import { describe, expect, it } from "vitest"
 import { Store, StoreError } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { Client, Collections } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
 import { portOf } from "../../packages/server/test/support/endUsers.ts"
@@ -26,7 +27,10 @@ const expectedOf = ({ overwrites, ...row }: Row, { refuses }: Change, via: Via):
 const cellsOf = (change: Change, via: Via) => {
   const [old, next] = [releaseOf(change, false), releaseOf(change, true)]
   // A tuple space has no reverse migrations.
-  const applies = (row: Row) => row[via] !== undefined && (row.kind !== tuples || old.migrations === undefined)
+  const canRun = (row: Row) => row[via] !== undefined && (row.kind !== tuples || old.migrations === undefined)
+  // Only a write over a value depends on where the field is.
+  const isNeeded = (row: Row) => row.overwrites !== undefined || row[via] === "refused" || change.isSample === true
+  const applies = (row: Row) => canRun(row) && (isFullScale || isNeeded(row))
   return rows.filter(applies).map((row, i) => ({
     row,
     old: row.kind.open(`cell ${i}`, old),
@@ -65,7 +69,9 @@ const inTypedClient = Effect.fnUntraced(function* (cells: ReadonlyArray<Cell>, c
     Object.fromEntries(cells.map((cell, i) => [`cell${i}`, cell[release][cell.row.kind.served!]]))
   const server = yield* Layer.build(StoreServer.layerWith(apiOf("next"), { port: 0 }))
   const remote: Readonly<Record<string, unknown>> = Collections.remote(apiOf("old"))
-  const all = Effect.forEach(cells, (cell, i) => outcomeOf(cell, change, { [cell.row.kind.served!]: remote[`cell${i}`] }))
+  const all = Effect.forEach(cells, (cell, i) =>
+    outcomeOf(cell, change, { [cell.row.kind.served!]: remote[`cell${i}`] })
+  )
   return yield* Effect.provide(all, Client.layer(apiOf("old"), `weft://127.0.0.1:${portOf(server)}`))
 })
 

@@ -1,7 +1,6 @@
 /**
- * If `Migrations.check` finds no error, the new release can update every stored entry without losing data. Covers
- * dropped fields, defaults, and stores that have skipped releases. A reversal is a migration that undoes an earlier
- * change.
+ * If `Migrations.check` finds no error, the new release loses no data when it updates a stored entry. Covers dropped
+ * fields, defaults, and stores that have skipped releases. A reversal is a migration that undoes an earlier change.
  */
 import { assert, expect, it } from "@effect/vitest"
 import { DateTime, Effect, Layer, Logger, Option, Schema, SchemaGetter } from "effect"
@@ -27,29 +26,31 @@ const runLayerCheck = <C extends { readonly name: string }>(collection: C) =>
 
 const Named = Schema.Struct({ name: text })
 const Noted = Schema.Struct({ name: text, note: Schema.optionalKey(text) })
+/** A process can't run another release's check on an object, so it can't update a value with unknown fields. */
+const checked = (struct: Any): Any => struct.check(Schema.makeFilter(() => true))
+const Checked = checked(Noted)
 const noted = { name: "Ada", note: "" }
 const rename = (user: object) => ({ ...user, name: "Eve" })
 const dropNote = Migrations.migration(Noted, ({ name }) => ({ name }))
 
 for (const written of ["never", "before", "after"]) {
-  it.effect(`check reports a dropped optional field, and its advice works (the new Schema wrote: ${written})`, () =>
-    Effect.gen(function* () {
-      if (written === "before") yield* mapOf(Named).set(0, { name: "Bob" })
-      yield* mapOf(Noted).set(1, noted)
-      yield* mapOf(Noted).set(2, { name: "Cy" })
-      if (written === "after") yield* mapOf(Named).set(0, { name: "Bob" })
-      const [error, ...others] = yield* errorsOf(mapOf(Named))
-      assert.match(error!, /key 1\b.*rollback.*has dropped the field, add a Migrations\.migration /)
-      assert.isEmpty(others)
-      yield* runLayerCheck(mapOf(Named))
-      yield* fails(mapOf(Named).modify(1, rename), "Undecodable", /rollback.*has dropped the field/)
+  it.effect(
+    `a dropped optional field is no error, and a migration can drop it (the new Schema wrote: ${written})`,
+    () =>
+      Effect.gen(function* () {
+        if (written === "before") yield* mapOf(Named).set(0, { name: "Bob" })
+        yield* mapOf(Noted).set(1, noted)
+        yield* mapOf(Noted).set(2, { name: "Cy" })
+        if (written === "after") yield* mapOf(Named).set(0, { name: "Bob" })
+        yield* gives(errorsOf(mapOf(Named)), [])
+        yield* runLayerCheck(mapOf(Named))
 
-      if (written === "before") assert.match((yield* errorsOf(mapOf(Named, dropNote))).join(), /storedVersion: 2/)
-      const mended = mapOf(written === "before" ? Named.annotate({ storedVersion: 2 }) : Named, dropNote)
-      yield* gives(errorsOf(mended), [])
-      yield* mended.modify(1, rename)
-      yield* gives(mended.get(1), Option.some({ name: "Eve" }))
-    }).pipe(inMemory)
+        if (written === "before") assert.match((yield* errorsOf(mapOf(Named, dropNote))).join(), /storedVersion: 2/)
+        const mended = mapOf(written === "before" ? Named.annotate({ storedVersion: 2 }) : Named, dropNote)
+        yield* gives(errorsOf(mended), [])
+        yield* mended.modify(1, rename)
+        yield* gives(mended.get(1), Option.some({ name: "Eve" }))
+      }).pipe(inMemory)
   )
 }
 
@@ -76,21 +77,20 @@ it.effect("if a Schema needs a new storedVersion, check does not also report its
   }).pipe(inMemory)
 )
 
-it.effect("check reports a dropped field in each kind of collection where an update would lose it", () =>
+it.effect("check reports a dropped field in each kind of collection where a check on it prevents updates", () =>
   Effect.gen(function* () {
-    yield* DRef.make("ref", { value: Noted, initial: noted }).set(noted)
-    yield* DQueue.make("queue", { value: Noted }).offer(noted)
-    yield* DJobs.make("jobs", { value: Noted }).add(noted)
-    yield* DDoc.make("doc", { value: Noted, initial: noted }).set(noted)
-    yield* DTopic.make("topic", { value: Noted }).publish(noted)
-    const [value, initial] = [Named, { name: "" }]
-    assert.lengthOf(yield* errorsOf(DRef.make("ref", { value, initial })), 1)
+    yield* DRef.make("ref", { value: Checked, initial: noted }).set(noted)
+    yield* DQueue.make("queue", { value: Checked }).offer(noted)
+    yield* DJobs.make("jobs", { value: Checked }).add(noted)
+    yield* DTopic.make("topic", { value: Checked }).publish(noted)
+    const value = checked(Named)
+    const ref = DRef.make("ref", { value, initial: { name: "" } })
+    assert.lengthOf(yield* errorsOf(ref), 1)
+    yield* runLayerCheck(ref)
+    yield* fails(ref.update(rename), "Undecodable", /would lose/)
     assert.lengthOf(yield* errorsOf(DQueue.make("queue", { value })), 1)
     assert.lengthOf(yield* errorsOf(DJobs.make("jobs", { value })), 1)
     yield* gives(errorsOf(DTopic.make("topic", { value })), [])
-    const doc = DDoc.make("doc", { value, initial })
-    yield* gives(errorsOf(doc), [])
-    yield* doc.update(rename)
   }).pipe(inMemory)
 )
 
@@ -113,10 +113,10 @@ it.effect("layerCheck fails for an unreadable entry, even after many entries tha
   Effect.gen(function* () {
     const Short = text.check(Schema.makeFilter((name) => name.length < 4))
     const Any = text.check(Schema.makeFilter(() => true))
-    const before = mapOf(Schema.Struct({ ...Noted.fields, name: Any }))
+    const before = mapOf(checked(Schema.Struct({ ...Noted.fields, name: Any })))
     yield* before.setMany(Array.from({ length: 20 }, (_, id) => [id, noted]))
     yield* before.set(20, { name: "Barbara" })
-    const after = mapOf(Schema.Struct({ name: Short }))
+    const after = mapOf(checked(Schema.Struct({ name: Short })))
     assert.lengthOf(yield* errorsOf(after), 11)
     yield* fails(runLayerCheck(after), "SchemaMismatch", /key 20\b/)
   }).pipe(inMemory)
@@ -187,21 +187,6 @@ it.effect("an index read fails with SchemaMismatch after a default has changed, 
     for (const name of ["field", "of"] as const)
       yield* fails(usersWith("basic").by[name].count(basic), "SchemaMismatch", /a default .*`version: 2`/)
     yield* gives(usersWith("basic", 2).by.field.count(basic), 1)
-  }).pipe(inMemory)
-)
-
-it.effect("check reports a dropped field in a DDoc if an update can remove the object that has the field", () =>
-  Effect.gen(function* () {
-    const [Before, value] = [Schema.Record(text, Noted), Schema.Record(text, Named)]
-    yield* DDoc.make("doc", { value: Before, initial: {} }).set({ ada: noted })
-    const doc = DDoc.make("doc", { value, initial: {} })
-    const replace = () => ({ bob: { name: "Bob" } })
-    yield* fails(doc.update(replace), "Undecodable", /would lose/)
-    assert.match((yield* errorsOf(doc)).join(), /has dropped the field/)
-    yield* runLayerCheck(doc)
-    const mended = DDoc.make("doc", { value, initial: {}, migrations: [Migrations.migration(Before, (all) => all)] })
-    yield* gives(errorsOf(mended), [])
-    yield* mended.update(replace)
   }).pipe(inMemory)
 )
 

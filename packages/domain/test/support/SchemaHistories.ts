@@ -4,8 +4,9 @@
  * imports, rolls back and drops. A model in plain JavaScript (`evolution/Model.ts`) checks each result against the law:
  *
  * **A value reads back as it was written, or as a migration says, or the read fails with a typed error. An index or a
- * page gives exactly the right entries, or a typed error. So does a `View` or a `follow`, once it has caught up. No update
- * loses what its process can't see.** Where the guide promises success, an error is a failure too.
+ * page gives exactly the right entries, or a typed error. So does a `View` or a `follow`, once it has caught up. A value
+ * has only its key's unknown fields, or those of the very object that was read.** The model says for each write whether
+ * it keeps these fields, discards them, or is refused. Where the guide promises success, an error is a failure too.
  *
  * ```ts
  * SchemaHistories.suite("mine", { layer: () => layer({}), histories: 1_000 })
@@ -50,9 +51,15 @@ const outcomes: ReadonlyArray<string> = Object.entries({
   "new literal": ["refused key", "refused value"],
   unreadable: ["take refused", "removed"],
   error: ["SchemaMismatch", "Undecodable", "NotUnique"],
-  "update with a new field": ["kept", "refused"],
+  "write with a new field": ["kept", "refused"],
+  "update with a new field": ["kept", "discarded", "refused"],
+  "move with a new field": ["kept", "discarded"],
+  "copy with a new field": ["kept"],
+  "getAndSet with a new field": ["discarded"],
+  write: ["after an expiry"],
+  "write through a reverse migration": ["converted", "refused"],
   "update through a reverse migration": ["kept", "converted", "refused"],
-  "move through a reverse migration": ["kept", "converted", "refused"],
+  "move through a reverse migration": ["kept", "converted", "discarded"],
   "write of a part through a reverse migration": ["converted", "refused"],
   together: ["two versions", "beside migrate"],
   View: ["right", "fails"],

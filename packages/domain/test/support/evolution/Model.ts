@@ -2,7 +2,7 @@
  * The oracle: what a collection contains, and what the guide promises to each release that reads it. It knows how each
  * Schema came about, and never compares Schemas or looks at the store.
  */
-import { exactText, hasFields, textWithout } from "../schemas/exactText.ts"
+import { exactText, textWithout } from "../schemas/exactText.ts"
 import type { Kind } from "./kinds.ts"
 import { convert, convertBack, isAllowed, type Ranks, type Release, type Version, versionsAfter } from "./releases.ts"
 import { refused, withFieldsOf } from "./unknownFields.ts"
@@ -161,7 +161,7 @@ export const afterBlindWrite = (
 
 /**
  * A write of the very value that a read has returned, over another entry or none. An object brings its own unknown
- * fields, and gets no others. A migration may return a constant, so its result counts only if Weft can copy it.
+ * fields, and gets no others. That does not hold for a constant, which a migration returns at each call.
  */
 export const afterCopy = (
   kind: Kind,
@@ -170,10 +170,11 @@ export const afterCopy = (
   value: unknown,
   target: Entry | undefined
 ): ReadonlyArray<Outcome> => {
-  const isObject = typeof value === "object" && value !== null
-  const isPlain = isObject && (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype)
-  if (isPlain || source.how === "without new fields" || (hasFields(value) && !source.how.startsWith("migrated")))
-    return [outcome(source, "kept", unchanged(source))]
+  const { how, rewritten, stored } = source
+  const again =
+    how === "migrated back" ? convertBack(stored.value, release.back!.from, release.version) : rewritten.value
+  const isConstant = how.startsWith("migrated") && again === value
+  if (typeof value === "object" && value !== null && !isConstant) return [outcome(source, "kept", unchanged(source))]
   return target === undefined ? [replacedBy(release, value, source)] : afterBlindWrite(kind, release, target, value)
 }
 

@@ -54,6 +54,7 @@ const withElementsOf = (unknown: ReadonlyArray<string>, old: ReadonlyArray<unkno
   const mayHaveEdited = left.size > 0 && sources.includes(undefined)
   if (mayHaveEdited && old.some((_, i) => seen[i] !== whole[i] && sources[i] !== i)) return refused
   // Nothing tells which of two elements that look alike was removed.
-  const hasTwin = (gone: number) => sources.some((i) => i !== undefined && seen[i] === seen[gone] && whole[i] !== whole[gone])
+  const hasTwin = (gone: number) =>
+    sources.some((i) => i !== undefined && seen[i] === seen[gone] && whole[i] !== whole[gone])
   return [...left].some(hasTwin) ? refused : sources.map((source, i) => (source === undefined ? next[i] : old[source]))
 }
