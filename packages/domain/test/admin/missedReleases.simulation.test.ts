@@ -36,6 +36,8 @@ interface Tenant {
   /** What each entry must read as, under the last release that the store got. */
   rows: ReadonlyArray<Row>
   last: Version
+  /** The versions that have written, in the order of their schema numbers. */
+  readonly written: Array<Version>
 }
 
 const schemaOf = ({ fields, storedVersion }: Version): Schema.Codec<any, any> =>
@@ -89,15 +91,18 @@ class History {
   }
 
   /** Returns the release, changed as the error `message` of `check` advises. */
-  private applyAdvice(release: Release, { last }: Tenant, message: string): Release {
+  private applyAdvice(release: Release, { last, written }: Tenant, message: string): Release {
     this.log.push(message)
     const version = /storedVersion: (\d+)/.exec(message)?.[1]
-    const advice = /Add another|Add a migration|has dropped the field/.exec(message)?.[0]
+    const advice = /Add another|Add a migration/.exec(message)?.[0]
     this.outcomes.add(version === undefined ? advice! : "storedVersion")
     if (version !== undefined) return { ...release, storedVersion: Number(version) }
     assert.isDefined(advice)
-    assert.notInclude(release.migrations.map(textOf), textOf(last), "The advice was followed already")
-    return { ...release, migrations: [...release.migrations, last] }
+    // A release keeps a field that it has dropped without a migration. So the values may be older than the last release.
+    const number = /incompatible schema \(number (\d+)/.exec(message)?.[1]
+    const from = number === undefined ? last : written[Number(number) - 1]!
+    assert.notInclude(release.migrations.map(textOf), textOf(from), "The advice was followed already")
+    return { ...release, migrations: [...release.migrations, from] }
   }
 
   private checkUntilClean(release: Release, tenants: ReadonlyArray<Tenant>): Effect.Effect<Release, unknown> {
@@ -131,6 +136,7 @@ class History {
       yield* Migrations.migrate(map)
       tenant.rows = [...rows, added]
       tenant.last = release
+      if (!tenant.written.map(textOf).includes(textOf(release))) tenant.written.push(release)
     }).pipe(asNewProcess(tenant))
   }
 
@@ -140,7 +146,7 @@ class History {
       const tenants: Array<Tenant> = []
       while (tenants.length < 3) {
         const backend = Context.get(yield* Layer.build(Layer.fresh(MemoryBackend.layer())), Backend)
-        tenants.push({ backend, rows: [], last: release })
+        tenants.push({ backend, rows: [], last: release, written: [] })
         yield* this.use(release, tenants.at(-1)!)
       }
       for (let number = 1; number <= 6; number++) {
@@ -164,7 +170,7 @@ it.live(
           Effect.sync(() => console.error(`Replay with WEFT_SEED=${seed}\n${history.log.join("\n")}`))
         )
       }
-      const all = ["Add another", "Add a migration", "has dropped the field", "storedVersion", "missed a reversal"]
+      const all = ["Add another", "Add a migration", "storedVersion", "missed a reversal"]
       assert.sameMembers([...outcomes], all)
     }).pipe(Effect.provide(Logger.layer([]))),
   isFullScale ? 3_600_000 : 180_000

@@ -36,13 +36,10 @@ const write = (fleet: Fleet, release: Release, id: number, fields: User = {}) =>
   return fleet.script(release, ({ users }) => users.set(id, { ...userOf(release, id, 0), ...fields }))
 }
 
-/**
- * Asserts that the check passes, or has only the error `expected`. The release must then work: first as a canary, then
- * alone.
- */
-const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release, expected = /^$/) {
+/** Asserts that the check passes. The release must then work: first as a canary, then alone. */
+const deploy = Effect.fnUntraced(function* (fleet: Fleet, release: Release) {
   fleet.log.push(`deploy ${JSON.stringify(release)}`)
-  assert.match(yield* check(fleet, release), expected)
+  assert.equal(yield* check(fleet, release), "")
   const started = Effect.tap(fleet.start(release), layerCheck)
   const processes = yield* Effect.replicateEffect(started, fleet.random.between(1, 2), { concurrency: "unbounded" })
   yield* fleet.serve([...fleet.serving, ...processes])
@@ -156,10 +153,10 @@ const typo = (isNeeded: boolean) =>
     const [misspelt, next] = [withField(before, `nte${id}`), withField(before, `note${id}`)]
     yield* deploy(fleet, misspelt)
     yield* write(fleet, misspelt, id, isNeeded ? { [`nte${id}`]: "text" } : {})
-    yield* deploy(fleet, before, isNeeded ? new RegExp(`^.*key ${id}\\b.*would lose a field.*$`) : undefined)
+    yield* deploy(fleet, before)
     if (isNeeded) yield* migrate(fleet, before)
     yield* expectError(fleet, next, `nte${id}`)
-    if (isNeeded) yield* write(fleet, before, id)
+    if (isNeeded) yield* fleet.script(before, ({ users }) => users.getAndSet(id, userOf(before, id, 0)))
     yield* migrate(fleet, fleet.random.pick([before, next]))
     yield* deploy(fleet, next)
   })

@@ -278,7 +278,7 @@ const checkLaws: ReadonlyArray<Law> = [
       const state = Schema.optionalKey(Schema.Literals(["open", "done"]))
       const planned = Migrations.migration(Schema.Struct({ title, state }), (task) => ({ ...task, plan: "free" }))
       const changes = [
-        { more: { note: text }, written: { note: "a" }, said: /if it updates a value/, canRead: true },
+        { more: { note: text }, written: { note: "a" }, said: /keep a new field when it edits/, canRead: true },
         { more: { state: text }, written: { state: "late" }, said: /if it reads a value/, canRead: false },
         { more: { plan: title }, migrations: [planned], written: { plan: "paid" }, said: /each value/, canRead: false }
       ]
