@@ -192,7 +192,9 @@ const copy = Effect.fnUntraced(function* (world: World, process: Process) {
     seen = Option.some(value)
     return kind.layout === "keyed" ? handle.write(target!.key, value) : handle.update!(target!, () => value)
   })
-  const isAtomic = random.chance(0.5)
+  // An object that was read before its process has learned of the newer Schema counts as any other value. A transaction
+  // then reads it again.
+  const isAtomic = !readingsOf(release, source!).every(({ isPartial }) => isPartial) || random.chance(0.5)
   const hasSucceeded = yield* runWrite(world, process, {
     text: `copy ${source!.key} to ${target!.key}${isAtomic ? " in a transaction" : ""}`,
     operation: isAtomic ? Tx.transact(steps) : steps,
