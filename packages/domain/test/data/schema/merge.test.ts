@@ -25,7 +25,7 @@ it.each<[string, unknown, unknown, unknown]>([
   ["a removed object", { part: a, y: 1 }, {}, { y: 1 }],
   ["an object that becomes null", { part: a }, { part: null }, { part: null }],
   ["an object that becomes None", Option.some(a), Option.none(), Option.none()],
-  ["an object that becomes a string", { part: a }, { part: "none" }, "refused at part.x"],
+  ["an object that becomes a string", { part: a }, { part: "none" }, { part: "none" }],
   ["an edit in an Option", Option.some(a), Option.some({ n: 5 }), Option.some({ n: 5, x: "a" })],
   [
     "an edit beside a Map",

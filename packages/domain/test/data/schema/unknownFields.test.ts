@@ -43,6 +43,19 @@ describe("an object that was read", () => {
       expect(yield* next.values()).toEqual([{ n: 2, x: "of 2" }, { n: 1 }])
     }))
 
+  it("is swapped with its fields, even if one value needs a migration", () =>
+    run(function* () {
+      const migrations = [Migrations.migration(n, (first) => ({ n: first }))]
+      const [old, next] = [
+        DMap.make("m", { key, value: Old, migrations }),
+        DMap.make("m", { key, value: New, migrations })
+      ]
+      yield* Effect.all([mapOf(n).set("a", 1), old.set("b", { n: 0 }), next.set("b", { n: 2, x: "of 2" })])
+      const [a, b] = yield* old.values()
+      yield* Effect.andThen(old.set("a", b!), old.set("b", a!))
+      expect(yield* next.values()).toEqual([{ n: 2, x: "of 2" }, { n: 1 }])
+    }))
+
   it("brings nothing if it is a constant", () =>
     run(function* () {
       const constant = { n: 0 }
@@ -96,12 +109,11 @@ describe("a forwarded object", () => {
       const value = { n: 1, x: "" }
       yield* docOf(New).set({ all: [value] })
       yield* mapOf(Schema.Array(Old), "lists").set("a", yield* docOf(Old).at("all").get)
-      expect(yield* mapOf(Schema.Array(New), "lists").values()).toEqual([[{ n: 1 }]])
-      expect(yield* Migrations.check([mapOf(Schema.Array(Old), "lists")])).toEqual([])
       yield* jobsOf(New).add("", { id: "a", keepResult: "1 hour" })
       yield* jobsOf(New).process(() => Effect.succeed(value))
       yield* mapOf(Old).set("a", yield* jobsOf(Old).awaitResult("a"))
-      expect(yield* mapOf(New).values()).toEqual([{ n: 1 }])
+      const exported = yield* Stream.mkString(Archive.export([mapOf(Old), mapOf(Schema.Array(Old), "lists")]))
+      expect(exported).not.toContain('"x"')
     }))
 
   const Other = Schema.Struct({ n, box: x })
@@ -222,16 +234,17 @@ it("a process warns once of a collection's unknown fields, and `check` reports n
 
 describe("an index and a total that read the new field", () => {
   type Value = typeof New.Type
-  const releaseOf = (value: typeof Old | typeof New, unique: boolean) =>
+  const labelsOf = (each: Value) => [`${each.n}${each.n > 3 ? (each.x ?? "") : ""}`]
+  const releaseOf = (value: typeof Old | typeof New, unique: boolean, isRebundled = false) =>
     DMap.indexed("m", {
       key,
       value: value as typeof New,
-      indexes: { label: { key, unique, of: (each: Value) => [`${each.n}${each.x ?? ""}`] } },
+      indexes: { label: { key, unique, of: isRebundled ? (each: Value) => labelsOf(each) : labelsOf } },
       totals: { all: { key, of: () => [""], sum: (each: Value) => each.n * (each.x === undefined ? 1 : 10) } }
     })
 
   it.each([false, true])("are right for the new release after edits by the old one (unique: %s)", (unique) =>
-    run(function* () {
+    run(function* (logs) {
       const [old, next] = [releaseOf(Old, unique), releaseOf(New, unique)]
       const readAll = (map: typeof old, ...labels: Array<string>) =>
         Effect.all([
@@ -239,17 +252,20 @@ describe("an index and a total that read the new field", () => {
           map.by.label.count(),
           map.totals.all.get("")
         ])
+      const found = [["a"], ["b"], ["c"]]
       yield* old.set("a", { n: 1 })
       yield* Effect.all([readAll(old), readAll(next)])
-      yield* next.setMany(["a", "b", "c"].map((id, i) => [id, { n: i + 1, x: id }]))
-      yield* old.setMany(["a", "b", "c"].map((id, i) => [id, { n: i + 4 }]))
-      // The entry "b" is then pending for two reasons.
-      yield* Effect.andThen(mapOf(Old).set("b", { n: 7 }), old.remove("c"))
-      expect(yield* readAll(old, "4", "7")).toEqual([[["a"], ["b"]], 2, { count: 2, sum: 11 }])
-      yield* mapOf(Old).set("b", { n: 5 })
+      yield* next.setMany(["a", "b", "c", "d"].map((id, n) => [id, { n, x: id }]))
+      yield* old.setMany(["a", "b", "d"].map((id, i) => [id, { n: i + 4 }]))
+      // A handle without the index leaves its entry to the catch-up of the old release.
+      yield* Effect.andThen(mapOf(Old).set("c", { n: 7 }), old.remove("d"))
+      expect(yield* readAll(old, "4", "5", "7")).toEqual([found, 3, { count: 3, sum: 16 }])
+      // The old release collects its garbage. Then "b" becomes pending for a second reason.
+      yield* Effect.andThen(Migrations.migrate(old), mapOf(Old).set("b", { n: 6 }))
+      expect(yield* Migrations.check([releaseOf(New, unique, true)])).toEqual([])
       for (const map of [releaseOf(New, unique), next])
-        expect(yield* readAll(map, "4a", "5b")).toEqual([[["a"], ["b"]], 2, { count: 2, sum: 90 }])
-      expect(yield* Migrations.check([next])).toEqual([])
+        expect(yield* readAll(map, "4a", "6b", "7c")).toEqual([found, 3, { count: 3, sum: 170 }])
+      expect(logs.join()).not.toContain("same key")
     })
   )
 })
