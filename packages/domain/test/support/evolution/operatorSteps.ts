@@ -71,8 +71,9 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
   if (version.edge === "unpromised") yield* check(world, process)
   // The most interesting moment of a deploy is when the previous release reads the first values of the new one.
   const previous = world.processes.findLast(({ release }) => release.version === last.version)
-  if (previous === undefined || random.chance(0.4)) return
-  for (const step of random.shuffle(stepsOfOldRelease).slice(0, version.edge === "extended" ? 5 : 1)) {
+  if (previous === undefined || random.chance(0.3)) return
+  const seesParts = version.edge === "extended" || previous.release.back !== undefined
+  for (const step of random.shuffle(stepsOfOldRelease).slice(0, seesParts ? 4 : 1)) {
     yield* writeSteps.write(world, process)
     yield* step(world, previous)
   }

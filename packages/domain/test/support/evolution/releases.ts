@@ -157,14 +157,22 @@ const hasLoneBranch = (plan: Plan): boolean => {
 const int = leaf("int")
 const rankFields = ["id", "group"].map((name) => ({ name, presence: "required", plan: int }) as const)
 
+/** A struct that may get a new field, alone or in a container. The rules for these differ. */
+const drawInnerStruct = (random: Prng): Plan => {
+  const of = drawStruct(random, 1)
+  const name = random.pick([undefined, "array", "array", "array", "record", "option", "map"] as const)
+  return name === undefined ? of : { t: "container", name, of }
+}
+
 export const firstVersion = (random: Prng, root: Root): Version => {
   const literals: Plan = { t: "literals", values: random.pick([["a", "007"], [10]]) }
   if (root === "key") return versionOf({ t: "tuple", of: random.shuffle([literals, int]) }, root, false)
   if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
-  const drawn = drawStruct(random, random.chance(0.5) ? 2 : 1)
-  if (root === "document" && hasLoneBranch(drawn)) return firstVersion(random, root)
+  const drawn = drawStruct(random, random.chance(0.3) ? 2 : 1)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
   if (random.chance(0.4)) fields.push({ name: "f", presence: "required", plan: literals })
+  if (random.chance(0.5)) fields.push({ name: "e", presence: "required", plan: drawInnerStruct(random) })
+  if (root === "document" && fields.some(({ plan }) => hasLoneBranch(plan))) return firstVersion(random, root)
   return versionOf(
     { t: "struct", fields: [...fields, ...rankFields], isClass: root === "any" && drawn.isClass },
     root,

@@ -193,9 +193,12 @@ const drawChange = (random: Prng, whole: Plan, edits: Readonly<Record<string, Ed
 export const drawAllowedChange = (random: Prng, plan: Plan): Change | undefined =>
   drawChange(random, plan, allowedEdits)
 
-/** Adds an optional field to a struct. Returns `undefined` if there is none. */
-export const drawNewField = (random: Prng, plan: Plan): Change | undefined =>
-  drawChange(random, plan, { "new optional field": allowedEdits["new optional field"]! })
+/** Adds an optional field to a struct, preferably an inner one. Returns `undefined` if there is none. */
+export const drawNewField = (random: Prng, plan: Plan): Change | undefined => {
+  const draw = () => drawChange(random, plan, { "new optional field": allowedEdits["new optional field"]! })
+  const first = draw()
+  return first?.text.startsWith(formatPlan(plan)) === true ? draw() : first
+}
 
 /** Adds a literal to a part that has literals. Returns `undefined` if there is none. */
 export const drawNewLiteral = (random: Prng, plan: Plan): Change | undefined =>
