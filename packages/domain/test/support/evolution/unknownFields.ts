@@ -19,7 +19,7 @@ export const withFieldsOf = (unknown: ReadonlyArray<string>, old: unknown, next:
   if (seen === exactText(next)) return old
   if (Array.isArray(old) && Array.isArray(next)) return withElementsOf(unknown, old, next)
   // The fields of an object go with it.
-  if (next === null || next === undefined || (Option.isOption(next) && Option.isNone(next))) return next
+  if (next === null || typeof next !== "object" || (Option.isOption(next) && Option.isNone(next))) return next
   if (Option.isOption(old) && Option.isOption(next)) {
     const inner = withFieldsOf(unknown, Option.getOrThrow(old), Option.getOrThrow(next))
     return unlessRefused([inner], Option.some(inner))
