@@ -289,7 +289,7 @@ const checkLaws: ReadonlyArray<Law> = [
         assert.match(yield* messages(next, "warning"), said)
         yield* next.set("a", { title: "a", ...written })
         yield* gives(Effect.isSuccess(running.get("a")), canRead)
-        const update = running.update("a", (task) => ({ ...task, title: "b" }))
+        const update = running.modify("a", (task) => ({ ...task, title: "b" }))
         yield* canRead ? update : fails(update, "Undecodable")
         yield* gives(next.values(), [{ title: canRead ? "b" : "a", ...written }])
         yield* gives(Migrations.check([next]), [])
