@@ -24,7 +24,7 @@ export interface Change {
   readonly edit: (value: any) => any
   readonly contentsOf: (value: any) => Contents
   /** Which writes over a value can't keep its field, and so must be refused. */
-  readonly refuses?: "edits" | "all"
+  readonly refuses?: "local edits" | "edits" | "all"
   /** Whether all programs run after this change even without `WEFT_SCALE=full`. */
   readonly isSample?: boolean
 }
@@ -132,7 +132,8 @@ export const changes: Readonly<Record<string, Change>> = {
   },
   "a field in JSON text": {
     ...nested,
-    refuses: "edits",
+    // A server has the new Schema, so it can merge what the text decodes to.
+    refuses: "local edits",
     declare: adding((more) => Schema.Struct({ name, part: Schema.fromJsonString(Schema.Struct({ edits, ...more })) }))
   },
   "a required field, which a reverse migration cuts": migrated(false),

@@ -2,12 +2,12 @@
  * What becomes of a field that only the new release knows, when the old release does ordinary things? Each cell runs one
  * program (`programs.ts`) after one change of the Schema (`changes.ts`), with local handles or in a typed client.
  *
- * No edit in place loses the field. It succeeds, unless it edits a list's item, an array's element or JSON text that has
- * the field, or a value that a reverse migration cuts.
+ * No edit in place loses the field. It succeeds, unless it edits a list's item or an array's element that has the
+ * field. With local handles, it also fails for such JSON text, and for a value that a reverse migration cuts.
  */
-import { Effect, Layer, Logger, Result } from "effect"
+import { Effect, Layer, Logger, Result, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Store, StoreError } from "@weft/domain"
+import { DMap, Migrations, Store, StoreError } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Client, Collections } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
@@ -19,7 +19,8 @@ import { type Outcome, type Row, rows } from "./programs.ts"
 type Via = "local" | "typed"
 
 const expectedOf = ({ overwrites, ...row }: Row, { refuses }: Change, via: Via): Outcome => {
-  const isRefused = refuses === "all" ? overwrites !== undefined : refuses === "edits" && overwrites === "with an edit"
+  const refusesEdits = refuses === "edits" || (refuses === "local edits" && via === "local")
+  const isRefused = refuses === "all" ? overwrites !== undefined : refusesEdits && overwrites === "with an edit"
   return isRefused ? "refused" : row[via]!
 }
 
@@ -91,4 +92,26 @@ describe.for(Object.entries(changes))("after a release has added %s", ([, change
   it("the old release follows the rule for unknown fields", () => check(change, "local"))
   // Migrations run only on a server.
   if (change.refuses !== "all") it("so does its typed client", () => check(change, "typed"))
+})
+
+it("after a rollback, a typed client updates each account, whether the new release has touched it or not", () => {
+  const [key, balance] = [Schema.String, Schema.Int]
+  const plan = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
+  const old = { accounts: DMap.make("accounts", { key, value: Schema.Struct({ balance }) }) }
+  const next = { accounts: DMap.make("accounts", { key, value: Schema.Struct({ balance, plan }) }) }
+  const ids = ["paid", "touched", "untouched"]
+  const deposit = (id: string) => Collections.remote(old).accounts.update(id, (each) => ({ balance: each.balance + 1 }))
+  return Effect.gen(function* () {
+    yield* old.accounts.setMany(ids.map((id) => [id, { balance: 0 }]))
+    yield* next.accounts.set("paid", { balance: 0, plan: "paid" })
+    yield* next.accounts.update("touched", (account) => ({ ...account, balance: 1 }))
+    yield* Migrations.migrate(old.accounts)
+    const server = yield* Layer.build(StoreServer.layerWith(next, { port: 0 }))
+    yield* Effect.provide(Effect.forEach(ids, deposit), Client.layer(old, `weft://127.0.0.1:${portOf(server)}`))
+    expect(yield* next.accounts.values()).toEqual([
+      { balance: 1, plan: "paid" },
+      { balance: 2, plan: "free" },
+      { balance: 1, plan: "free" }
+    ])
+  }).pipe(Effect.scoped, Effect.provide([Store.layerMemory, Logger.layer([])]), Effect.runPromise)
 })
