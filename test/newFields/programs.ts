@@ -114,7 +114,13 @@ const keep = rowOf({ local: "kept", typed: "kept" })
 
 const removals: ReadonlyArray<Row> = [
   keep(map, "map: getAndSet", "C0 B0", ({ map }, { make }) => map.getAndSet("a", make("C"))),
-  keep(doc, "document: getAndSet", "C0 B0", ({ doc }, { make }) => doc.at("a").getAndSet(make("C"))),
+  // A write of any part converts the whole document, so a reverse migration that cuts it refuses even this one.
+  rowOf({ local: "kept", typed: "kept", overwrites: "with another value" })(
+    doc,
+    "document: getAndSet",
+    "C0 B0",
+    ({ doc }, { make }) => doc.at("a").getAndSet(make("C"))
+  ),
   keep(ref, "ref: getAndSet", "C0", ({ ref }, { make }) => ref.getAndSet(make("C"))),
   ...[
     keep(map, "map: remove one, add another", "B0 C0", ({ map }, { make }) =>
