@@ -9,7 +9,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic, Migrations, type Store, Tx } from "../../../src/index.ts"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic, Migrations, type Store } from "../../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
