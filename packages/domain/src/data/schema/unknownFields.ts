@@ -14,16 +14,16 @@ import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { hasSameContent } from "../../core/values/ValueMetadata.ts"
 import { findHidden, merge, type Path } from "./merge.ts"
 import { decodeAs, encodeAs } from "./newerValues.ts"
-import { mayHideInText } from "./replay.ts"
 
-/** The shapes of a cell in this process and in the newer release. */
-export interface Shapes {
+/** A write over a newer release's value. `seen` is `stored` after this process has decoded and encoded it. */
+export interface Write extends Readonly<Record<"stored" | "seen" | "next", Value>> {
+  readonly key: Key
+  /** The shapes of the values in this process and in the newer release. */
   readonly own: Shape
   readonly newer: Shape
+  /** Whether a transformation hides some of the unknown fields, as JSON text does. */
+  readonly isInText: boolean
 }
-
-/** The three values of a merge. `seen` is `stored` after this process has decoded and encoded it. */
-export type Versions = Readonly<Record<"stored" | "seen" | "next", Value>>
 
 const nodesOf = (shape: Shape): ReadonlyArray<Shape> => [shape, ...childrenOf(shape).flatMap(nodesOf)]
 
@@ -31,7 +31,7 @@ const nodesOf = (shape: Shape): ReadonlyArray<Shape> => [shape, ...childrenOf(sh
  * Whether an application's own check covers a new field. This process can't run that check, and the newer release
  * could not read a value that fails it.
  */
-export const checksNewField = (own: Shape, newer: Shape): boolean => traitsOf(own)(newer).isChecked
+export const checksNewField = (own: Shape, newer: Shape): boolean => checked(own)(newer)
 
 const hasChangedCheck = (own: Shape, newer: Shape): boolean => {
   const isChecked = (node: Shape): boolean =>
@@ -44,32 +44,21 @@ const hasChangedCheck = (own: Shape, newer: Shape): boolean => {
   return nodesOf(newer).some((node) => isChecked(node) && !isUnchanged(JSON.stringify(node)))
 }
 
-const traitsOf = memoize((own: Shape) =>
-  memoize((newer: Shape) => ({ isChecked: hasChangedCheck(own, newer), isInText: mayHideInText(own, newer) }))
-)
+const checked = memoize((own: Shape) => memoize((newer: Shape) => hasChangedCheck(own, newer)))
 
 /**
- * Returns `next` with the unknown fields of `stored`. `whole` has the shapes of the collection, and `cell` those of
- * these values. They differ for a leaf of a document.
- *
- * Fails without `mayMerge`, if the merge needs a guess, if the newer Schema may reject its result, or if this process would not read back
- * what it has written. The failure has the path of an unknown field, or is empty if that can't be told.
+ * Returns `next` with the unknown fields of `stored`. Fails without `mayMerge`, if the merge needs a guess, if the newer
+ * Schema rejects its result, or if this process would not read back what it has written. The failure has the path of an
+ * unknown field, or is empty if that can't be told.
  */
-export const withUnknownFields = (
-  whole: Shapes,
-  { newer, own }: Shapes,
-  key: Key,
-  versions: Versions,
-  mayMerge: boolean
-): Result.Result<Value, Path> => {
-  const { isChecked, isInText } = traitsOf(whole.own)(whole.newer)
-  const number = schemaNumberOf(versions.stored.bytes)
+export const withUnknownFields = (write: Write, mayMerge: boolean): Result.Result<Value, Path> => {
+  const { isInText, key, newer, own } = write
+  const number = schemaNumberOf(write.stored.bytes)
   const tried = Result.try((): Result.Result<Value, Path> => {
-    const stored = decodeAs(newer, versions.stored, key)
-    const [seen, next] = [decodeAs(own, versions.seen, key), decodeAs(own, versions.next, key)]
+    const stored = decodeAs(newer, write.stored, key)
+    const [seen, next] = [decodeAs(own, write.seen, key), decodeAs(own, write.next, key)]
     const refusal = () => Result.fail(findHidden(stored, seen, isInText) ?? [])
-    if (isChecked || !mayMerge || !hasSameContent(encodeAs(newer, stored, number, key), versions.stored))
-      return refusal()
+    if (!mayMerge || !hasSameContent(encodeAs(newer, stored, number, key), write.stored)) return refusal()
     return Result.flatMap(merge(stored, seen, next, isInText), (merged) => {
       const value = Result.getOrUndefined(Result.try(() => encodeAs(newer, merged, number, key)))
       if (value === undefined) return refusal()

@@ -169,6 +169,32 @@ describe("a check of the application", () => {
   )
 })
 
+describe("a card in an encrypted envelope", () => {
+  let iv = 0
+  const Encrypted = Schema.Struct({ iv: n, data: key }).pipe(
+    Schema.decodeTo(key, {
+      decode: SchemaGetter.transform(({ data }) => data),
+      encode: SchemaGetter.transform((data) => ({ iv: iv++, data }))
+    })
+  )
+  const releaseOf = (more: {}) => {
+    const card = Encrypted.pipe(Schema.decodeTo(Schema.fromJsonString(Schema.Struct({ n, ...more }))))
+    return mapOf(Schema.Struct({ card, ...more })) as DMap.DMap<string, any>
+  }
+  const [old, next] = [releaseOf({}), releaseOf({ x })]
+
+  it("can't be edited if it has an unknown field, but can if only its owner has one", () =>
+    run(function* () {
+      yield* next.setMany([
+        ["a", { card: { n: 1, x: "" } }],
+        ["b", { card: { n: 1 }, x: "kept" }]
+      ])
+      expect(yield* messageOf(old.set("a", { card: { n: 2 } }))).toContain("at value.card.")
+      yield* old.set("b", { card: { n: 2 } })
+      expect(yield* next.values()).toEqual([{ card: { n: 1, x: "" } }, { card: { n: 2 }, x: "kept" }])
+    }))
+})
+
 it("refuses to move an unknown field into a member of a union where the writer knows its name", () =>
   run(function* () {
     const unionOf = (more: {}) => Schema.Union([Schema.TaggedStruct("A", more), Schema.TaggedStruct("B", { x })])
