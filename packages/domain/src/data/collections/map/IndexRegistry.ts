@@ -187,7 +187,7 @@ export interface Fingerprint {
 }
 
 /** The maximum number of fingerprints that a generation records. It keeps the latest ones. */
-const maxVerifiedCode = 16
+export const maxVerifiedCode = 16
 
 const none: ReadonlyArray<Generation> = []
 

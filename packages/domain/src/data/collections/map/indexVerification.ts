@@ -9,6 +9,9 @@
  * it uses the index, and the rest in the background. But a changed default does change the meaning of entries, and the
  * sample may contain none of the affected entries. The process then compares all entries before it uses the index.
  *
+ * A process may end before its background work begins, as a serverless call does. So the store keeps the progress of each
+ * fingerprint, and the sample is the next part of the verification. Such processes finish the verification together.
+ *
  * An entry's *suffix* is its key without the prefix of the map.
  *
  * A verification reads in many short transactions. These need not see one version, because writers keep the invariants
@@ -17,6 +20,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -29,9 +33,10 @@ import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
 import { type Indexes, inBatches, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
-import { type Declared, jsonOf, jsonValue } from "./IndexRegistry.ts"
+import type { Declared } from "./IndexRegistry.ts"
 import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
+import { cursorOf, dropFinished, storeCursor } from "./verificationCursors.ts"
 
 type Index = IndexCells<any, any>
 
@@ -62,7 +67,7 @@ export interface VerificationOptions<E, R> {
 }
 
 export interface Verification<E, R> extends VerificationOptions<E, R> {
-  /** The comparison of an index ends after about this many entries. */
+  /** The comparison of an index ends after about this many entries. If it was resumed, also after one page of cells. */
   readonly maxEntries: number
   readonly pace: Pace
 }
@@ -125,19 +130,21 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
     const cursor = Base64Url.encode(toBytes(cells + position))
     yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
   })
-  const surplusOf = (index: Index, expected: Checksums) => {
-    const from = startOf(index).startsWith(secondPhasePrefix)
-      ? startOf(index).slice(secondPhasePrefix.length)
-      : undefined
-    return surplusPages(map, index, expected, pace, from).pipe(
-      Stream.takeUntil(({ result }) => result.length > 0),
+  // The checksums of a resumed pass lack the earlier entries, and using them reads all cells of the index.
+  const isOnePage = after !== "" && maxEntries !== Infinity
+  const findSurplus = Effect.fnUntraced(function* (index: Index, expected: Checksums) {
+    const start = startOf(index)
+    const from = start.startsWith(secondPhasePrefix) ? start.slice(secondPhasePrefix.length) : isOnePage ? "" : undefined
+    const last = yield* surplusPages(map, index, expected, pace, from).pipe(
+      Stream.takeUntil(({ result }) => isOnePage || result.length > 0),
       Stream.tap(({ next, result }) =>
         next && result.length === 0 ? report(index, secondPhasePrefix + next) : Effect.void
       ),
-      Stream.flatMap(({ result }) => Stream.fromArray(result)),
-      Stream.runCollect
+      Stream.runLast
     )
-  }
+    const { next, result = [] } = Option.getOrUndefined(last) ?? {}
+    if (next === undefined || result.length > 0) found.set(index, result)
+  })
   let length = onIndexProgress === undefined ? Infinity : maxBuildItems
   for (; unfinished.length > 0 && compared < maxEntries; length *= runGrowth) {
     const run = yield* readRun(map, unfinished, after, Math.min(length, maxEntries - compared), pace)
@@ -157,8 +164,10 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
     unfinished = yield* readUnfinished
     if (run.count > 0) for (const index of unfinished) yield* report(index, after)
     if (run.hasMore) continue
-    for (const index of unfinished.splice(0))
-      found.set(index, checksums.has(index) ? yield* surplusOf(index, checksums.get(index)!) : [])
+    for (const index of unfinished.splice(0)) {
+      if (checksums.has(index)) yield* findSurplus(index, checksums.get(index)!)
+      else found.set(index, [])
+    }
   }
   return found
 })
@@ -181,8 +190,7 @@ export const markVerified = (
     const { code, codeWithoutMigrations } = declared.fingerprintIn(tx)
     map.registry.setVerified(tx, index.id, isMigrated ? [code, codeWithoutMigrations] : [code])
     map.registry.setDefaults(tx, index.id, declared)
-    if (map.registry.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined)
-      tx.delete(index.progress)
+    dropFinished(tx, map, index)
   })
 }
 
@@ -203,8 +211,34 @@ const unverifiedIndexes = Effect.fnUntraced(function* (map: Indexes, chosen: Use
 })
 
 /**
- * Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. Leaves out
- * those with a changed default, and returns them.
+ * Like `findDifferences`, but begins where other processes with this code have stopped, and stores its own progress.
+ * Also returns the indexes for which it has found such progress.
+ */
+const continueVerification = Effect.fnUntraced(function* (
+  map: Indexes,
+  chosen: UsedIndexes,
+  indexes: ReadonlyArray<Index>,
+  limits: Pick<Verification<never, never>, "maxEntries" | "pace">
+) {
+  const starts = yield* map.operation((tx) =>
+    indexes.map((index) => ({ index, ...cursorOf(tx, map, index, chosen.get(index)!) }))
+  )
+  const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
+    tryToRecord(map, (tx) => {
+      const { index, refutations } = starts.find((each) => each.index.name === name)!
+      const stored = cursorOf(tx, map, index, chosen.get(index)!)
+      // A refutation voids what this pass has seen. And a faster process may be further by now.
+      if (stored.refutations === refutations && positionIn(index, [cursor]) > positionIn(index, [stored.cursor]))
+        storeCursor(tx, map, index, chosen.get(index)!, cursor)
+    })
+  const resumeAt = starts.map(({ cursor }) => cursor)
+  const found = yield* findDifferences(map, indexes, { ...limits, resumeAt, onIndexProgress })
+  return { found, resumed: starts.filter(({ cursor }) => cursor !== "").map(({ index }) => index) }
+})
+
+/**
+ * Compares the next entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. Leaves out those
+ * with a changed default, and returns them.
  */
 export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: UsedIndexes) {
   const unverified = yield* unverifiedIndexes(map, chosen, "none")
@@ -212,53 +246,39 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: U
   const indexes = yield* map.operation((tx) =>
     unverified.filter((index) => map.registry.changedDefaults(tx, index.id, chosen.get(index)!).length === 0)
   )
-  const found = yield* findDifferences<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
+  const limits = { maxEntries: maxBuildItems, pace: thenYield }
+  const { found, resumed } = yield* continueVerification(map, chosen, indexes, limits)
   for (const index of indexes) {
-    const missing = found.get(index)
+    const [declared, missing] = [chosen.get(index)!, found.get(index)]
     if (missing === undefined) {
       // The sample matches, but the map has more entries. This process now begins to write to the index. Its code may
       // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
-      // the next process verify it.
+      // the next process verify it. That is needless if another process has just finished the verification.
       yield* tryToRecord(map, (tx) => {
+        if (map.registry.isVerifiedFor(tx, index.id, declared)) return
         map.registry.amend(tx, index.id, { isOnTrial: true })
-        map.registry.setDefaults(tx, index.id, chosen.get(index)!)
+        map.registry.setDefaults(tx, index.id, declared)
       })
       index.verified = "sample"
-    } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
-    else yield* markVerified(map, index, chosen.get(index)!)
+    } else if (missing.length === 0) yield* markVerified(map, index, declared)
+    // Earlier processes with this code have used the index.
+    else if (resumed.includes(index)) yield* disableIndex(map, index, declared, missing[0]!)
+    else index.mismatch = index.differsAt(missing[0]!)
   }
   return unverified.filter((index) => !indexes.includes(index))
 })
 
-/** The progress of the verification for a fingerprint. */
-type Progress = readonly [code: number, cursor: string]
-
 /**
- * Compares all entries with the indexes whose field `verified` has the given value, and stops using the indexes that
- * differ. The progress is kept in the store, so the verification ends even if each process lives only for a short time.
+ * Compares all remaining entries with the indexes whose field `verified` has the given value, and stops using the
+ * indexes that differ.
  */
 export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: UsedIndexes, verified: "none" | "sample") {
   const indexes = yield* unverifiedIndexes(map, chosen, verified)
   const isInUse = verified === "sample"
-  const resumeAt = yield* map.operation((tx) =>
-    indexes.flatMap((index) => {
-      const stored = map.registry.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
-      const progress = stored && (jsonOf(stored) as Progress)
-      return progress?.[0] === chosen.get(index)!.fingerprintIn(tx).code ? [progress[1]] : []
-    })
-  )
-  const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
-    tryToRecord(map, (tx) => {
-      const index = indexes.find((each) => each.name === name)!
-      if (map.registry.stateOf(tx, index.id) !== "ready") return
-      tx.set(index.progress, jsonValue([chosen.get(index)!.fingerprintIn(tx).code, cursor] satisfies Progress))
-    })
-  const found = yield* findDifferences(map, indexes, {
+  const { found } = yield* continueVerification(map, chosen, indexes, {
     maxEntries: Infinity,
     // If the index is not in use yet, requests are waiting for it, so don't pause.
-    pace: isInUse ? thenPause : thenYield,
-    resumeAt,
-    onIndexProgress
+    pace: isInUse ? thenPause : thenYield
   })
   for (const [index, [differing]] of found) {
     if (differing === undefined) yield* markVerified(map, index, chosen.get(index)!)
@@ -268,7 +288,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Use
 })
 
 /**
- * Stops using an index that differs from this process's code. This process has already written to it, so it records in
+ * Stops using an index that differs from this process's code. That code has already written to it, so this records in
  * the store that the index may not match any other code either.
  */
 const disableIndex = Effect.fnUntraced(function* (
