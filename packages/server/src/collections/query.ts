@@ -14,6 +14,7 @@ import {
   hasWaited,
   isSameValue,
   mustBeSynchronous,
+  runForCaller,
   runSchema,
   type SchemaContext
 } from "@weft/domain/internal/client"
@@ -98,34 +99,54 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
     })
   const unreadable = (exit: Exit.Failure<unknown, unknown>) =>
     Exit.fail(hasWaited(exit) ? asyncSchemaError() : outdated(name, String(Cause.squash(exit.cause))))
+  // Subscribers share the payload and the results, which are converted without a caller. If that has needed an effect,
+  // each stream converts them again, to find a setting that only its own caller has.
+  let hasUsedContext = false
+  const run = <B>(effect: Effect.Effect<B, unknown, unknown>, context: SchemaContext) => {
+    hasUsedContext ||= !Exit.isExit(effect)
+    return runSchema(effect, context)
+  }
+  const refusalOf = (convert: () => Effect.Effect<unknown, unknown, unknown>, context: SchemaContext) => {
+    try {
+      return void (hasUsedContext && runForCaller(convert, context, () => `${tag}.live`))
+    } catch (error) {
+      // The cast is right, because `runForCaller` throws only its refusal.
+      return Exit.fail(error as StoreError)
+    }
+  }
   const decodeIn =
     (context: SchemaContext) =>
     (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
       if (text.startsWith(valuePrefix)) {
-        const value = runSchema(decodeValue(text.slice(1)), context)
+        const value = run(decodeValue(text.slice(1)), context)
         if (Exit.isFailure(value)) return unreadable(value)
         return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
       }
-      const failure = runSchema(decodeError(text.slice(1)), context)
+      const failure = run(decodeError(text.slice(1)), context)
       if (Exit.isFailure(failure)) return unreadable(failure)
       return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
     }
   return (args: unknown = {}): LiveQuery<A, E> => {
     const encoding = encode(args)
     const encodeWith = memoize((context: SchemaContext) => {
-      const encoded = runSchema(encoding, context)
+      const encoded = run(encoding, context)
       const text = Exit.isSuccess(encoded) ? JSON.stringify(encoded.value) : String(Cause.squash(encoded.cause))
       const refusal = Exit.isSuccess(encoded)
         ? undefined
         : Exit.fail(hasWaited(encoded) ? asyncSchemaError() : invalidInput(`${tag}.live was not sent: ${text}`))
       return { payload: text, refusal, decode: decodeIn(context) }
     })
+    const checkSettings = (context: SchemaContext, text?: string) =>
+      refusalOf(
+        () => (text ? (text.startsWith(valuePrefix) ? decodeValue : decodeError)(text.slice(1)) : encode(args)),
+        context
+      )
     // The JSON can't be the key if it needs a client's context, or has a random IV. Each render of a component would
     // have a new key, and subscribe again.
     const [first, second] = [encoding, encode(args)].map(textIfKnown)
     const id =
       (first === second ? first : undefined) ?? contentText(args, "exact") ?? first ?? `#${opaquePayloads.count++}`
-    return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, encodeWith } }
+    return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, encodeWith, checkSettings } }
   }
 }
 

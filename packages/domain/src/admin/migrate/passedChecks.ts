@@ -21,7 +21,7 @@ import { Store } from "../../stm/store/Store.ts"
 import { localWork } from "../../work/jobs/worker/LocalWork.ts"
 import type { Inspected } from "./mismatches.ts"
 import { schemaContextOf } from "../../stm/engine/Engine.ts"
-import type { SchemaContext } from "../../data/schema/synchronous.ts"
+import { type SchemaContext, withCallersSettings } from "../../data/schema/synchronous.ts"
 
 /** The maximum number of digests of one collection. Several services and releases may open a tenant alternately. */
 const maxDigests = 8
@@ -50,7 +50,7 @@ const digestOf = ({ collection, collections, found }: Inspected, coverage: unkno
     inUse.filter(({ number }) => number !== own?.number).map(({ shape }) => shape)
   )
   const indexes = Description.of(collection)?.indexMaintenance?.declarations
-  const declarations = collections.map((each) => declarationOf(each, context))
+  const declarations = collections.map((each) => declarationOf(each, withCallersSettings(context)))
   return murmur3(JSON.stringify([declarations, indexes, otherSchemas, coverage]))
 }
 

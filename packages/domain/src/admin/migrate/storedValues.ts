@@ -13,6 +13,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { readPage, type ValueLocations } from "../../data/schema/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { evictAtEnd } from "../../stm/operations/evictAtEnd.ts"
+import { isMissingSetting } from "../../data/schema/synchronous.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
 export const spansOf = ({ items, registration }: Collection<any>): ValueLocations["spans"] =>
@@ -49,7 +50,8 @@ export const examineAll = (
       checkKey?.(tx, item.key)
       return Result.succeed(base.registration.locations.tagIn(item) === 0 ? undefined : examine(item))
     } catch (error) {
-      if (StoreError.is(error) && perValueErrorTags.includes(error.reason._tag)) return Result.fail(error)
+      if (StoreError.is(error) && perValueErrorTags.includes(error.reason._tag) && !isMissingSetting(error))
+        return Result.fail(error)
       throw error
     }
   })

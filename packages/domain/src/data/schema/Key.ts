@@ -22,7 +22,7 @@ import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findRoundTripDiff, formatDiff, mayFailOnRead, mayLose } from "./readBack.ts"
-import { requireSynchronous, runSchema, type SchemaContext } from "./synchronous.ts"
+import { requireSynchronous, runForCaller, type SchemaContext } from "./synchronous.ts"
 
 export { type Part, Stamp } from "../../core/keys/Key.ts"
 
@@ -62,6 +62,25 @@ const maxCachedKeys = 2048
 
 type RunSchema = (input: unknown) => Effect.Effect<unknown, Schema.SchemaError>
 
+const runKeySchema = (
+  label: string,
+  convert: RunSchema,
+  input: unknown,
+  context: SchemaContext,
+  first = convert(input)
+) => {
+  const subject = `the keys of ${label}`
+  return requireSynchronous(
+    subject,
+    runForCaller(
+      () => convert(input),
+      context,
+      () => subject,
+      first
+    )
+  )
+}
+
 /** Converts between a collection's keys and parts of stored keys. */
 export class KeyOf<K> {
   readonly shape: Shape.Shape
@@ -76,7 +95,7 @@ export class KeyOf<K> {
   private readonly encoder: RunSchema
   private readonly decoder: RunSchema
   /** Whether the Schema has ever run as an effect. Its keys may then differ between stores, and are not cached. */
-  private hasUsedContext = false
+  hasUsedContext = false
   private cache = new Map<unknown, Key>()
   private readonly ast: SchemaAST.AST
   private readonly declared: SchemaAST.AST
@@ -130,12 +149,13 @@ export class KeyOf<K> {
     return this.appendPart(prefix, this.toPart(key, context, prefix))
   }
 
-  /** Throws `StoreError` (`InvalidInput`) if the Schema waits. */
-  private run(effect: ReturnType<RunSchema>, context: SchemaContext): Exit.Exit<unknown, Schema.SchemaError> {
+  /** Throws `StoreError` (`InvalidInput`) if the Schema waits, or lacks a setting. */
+  private run(convert: RunSchema, input: unknown, context: SchemaContext): Exit.Exit<unknown, Schema.SchemaError> {
+    const effect = convert(input)
     // The cast only restores the type parameters that `isExit` loses.
     if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Schema.SchemaError>
     this.hasUsedContext = true
-    return requireSynchronous(`the keys of ${this.label}`, runSchema(effect, context))
+    return runKeySchema(this.label, convert, input, context, effect)
   }
 
   /**
@@ -153,7 +173,7 @@ export class KeyOf<K> {
     const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
-    const exit = this.primitiveType === undefined ? this.run(this.encoder(key), context) : undefined
+    const exit = this.primitiveType === undefined ? this.run(this.encoder, key, context) : undefined
     if (exit === undefined)
       throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`, prefix)
     if (Exit.isFailure(exit)) {
@@ -170,7 +190,7 @@ export class KeyOf<K> {
    * otherwise share one entry.
    */
   private checkReadBack(key: K, encoded: unknown, prefix: Key, context: SchemaContext): void {
-    const read = this.run(this.decoder(encoded), context)
+    const read = this.run(this.decoder, encoded, context)
     if (Exit.isFailure(read)) throw this.invalid(`it would not read back: ${messageOf(read)}`, prefix)
     const diff = findRoundTripDiff(this.ast, key, read.value)
     if (diff !== undefined) throw this.invalid(formatDiff(diff), prefix)
@@ -226,7 +246,7 @@ export class KeyOf<K> {
       throw fromKeyError(error, this.label, key)
     }
     if (typeof part === this.primitiveType || this.encodeQuickly?.(part) !== undefined) return part as K
-    const exit = this.primitiveType === undefined ? this.run(this.decoder(part), context) : undefined
+    const exit = this.primitiveType === undefined ? this.run(this.decoder, part, context) : undefined
     if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
     const why =
       exit === undefined ? `a ${this.primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
@@ -268,7 +288,7 @@ const prefixEncoderOf = (ast: SchemaAST.AST, label: string) => {
       return given
     }
     if (Array.isArray(given) && encode !== undefined) {
-      const exit = requireSynchronous(`the keys of ${label}`, runSchema(encode(given), context))
+      const exit = runKeySchema(label, encode, given, context)
       if (Exit.isFailure(exit)) throw refuse(`it does not match the first parts of their Schema: ${messageOf(exit)}`)
       // The cast is right: the type `Check` has ensured that each element encodes to a part.
       return exit.value as ReadonlyArray<Part>

@@ -5,7 +5,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../core/values/Shape.ts"
 import { missingFields } from "../../core/values/ShapeDifference.ts"
-import { runSchema, type SchemaContext } from "./synchronous.ts"
+import { runForCaller, type SchemaContext } from "./synchronous.ts"
 
 /** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
 export type FieldWrapper = Schema.Codec<{ readonly field: unknown }, object>
@@ -17,9 +17,17 @@ const structWith = (field: SchemaAST.AST): FieldWrapper =>
 export const wrapperOf = (field: SchemaAST.AST): FieldWrapper | undefined =>
   !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field)) ? structWith(field) : undefined
 
-/** Returns `None` if the field has no default, or if its default fails or is asynchronous. */
+const subject = () => "a field with a default"
+
+/** Whether the Schema of a field stores this value by leaving it out. `undefined` if it can't encode the value. */
+export const isLeftOut = (inStruct: FieldWrapper, field: unknown, context: SchemaContext): boolean | undefined => {
+  const written = runForCaller(() => Schema.encodeUnknownEffect(inStruct)({ field }), context, subject)
+  return written._tag === "Success" ? !("field" in written.value) : undefined
+}
+
+/** Returns `None` if the field has no default, or if its default fails or is asynchronous. Throws as `runForCaller` does. */
 export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaContext): Option.Option<unknown> => {
-  const read = inStruct && runSchema(Schema.decodeUnknownEffect(inStruct)({}), context)
+  const read = inStruct && runForCaller(() => Schema.decodeUnknownEffect(inStruct)({}), context, subject)
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }
 
@@ -53,8 +61,7 @@ export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): Readonly
     const compute = () => Option.getOrUndefined(defaultOf(inStruct, context))
     const value = compute()
     if (value === undefined) return []
-    const encoded = runSchema(Schema.encodeEffect(inStruct)({ field: value }), context)
-    const isWritten = encoded._tag === "Success" && "field" in encoded.value
+    const isWritten = isLeftOut(inStruct, value, context) === false
     return {
       name: String(property.name),
       value,

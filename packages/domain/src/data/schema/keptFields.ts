@@ -14,7 +14,7 @@ import { isClass, keptFields, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { copy } from "./astCopies.ts"
 import { Codec } from "./Codec.ts"
-import type { SchemaContext } from "./synchronous.ts"
+import { type SchemaContext, withCallersSettings } from "./synchronous.ts"
 
 const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
   if (ast._tag === "Objects") return ast
@@ -53,7 +53,7 @@ export const isStoredAlike = (
   const formOf = (value: any, codec: Codec<any>) => {
     const input = field === undefined ? value : field in value ? { [field]: value[field] } : {}
     return Result.getOrUndefined(
-      Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "", context).bytes))
+      Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "", withCallersSettings(context)).bytes))
     )
   }
   const form = formOf(a, codecA)

@@ -4,11 +4,14 @@
  * and then all of them in a background "pass". Time is simulated.
  */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
-import type { ReadRequest } from "../../../src/backend/Backend.ts"
+import type { ReadRequest, Service } from "../../../src/backend/Backend.ts"
+import { denied } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import * as Description from "../../../src/data/collections/base/Description.ts"
@@ -86,7 +89,8 @@ it("a changed index key outside the sample is logged as an error, and fails the 
       expect((yield* start(lowerCase)).write).toBe("Success")
       expect(errors).toEqual([expect.stringMatching(/is stopped.*may have added duplicates.*entry 2900/)])
       expect(yield* start(lowerCase)).toMatchObject({ write: "Failure", inBackground: 0 })
-      expect(yield* start(original)).toMatchObject({ write: "Success", inBackground: count })
+      const { inBackground, waitedFor, write } = yield* start(original)
+      expect([write, waitedFor + inBackground >= count]).toEqual(["Success", true])
     }).pipe(Effect.provide(Logger.layer([logger])))
   )
 })
@@ -112,6 +116,95 @@ it.each([
     }).pipe(Effect.provide(Logger.layer([])))
   )
 )
+
+/** Returns a backend whose commits wait until `resume`. */
+const stalled = (server: Service) =>
+  Effect.sync(() => {
+    const [arrived, resumed] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const commit: Service["commit"] = (request) =>
+      Effect.andThen(Effect.andThen(arrived.open, resumed.await), () => server.commit(request))
+    return { backend: { ...server, commit }, hasStalled: arrived.await, resume: resumed.open }
+  })
+
+/** Fills a map of 3 pages, whose entry 1,100 has a capital letter. Each `call` has a process of its own. */
+const serverless = Effect.gen(function* () {
+  const server = MemoryBackend.make()
+  const noWrites = denied("This user may only read")
+  const readOnly = { ...server, commit: () => Effect.fail(noWrites) }
+  const inProcess = <A>(work: Effect.Effect<A, StoreError, Store>, backend: Service = server) =>
+    Effect.scoped(Effect.flatMap(FarStore.openProcess(FarStore.remote(backend)), ({ run }) => run(work)))
+  const userOf = (i: number) => [i, { email: i === 1_100 ? "Ada" : `${i}`, plan: "free" }] as const
+  yield* inProcess(usersOf(original).setMany(Array.from({ length: 1_200 }, (_, i) => userOf(i))))
+  /** Returns how many entries the call has compared, in hundreds, or its error. */
+  const call = (of: Of, backend: Service = server) =>
+    Effect.suspend(() => {
+      calls = 0
+      const lookup = inProcess(usersOf(of).by.email.count({ from: "7", through: "7" }), backend)
+      return Effect.match(lookup, { onSuccess: () => Math.floor(calls / 100), onFailure: ({ reason }) => reason._tag })
+    })
+  return { call, inProcess, readOnly, server }
+})
+
+const inServerless = (
+  name: string,
+  test: (app: Effect.Success<typeof serverless>) => Effect.fn.Return<void, unknown, any>
+) => it(name, () => inSim(Effect.provide(Effect.flatMap(serverless, Effect.fnUntraced(test)), Logger.layer([]))))
+
+/** Two pages of entries, the last entries with a page of cells, and two more pages of cells. */
+const parts = [5, 5, 7, 5, 2]
+
+inServerless(
+  "short-lived processes verify one part each, also if another bundle takes turns with them",
+  function* ({ call }) {
+    const turns = yield* Effect.replicateEffect(Effect.all([call(minified), call((u) => counted(u.email))]), 6)
+    expect(turns).toEqual([...parts, 0].map((part) => [part, part]))
+    expect(yield* call(original)).toBe(0)
+  }
+)
+
+inServerless(
+  "a process that may only read compares the next part, and trusts a finished verification",
+  function* ({ call, readOnly }) {
+    const turns = yield* Effect.replicateEffect(Effect.all([call(minified, readOnly), call(minified)]), 6)
+    expect(turns).toEqual([...parts, 0].map((part) => [part, part]))
+  }
+)
+
+inServerless("a slow process neither turns the verification back, nor begins it again", function* ({ call, server }) {
+  const [first, second] = [yield* stalled(server), yield* stalled(server)]
+  const slow = [
+    yield* Effect.forkChild(call(minified, first.backend)),
+    yield* Effect.forkChild(call(minified, second.backend))
+  ]
+  yield* Effect.all([first.hasStalled, second.hasStalled, call(minified), call(minified)])
+  yield* Effect.andThen(first.resume, Fiber.join(slow[0]!))
+  expect(yield* Effect.replicateEffect(call(minified), 3)).toEqual(parts.slice(2))
+  yield* Effect.andThen(second.resume, Fiber.join(slow[1]!))
+  expect(yield* call(minified)).toBe(0)
+  // After a new trial, this code finds no cursor.
+  yield* call((u) => counted(u.email))
+  expect(yield* Effect.replicateEffect(call(minified), 3)).toEqual(parts.slice(0, 3))
+})
+
+inServerless(
+  "a late difference stops the index for that code, and all other code starts over",
+  function* ({ call, inProcess, server }) {
+    const slow = yield* stalled(server)
+    yield* Effect.replicateEffect(call(minified), 2)
+    const fiber = yield* Effect.forkChild(call(minified, slow.backend))
+    yield* slow.hasStalled
+    yield* inProcess(usersOf(lowerCase).set(300, { email: "Bob", plan: "free" }))
+    expect(yield* Effect.replicateEffect(call(lowerCase), 3)).toEqual([5, "SchemaMismatch", "SchemaMismatch"])
+    yield* Effect.andThen(slow.resume, Fiber.join(fiber))
+    expect(yield* call(minified)).toBe("SchemaMismatch")
+  }
+)
+
+inServerless("short-lived processes find a surplus cell in the last page of an index", function* ({ call, inProcess }) {
+  const withAlias: Of = (user) => (user.email === "Bob" ? ["Bob", "alias"] : [user.email])
+  yield* inProcess(usersOf(withAlias).set(1_100, { email: "Bob", plan: "free" }))
+  expect(yield* Effect.replicateEffect(call(minified), 5)).toEqual([...parts.slice(0, 4), "SchemaMismatch"])
+})
 
 // The engine compares each range of a commit with each write of the others that are in flight.
 it("a parallel bulk load checks unique keys without one range check per key", () =>

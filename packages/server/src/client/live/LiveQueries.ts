@@ -161,8 +161,10 @@ export class LiveQueries implements LiveClient {
    * all runs would share its state.
    */
   stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
-    const { encodeWith, store, tag } = query["~request"]
-    const { refusal } = encodeWith(this.sender.schemaContext)
+    const { checkSettings, encodeWith, store, tag } = query["~request"]
+    const { schemaContext } = this.sender
+    const encoded = encodeWith(schemaContext)
+    const refusal = checkSettings(schemaContext) ?? encoded.refusal
     if (refusal !== undefined) return Stream.fromEffect(refusal)
     const changed = Latch.makeUnsafe()
     let last: unknown
@@ -170,9 +172,11 @@ export class LiveQueries implements LiveClient {
       // A query that no longer matches the server (`mismatch`) keeps its old result in the snapshot, marked as not
       // current. A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the
       // failure.
-      const mismatch = this.feedOf(store).entries.get(query.key)?.shown?.mismatch as Exit.Exit<A, E> | undefined
+      const entry = this.feedOf(store).entries.get(query.key)
+      const mismatch = entry?.shown?.mismatch as Exit.Exit<A, E> | undefined
       const exit = mismatch ?? this.latestSnapshot.latest(query)
-      if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
+      if (exit !== undefined && exit !== last)
+        return checkSettings(schemaContext, entry?.text) ?? Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
       return Effect.andThen(changed.await, next)
     })

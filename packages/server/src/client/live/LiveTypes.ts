@@ -26,6 +26,8 @@ export interface LiveQuery<out A, out E> {
       /** The result shares its unchanged parts with `earlier`. */
       readonly decode: (text: string, earlier?: Exit.Exit<unknown, unknown>) => Exit.Exit<A, E | StoreError>
     }
+    /** Returns an error if the payload, or else the result `text`, depends on a setting that only the caller has. */
+    readonly checkSettings: (context: Context.Context<never>, text?: string) => Exit.Exit<never, StoreError> | undefined
   }
 }
 

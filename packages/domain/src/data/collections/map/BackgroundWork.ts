@@ -17,6 +17,7 @@ import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Work } from "./indexPass.ts"
+import { callerContext, StartedBy } from "../../../stm/interop/settings.ts"
 
 /** A cleanup task begins after this time, so that the request which has caused it comes first. */
 const cleanupDelayMillis = 100
@@ -40,10 +41,12 @@ export class BackgroundWork {
     this.store = store
   }
 
+  /** The work also knows its caller, so that it builds no index with the default of a setting that the caller has. */
   private withStore<A, E>(work: Effect.Effect<A, E, any>): Effect.Effect<A, E> {
     const shape = { capabilities: this.engine.backend.capabilities, engine: this.engine }
+    const forCaller = Effect.provideService(work, StartedBy, callerContext())
     // The cast is right: an indexed map needs no service but the store.
-    return Effect.provideService(work, this.store, shape) as Effect.Effect<A, E>
+    return Effect.provideService(forCaller, this.store, shape) as Effect.Effect<A, E>
   }
 
   /** Starts work, unless work of this name is running, and waits for the result. An interruption ends only the wait. */

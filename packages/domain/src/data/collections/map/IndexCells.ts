@@ -52,6 +52,7 @@ import { rangeWithin } from "./IndexRegistry.ts"
 import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import { isMissingSetting } from "../../schema/synchronous.ts"
 
 /** The maximum number of stale cells that one read removes. */
 const maxRemovedCells = 500
@@ -224,7 +225,7 @@ export class IndexCells<K, V> {
     } catch (error) {
       const reason = StoreError.is(error) ? error.reason : undefined
       if (reason?._tag !== "LimitExceeded" || reason.limit !== "keyBytes") {
-        if (isNew) throw error
+        if (isNew || isMissingSetting(error)) throw error
         return Result.fail(cannotIndex(cellKey, `${whyNoKeys(this.kind, this.options)}: ${String(error)}`))
       }
       // The codec knows only the highest limit that any store allows. This store may have a lower one.

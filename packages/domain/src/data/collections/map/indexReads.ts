@@ -33,6 +33,7 @@ import { planPage } from "./pages.ts"
 import { rangeReads } from "./rangeReads.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import type { SchemaContext } from "../../schema/synchronous.ts"
+import { callerContext } from "../../../stm/interop/settings.ts"
 
 /**
  * A read inside a transaction indexes pending entries only in memory, and undoes these writes afterwards. This is the
@@ -108,14 +109,18 @@ export const read = <K, V, P extends Plan, A>(
 ): Effect.Effect<A, StoreError, any> => {
   // The operation may run again after a fetch, and needs the same plan each time.
   let planned: CachedPlan<K, V, P> | undefined
+  let plannedFor: unknown
   const plannedIn = (tx: TxView) => {
     const index = indexes.usedIn(tx, name)
     if (index === undefined) throw outdatedIndex
-    if (planned?.index === index) return planned
+    // A key's Schema may read a setting, so each caller must encode it.
+    const caller = index.key.hasUsedContext ? callerContext() : undefined
+    if (planned?.index === index && plannedFor === caller) return planned
     const context = schemaContextOf(tx)
     const plan = label === "page" ? Result.try(() => planOf(index, context)) : Result.succeed(planOf(index, context))
     const { keys, ranges } = Result.isSuccess(plan) ? readsOf(plan.success) : noReads
     const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index), ...ranges] }
+    plannedFor = caller
     return (planned = { index, plan, reads })
   }
   // `writes` says what becomes of the writes that index pending entries. `keep` commits them, and `undo` takes them

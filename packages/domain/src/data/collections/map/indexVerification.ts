@@ -134,7 +134,11 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   const isOnePage = after !== "" && maxEntries !== Infinity
   const findSurplus = Effect.fnUntraced(function* (index: Index, expected: Checksums) {
     const start = startOf(index)
-    const from = start.startsWith(secondPhasePrefix) ? start.slice(secondPhasePrefix.length) : isOnePage ? "" : undefined
+    const from = start.startsWith(secondPhasePrefix)
+      ? start.slice(secondPhasePrefix.length)
+      : isOnePage
+        ? ""
+        : undefined
     const last = yield* surplusPages(map, index, expected, pace, from).pipe(
       Stream.takeUntil(({ result }) => isOnePage || result.length > 0),
       Stream.tap(({ next, result }) =>

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as FastParser from "../fast/FastParser.ts"
 import * as JsonCodec from "./JsonCodec.ts"
-import { runSchema, type SchemaContext } from "../synchronous.ts"
+import { runForCaller, type SchemaContext, withCallersSettings } from "../synchronous.ts"
 
 const keepsAll = { onExcessProperty: "error" } as const
 
@@ -17,7 +17,11 @@ type Schemas = ReadonlyArray<Schema.Codec<unknown, unknown> | undefined>
 const encoderIn = (context: SchemaContext, json: Schema.Codec<unknown, Schema.Json>) => {
   const encode = Schema.encodeUnknownEffect(json, keepsAll)
   return (value: unknown): Option.Option<Schema.Json> => {
-    const exit = runSchema(encode(value), context)
+    const exit = runForCaller(
+      () => encode(value),
+      withCallersSettings(context),
+      () => "a value to be shown"
+    )
     if (Exit.isFailure(exit) && Cause.hasDies(exit.cause)) throw Cause.squash(exit.cause)
     return Exit.getSuccess(exit)
   }

@@ -14,7 +14,7 @@ import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Failure } from "../../types/JobTypes.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 import { optionOf, type Outputs } from "./Outputs.ts"
-import type { SchemaContext } from "../../../../data/schema/synchronous.ts"
+import { isMissingSetting, type SchemaContext } from "../../../../data/schema/synchronous.ts"
 
 /** Characters kept of an error's message. The job's metadata has this message, too, so it must be short. */
 const maxMessageCharacters = 500
@@ -35,7 +35,9 @@ const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown
     .map(({ error }) => Result.try(() => errors.encode(id, error, context)))
   return {
     error: Arr.getSuccesses(tried).find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters),
-    refusal: Arr.getFailures(tried).find((failure) => hasCode(failure, "AsynchronousSchema"))
+    refusal: Arr.getFailures(tried).find(
+      (failure) => hasCode(failure, "AsynchronousSchema") || isMissingSetting(failure)
+    )
   }
 }
 
