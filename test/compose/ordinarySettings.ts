@@ -6,6 +6,7 @@ import {
   ConfigProvider,
   Context,
   DateTime,
+  Deferred,
   Effect,
   Layer,
   Logger,
@@ -32,6 +33,8 @@ import { portOf } from "../../packages/server/test/support/endUsers.ts"
 
 /** The programs differ in all their types, which are not what they test. */
 export type Work = Effect.Effect<any, any, any>
+type Text = Schema.Codec<string, string>
+
 const RequestId = Context.Reference<string>("app/RequestId", { defaultValue: () => "none" })
 const Suffix = Context.Reference<string>("app/Suffix", { defaultValue: () => "" })
 const providerOf = (values: {}) => ConfigProvider.fromUnknown(values)
@@ -44,38 +47,34 @@ const through = (step: (text: string) => Effect.Effect<string>) =>
 const Plain = through((text) => Effect.sync(() => text))
 const Configured = through((text) => Effect.as(currency, text))
 let names = 0
-const mapOf = (field: any) =>
+const mapOf = (field: Text) =>
   DMap.indexed(`map ${++names}`, {
     key: Schema.Int,
     value: Schema.Struct({ city: Schema.String, field }),
     indexes: { city: { fields: ["city"] } }
-  } as any) as any
+  })
 const expect = (isRight: boolean, what: unknown) =>
   isRight ? Effect.void : Effect.fail(`wrong result: ${JSON.stringify(what)}`)
 /** Uses a Schema as an indexed value and as a key. */
-const exercise = Effect.fnUntraced(function* (schema: any) {
-  const [map, set] = [mapOf(schema), DSet.make(`set ${++names}`, { value: schema }) as any]
+const exercise = Effect.fnUntraced(function* (schema: Text) {
+  const [map, set] = [mapOf(schema), DSet.make(`set ${++names}`, { value: schema })]
   yield* Effect.andThen(map.set(1, { city: "Bonn", field: "a" }), set.add("a"))
-  const found = [
-    (Option.getOrThrow(yield* map.get(1)) as any).field,
-    ...((yield* set.values()) as any),
-    yield* map.by.city.count() as Work
-  ]
+  const found = [Option.getOrThrow(yield* map.get(1)).field, ...(yield* set.values()), yield* map.by.city.count()]
   yield* expect(found.join() === "a,a,1", found)
 })
 const store = () => Store.layer(Layer.succeed(Backend, FarStore.remote(InprocBackend.make())))
-const on = (work: Work, layer: Layer.Layer<any, any, any> = store()): Work => Effect.provide(Effect.scoped(work), layer)
+const on = (work: Work, layer: Layer.Layer<never> = store()): Work => Effect.provide(Effect.scoped(work), layer)
 const all = (work: Work, values: {}): Work => withConfig(values)(on(work))
 const Price = Schema.Struct({
   cents: Schema.Int,
   currency: Schema.String.pipe(Schema.withDecodingDefaultKey(currency))
 })
 /** Stores a value under a Schema without the field, and then reads it with the field's default. */
-const older = (read: (work: Work) => Work) =>
+const older = (read: <A, E, R>(work: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>) =>
   Effect.gen(function* () {
     const options = { key: Schema.Int, indexes: { cents: { fields: ["cents"] } } } as const
     yield* DMap.indexed("prices", { ...options, value: Schema.Struct({ cents: Schema.Int }) }).set(1, { cents: 5 })
-    const price: any = Option.getOrThrow(yield* read(DMap.indexed("prices", { ...options, value: Price }).get(1)))
+    const price = Option.getOrThrow(yield* read(DMap.indexed("prices", { ...options, value: Price }).get(1)))
     return price.currency
   })
 const served = (api: {}, work: (remote: any) => Work, around = (work: Work) => work) =>
@@ -87,15 +86,12 @@ const served = (api: {}, work: (remote: any) => Work, around = (work: Work) => w
     )
   })
 const inFunction = (work: Work) =>
-  served({ f: ServerFunction.make("f", { run: () => Effect.asVoid(work) as any }) }, (remote) => remote.f())
+  served({ f: ServerFunction.make("f", { run: () => Effect.orDie(Effect.asVoid(work)) }) }, (remote) => remote.f())
 const inJob = (work: Work) =>
   Effect.gen(function* () {
-    const jobs = DJobs.make("jobs", { value: Configured, result: Configured } as any) as any
+    const jobs = DJobs.make("jobs", { value: Configured, result: Configured })
     yield* Effect.forkScoped(jobs.worker((text: string) => Effect.as(work, text)))
-    yield* expect(
-      (yield* jobs.awaitResult(yield* jobs.add("a", { keepResult: "1 minute" }) as Work) as Work) === "a",
-      "the result"
-    )
+    yield* expect((yield* jobs.awaitResult(yield* jobs.add("a", { keepResult: "1 minute" }))) === "a", "the result")
   })
 const inWorkflow = (work: Work) => {
   const Flow = Workflow.make("Flow", {
@@ -113,7 +109,7 @@ const inWorkflow = (work: Work) => {
   )
 }
 class Shared extends Store.named<Shared>()("shared") {}
-const inTenant = (work: Work, layer: Layer.Layer<any>, ofBackend: Layer.Layer<any> = Layer.empty as any) => {
+const inTenant = (work: Work, layer: Layer.Layer<never>, ofBackend: Layer.Layer<never> = Layer.empty) => {
   const own = Layer.succeed(Backend, InprocBackend.make())
   class Orgs extends Tenants.Service<Orgs>()("Orgs", {
     directory: Shared,
@@ -127,16 +123,16 @@ const inTenant = (work: Work, layer: Layer.Layer<any>, ofBackend: Layer.Layer<an
 }
 const inRequest = (work: Work) =>
   Effect.gen(function* () {
-    let exit: any
-    const handler = Effect.map(
-      Effect.exit(Effect.provideService(work, RequestId, "7")),
-      (end) => ((exit = end), HttpServerResponse.empty())
+    const ended = yield* Deferred.make<unknown, unknown>()
+    const handler = Effect.as(
+      Deferred.into(Effect.provideService(work, RequestId, "7"), ended),
+      HttpServerResponse.empty()
     )
-    const server = HttpRouter.serve(HttpRouter.add("GET", "/", handler as any), { disableListenLog: true })
+    const server = HttpRouter.serve(HttpRouter.add("GET", "/", handler), { disableListenLog: true })
     yield* Effect.provide(HttpClient.get("/"), Layer.provideMerge(server, NodeHttpServer.layerTest))
-    yield* exit
+    yield* Deferred.await(ended)
   })
-const port = ConfigProvider.layer(providerOf({ PORT: "80" })) as Layer.Layer<any>
+const port = ConfigProvider.layer(providerOf({ PORT: "80" }))
 const requestLogger = Logger.layer([Logger.make(({ fiber }) => void fiber.getRef(RequestId))])
 const suffixed = (step = (work: Effect.Effect<string>) => work) =>
   Schema.String.pipe(
@@ -147,11 +143,11 @@ const suffixed = (step = (work: Effect.Effect<string>) => work) =>
       )
     })
   )
-const getsSuffix = (schema: any = suffixed()) =>
+const getsSuffix = (schema: Text = suffixed()) =>
   Effect.gen(function* () {
     const map = mapOf(schema)
     yield* map.set(1, { city: "Bonn", field: "a" })
-    const { field } = Option.getOrThrow(yield* map.get(1)) as any
+    const { field } = Option.getOrThrow(yield* map.get(1))
     yield* expect(field === "a!", field)
   })
 
@@ -233,8 +229,8 @@ export const correct: Record<string, Work> = {
   "a tenant's layer with a ConfigProvider; no Schema reads Config": inTenant(exercise(Plain), port),
   "a tenant's own setting in its backend": inTenant(
     getsSuffix(),
-    Layer.succeed(Suffix, "!") as any,
-    Layer.succeed(Suffix, "!") as any
+    Layer.succeed(Suffix, "!"),
+    Layer.succeed(Suffix, "!")
   ),
   "a Schema that provides its own ConfigProvider": on(
     withConfig({ PORT: "80" })(exercise(through((text) => withConfig({})(Effect.as(currency, text)))))
@@ -256,11 +252,10 @@ export const correct: Record<string, Work> = {
   "a ConfigProvider with other keys, and a document's default": on(
     withConfig({ PORT: "80" })(
       Effect.gen(function* () {
-        yield* (DDoc.make("doc", { value: Schema.Struct({ cents: Schema.Int }), initial: { cents: 0 } }) as any).set({
+        yield* DDoc.make("doc", { value: Schema.Struct({ cents: Schema.Int }), initial: { cents: 0 } }).set({
           cents: 5
-        }) as Work
-        const found: any = yield* (DDoc.make("doc", { value: Price, initial: { cents: 0, currency: "CHF" } }) as any)
-          .get as Work
+        })
+        const found = yield* DDoc.make("doc", { value: Price, initial: { cents: 0, currency: "CHF" } }).get
         yield* expect(found.currency === "EUR", found)
       })
     )
@@ -339,7 +334,7 @@ export const correct: Record<string, Work> = {
 /** Each of these would get a default. The name of its setting comes first. */
 export const mistaken: Record<string, readonly [string, Work]> = {
   "a Reference beside the store": ["app/Suffix", on(getsSuffix(), Layer.merge(store(), Layer.succeed(Suffix, "!")))],
-  "a Reference in a tenant's layer": ["app/Suffix", inTenant(getsSuffix(), Layer.succeed(Suffix, "!") as any)],
+  "a Reference in a tenant's layer": ["app/Suffix", inTenant(getsSuffix(), Layer.succeed(Suffix, "!"))],
   "a Reference that is read inside a span": [
     "app/Suffix",
     on(Effect.provideService(getsSuffix(suffixed(Effect.withSpan("step"))), Suffix, "!"))
@@ -370,7 +365,7 @@ export const mistaken: Record<string, readonly [string, Work]> = {
           older((work) => work),
           (found) => expect(found === "USD", found)
         ),
-        ConfigProvider.layer(providerOf({ CURRENCY: "USD" })) as any
+        ConfigProvider.layer(providerOf({ CURRENCY: "USD" }))
       )
     )
   ],

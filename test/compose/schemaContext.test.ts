@@ -329,6 +329,13 @@ test("a refused call writes nothing, and no read or check blames the stored valu
   expect(yield* complete(map.entries())).toEqual([[1, "a"]])
 })
 
+test("a check does not blame a value whose Schema needs the setting only to encode", function* () {
+  const { complete, lacking } = yield* lackingAndComplete
+  const map = indexed(Scoped)
+  yield* complete(map.set(1, "a"))
+  expect(yield* Effect.flip(lacking(Migrations.check([map])))).toMatchObject(refusal)
+})
+
 test("each waiting read or take of a tuple gets it with its own setting", function* () {
   const inStore = Effect.provideContext(yield* Layer.build(Store.layerMemory))
   const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Secret]) })

@@ -10,7 +10,7 @@ import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
-import type { ReadRequest, Service } from "../../../src/backend/Backend.ts"
+import type { Backend, ReadRequest } from "../../../src/backend/Backend.ts"
 import { denied } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
@@ -25,6 +25,8 @@ import * as FarStore from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { until } from "../../support/until.ts"
 import { farStore } from "../../stm/verify/support/farStore.ts"
+
+type Service = Backend["Service"]
 
 const count = 3_000
 const [key, text] = [Schema.Int, Schema.String]
