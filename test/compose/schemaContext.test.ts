@@ -139,12 +139,8 @@ const inLayer: Readonly<Record<string, (text: Text) => Program>> = {
     const query = ServerQuery.make("query", { success, run: () => Effect.succeed("a") })
     return asClient({ query }, (remote) => Stream.runHead(remote.query.live({})))
   },
-  "a live query": (text) => {
-    const query = ServerQuery.make("query", {
-      payload: { text },
-      success: text,
-      run: ({ text }) => Effect.succeed(text)
-    })
+  "the payload of a live query": (text) => {
+    const query = ServerQuery.make("query", { payload: { text }, success: int, run: () => Effect.succeed(0) })
     return asClient({ query }, (remote) => Stream.runHead(remote.query.live({ text: "a" })))
   }
 }
@@ -368,11 +364,10 @@ test("a map without indexes is checked and migrated with the caller's setting", 
   yield* lacking(DMap.make("map", { key: int, value: Old }).set(1, { text: "a", a: 1 }))
   const migrations = [Migrations.migration(Old, ({ a, text }) => ({ text, n: 0, b: a }))]
   const map = DMap.make("map", { key: int, value, migrations })
-  class Orgs extends Tenants.Service<Orgs>()("Orgs", {
-    backend: () => InprocBackend.layer(),
-    layer: () => Layer.provideMerge(Migrations.layerCheck([map]), set("caller"))
-  }) {}
-  yield* Effect.provide(Effect.provide(map.set(1, { text: "a", n: 0, b: 1 }), Orgs.get("acme")), Orgs.layer)
+  class Orgs extends Tenants.Service<Orgs>()("Orgs", { backend: () => InprocBackend.layer() }) {}
+  const check = Effect.scoped(Layer.build(Migrations.layerCheck([map])))
+  const inTenant = withKey(Effect.all([map.set(1, { text: "a", n: 0, b: 1 }), check, check]))
+  yield* Effect.provide(Effect.provide(inTenant, Orgs.get("acme")), Orgs.layer)
   yield* lacking(Migrations.migrate(map))
   expect(yield* lacking(map.get(1))).toEqual(Option.some({ text: "a", n: 0, b: 1 }))
 })
@@ -382,7 +377,8 @@ test("a lock or a lookup that one caller has used is refused for another, and th
   const map = DMap.indexed("map", { key: int, value: int, indexes: { text: { key: Folded, of: () => ["a"] } } })
   const calls: ReadonlyArray<Program> = [
     Lock.make("tree", { path: Secret }).write("a").withLock(Effect.void),
-    map.by.text.get("a")
+    map.by.text.get("a"),
+    map.by.text.count({ from: "a" })
   ]
   for (const call of calls) {
     yield* inStore(call)
