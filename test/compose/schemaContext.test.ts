@@ -377,8 +377,7 @@ test("a lock or a lookup that one caller has used is refused for another, and th
   const map = DMap.indexed("map", { key: int, value: int, indexes: { text: { key: Folded, of: () => ["a"] } } })
   const calls: ReadonlyArray<Program> = [
     Lock.make("tree", { path: Secret }).write("a").withLock(Effect.void),
-    map.by.text.get("a"),
-    map.by.text.count({ from: "a" })
+    map.by.text.first({ from: "a" })
   ]
   for (const call of calls) {
     yield* inStore(call)
