@@ -94,9 +94,8 @@ it.live("a leased item and a leased tuple are settled in their own store", () =>
     const queue = DQueue.make("queue", { value })
     const tuples = StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([value]) })
     yield* own(Effect.andThen(queue.offer("a"), tuples.out(["a"])))
-    yield* other(
-      Effect.scoped(Effect.flatMap(own(Effect.andThen(queue.takeLeased, tuples.takeLeased(["a"]))), (it) => it.done))
-    )
+    const leases = own(Effect.all([queue.takeLeased, tuples.takeLeased(["a"])]))
+    yield* other(Effect.scoped(Effect.flatMap(leases, ([item, tuple]) => Effect.andThen(item.done, tuple.done))))
     expect(yield* own(Effect.all([queue.poll, tuples.count(["a"])]))).toEqual([Option.none(), 0])
   })
 )

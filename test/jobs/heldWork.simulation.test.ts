@@ -32,8 +32,8 @@ const tuplesOf = (space: TupleSpace.TupleSpace<readonly [number], {}, any>): Sub
   add: space.out([1]),
   hold: (handler) =>
     Effect.scoped(
-      Effect.flatMap(space.takeLeased([TupleSpace.any]), ({ done, returns }) =>
-        Effect.andThen(handler(returns + 1), done)
+      Effect.flatMap(space.takeLeased([TupleSpace.any]), ({ deliveries, done }) =>
+        Effect.andThen(handler(deliveries), done)
       )
     )
 })

@@ -71,8 +71,10 @@ export interface Worker {
   readonly work: any
   readonly paid: typeof paid
   readonly put: (value: string) => Step
-  /** Handles one piece of work, with the method that the column chooses. */
+  /** Handles one piece of work, with the method that the column chooses. In a scope, `done` follows the handler. */
   readonly handle: (handler: Handler) => Step
+  /** The same, but it never calls `done`. */
+  readonly handleWithoutDone: (handler: Handler) => Step
   /** Adds 1 to `paid`, and acknowledges the work in the same transaction or server function. */
   readonly payAndFinish: (delivery: Delivery) => Step
 }
@@ -88,6 +90,11 @@ export const outcomeOf = (exit: Exit.Exit<unknown, unknown>): unknown => {
 
 /** A handler that returns the value and the number of its delivery. */
 export const describe: Handler = ({ number, value }) => Effect.succeed(`${value} ${number}`)
+
+const withDone =
+  (handler: Handler): Handler =>
+  (delivery) =>
+    Effect.tap(handler(delivery), delivery.done)
 
 export class Site {
   readonly logs: Array<string> = []
@@ -145,7 +152,8 @@ export class Site {
       work: h.work,
       paid: h.paid,
       put: (value) => this.kind.put(h.work, value),
-      handle: (handler) => this.kind.ways[way]!(h.work, handler),
+      handle: (handler) => worker.handleWithoutDone(way === "takeLeased" ? withDone(handler) : handler),
+      handleWithoutDone: (handler) => this.kind.ways[way]!(h.work, handler),
       payAndFinish: ({ done, lease }) =>
         side === "remote" ? h.pay({ lease }) : Tx.transact(Effect.andThen(paid.add(1), done))
     }

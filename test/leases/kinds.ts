@@ -34,7 +34,7 @@ export interface Definition {
 export interface Kind {
   readonly make: (definition: Definition) => any
   readonly put: (h: any, value: string, timeToLive?: Duration.Input) => Step
-  /** Each way to handle one piece of work. A job queue has no `takeLeased`. */
+  /** Each way to handle one piece of work. A job queue has no `takeLeased`. Neither way calls `done`. */
   readonly ways: Partial<Record<"process" | "takeLeased", (h: any, handler: Handler) => Step>>
   /** Handles work until it is interrupted. */
   readonly worker: (h: any, handler: Handler, grace: Duration.Input) => Step
@@ -77,7 +77,7 @@ export const items: Kind = {
   ofOperator: fromCatalog
 }
 
-const ofTuple = ([value]: [string], leased: any): Delivery => ({ ...leased, value, number: leased.returns + 1 })
+const ofTuple = ([value]: [string], leased: any): Delivery => ofItem({ ...leased, value })
 
 export const tuples: Kind = {
   make: ({ migratesFrom, value, ...options }) =>
@@ -90,11 +90,7 @@ export const tuples: Kind = {
   ways: {
     process: (h, handler) => h.process([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased))),
     takeLeased: (h, handler) =>
-      Effect.scoped(
-        Effect.flatMap(h.takeLeased([any]), (leased: any) =>
-          Effect.tap(handler(ofTuple(leased.tuple, leased)), leased.done)
-        )
-      )
+      Effect.scoped(Effect.flatMap(h.takeLeased([any]), (leased: any) => handler(ofTuple(leased.tuple, leased))))
   },
   worker: (h, handler, grace) =>
     Effect.forever(h.process([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased)), { grace })),

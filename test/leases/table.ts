@@ -121,6 +121,18 @@ const expiring = (end: Handler): Play =>
     return { worker: yield* worker.outcome(), next: yield* site.next(), dead: (yield* deadLetters(site)).length }
   }
 
+/** Starts one worker after another, and each dies in its handler. Returns how many have died before a dead letter. */
+const crashUntilDead = Effect.fnUntraced(function* (site: Site) {
+  let crashes = 0
+  for (; crashes < 12 && (yield* deadLetters(site)).length === 0; crashes++) {
+    const { host } = site.start(({ handle }) => handle(() => Effect.never))
+    yield* Effect.sleep(200)
+    host.pause()
+    yield* site.run(endSessions)
+  }
+  return crashes
+})
+
 const failures: Record<string, Row> = {
   "a failure causes a backoff that doubles, and the last one leaves a dead letter with its error": {
     hasScopes: true,
@@ -135,7 +147,7 @@ const failures: Record<string, Row> = {
     expected: { backoffs: [1, 2, 4], dead: ["503"] }
   },
 
-  "by default, work is dead after 10 deliveries": {
+  "by default, work is dead after 36 deliveries": {
     options: { redeliverAfter: 0 },
     *play(site) {
       yield* site.put("a")
@@ -144,7 +156,7 @@ const failures: Record<string, Row> = {
       yield* Effect.sleep("2 seconds")
       return { deliveries: numbers.length, dead: yield* deadLetters(site) }
     },
-    expected: { deliveries: 10, dead: ["503"] },
+    expected: { deliveries: 36, dead: ["503"] },
     differences: [
       {
         where: { kind: "jobs" },
@@ -164,6 +176,50 @@ const failures: Record<string, Row> = {
       return { uploads, dead: yield* deadLetters(site) }
     },
     expected: { uploads: 2, dead: [] }
+  },
+
+  "`process` acknowledges work without `done`": {
+    hasScopes: true,
+    options: { maxDeliveries: 2 },
+    *play(site) {
+      yield* site.put("a", "b")
+      const runs: Array<string> = []
+      const handler: Handler = ({ number, value }) => note(runs, `${value} ${number}`, Effect.void)
+      const worker = site.start(({ handleWithoutDone }) => Effect.forever(handleWithoutDone(handler)))
+      return {
+        worker: yield* worker.outcome("3 seconds"),
+        runs,
+        dead: yield* deadLetters(site),
+        warnings: site.logs.filter((log) => log.includes("without done")).map((log) => /^\w+ "work": /.test(log))
+      }
+    },
+    expected: { worker: "waits", runs: ["a 1", "b 1"], dead: [], warnings: [] },
+    differences: [
+      {
+        where: { way: "takeLeased" },
+        because: "it never acknowledges, so a scope that succeeds without `done` is a failed delivery",
+        gives: {
+          runs: ["a 1", "b 1", "a 2", "b 2"],
+          dead: Array(2).fill("the scope of its lease closed without done"),
+          warnings: [true]
+        }
+      }
+    ]
+  },
+
+  "work that a transaction or a function has acknowledged needs no further `done`": {
+    hasScopes: true,
+    *play(site) {
+      yield* site.put("a")
+      const worker = site.start(({ handleWithoutDone, payAndFinish }) => handleWithoutDone(payAndFinish))
+      return {
+        worker: yield* worker.outcome(),
+        logs: site.logs.filter((log) => /done|lease|handler/.test(log)),
+        next: yield* site.next()
+      }
+    },
+    expected: { worker: undefined, logs: [], next: "waits" },
+    differences: [needsStore]
   },
 
   "a process that stops costs no delivery": {
@@ -245,6 +301,25 @@ const failures: Record<string, Row> = {
     },
     expected: { next: "a 2" },
     differences: [needsStore]
+  },
+
+  "work that crashes its worker is dead after ten crashes, and gets ten more after a retry": {
+    options: { redeliverAfter: 0 },
+    *play(site) {
+      yield* site.put("poison")
+      const first = yield* crashUntilDead(site)
+      yield* site.run(site.kind.retryDead(site.work))
+      return { first, second: yield* crashUntilDead(site) }
+    },
+    expected: { first: 10, second: 10 },
+    differences: [
+      needsStore,
+      {
+        where: { kind: "jobs" },
+        because: "no option shortens a job's backoffs after crashes, which take hours (`jobWorkers.test.ts`)",
+        gives: "does not apply"
+      }
+    ]
   },
 
   "work that crashes its worker does not take its neighbours with it": {
@@ -359,7 +434,7 @@ const operators: Record<string, Row> = {
 
 const scopeEndsUnavailable = (gives: Observed): Difference => ({
   where: { way: "takeLeased" },
-  because: "it has no handler that it could interrupt or run again. So its end fails, and says to take again",
+  because: "it has no handler that it could interrupt or run again. So its `done` fails, and says to take again",
   gives: { worker: "Unavailable LeaseLost", ...gives }
 })
 

@@ -218,7 +218,7 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
         isEmpty: (h) => h.isEmpty,
         isFull: (h) => h.isFull,
         process: (h) => h.process(handler),
-        takeLeased: (h) => Effect.scoped(h.takeLeased)
+        takeLeased: (h) => Effect.scoped(Effect.flatMap(h.takeLeased, ({ done }) => done))
       },
       linear: {
         "offerAll that slides": (_, { n, own }) =>

@@ -29,7 +29,10 @@ type Consume = (h: typeof shop, work: Effect.Effect<void>) => Effect.Effect<numb
 
 const kinds: Record<string, Consume> = {
   item: (h, work) => h.items.process((n) => Effect.as(work, n)),
-  scope: (h, work) => Effect.scoped(Effect.flatMap(h.leased.takeLeased, (item) => Effect.as(work, item.value))),
+  scope: (h, work) =>
+    Effect.scoped(
+      Effect.flatMap(h.leased.takeLeased, ({ done, value }) => Effect.as(Effect.andThen(work, done), value))
+    ),
   tuple: (h, work) => h.tuples.process([TupleSpace.any], ([n]) => Effect.as(work, n)),
   job: (h, work) => h.jobs.process((n) => Effect.as(work, n))
 }

@@ -40,15 +40,15 @@ type Process = (handler: (commit: Step, delivery: number) => Step) => Step
 const processes: Record<string, Record<typeof Kind.Type, Process>> = {
   locally: {
     item: (handler) => item.process((_, { deliveries, done }) => handler(inOneCommit(done), deliveries)),
-    tuple: (handler) => tuple.process([any], (_, { done, returns }) => handler(inOneCommit(done), returns + 1)),
+    tuple: (handler) => tuple.process([any], (_, { deliveries, done }) => handler(inOneCommit(done), deliveries)),
     job: (handler) => job.process((_, run) => handler(inOneCommit(run.complete()), run.attempts))
   },
   "over RPC": {
     item: (handler) =>
       remote.item.process((_, { deliveries, lease }) => handler(remote.book({ kind: "item", lease }), deliveries)),
     tuple: (handler) =>
-      remote.tuple.process([any], (_, { lease, returns }) =>
-        handler(remote.book({ kind: "tuple", lease }), returns + 1)
+      remote.tuple.process([any], (_, { deliveries, lease }) =>
+        handler(remote.book({ kind: "tuple", lease }), deliveries)
       ),
     job: (handler) =>
       remote.job.process((_, { attempts, lease }) => handler(remote.book({ kind: "job", lease }), attempts))

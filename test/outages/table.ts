@@ -205,7 +205,9 @@ export const table: Readonly<Record<string, Row>> = {
   "DQueue.takeN": repeating(queue, (h, see) => Effect.flatMap(h.takeN(1), Effect.forEach(see))),
   "DQueue.takeBetween": repeating(queue, (h, see) => Effect.flatMap(h.takeBetween(1, 9), Effect.forEach(see))),
   "DQueue.process": repeating(queue, (h, see) => h.process(see)),
-  "DQueue.takeLeased": repeating(queue, (h, see) => Effect.flatMap(h.takeLeased, (item) => see(item.value))),
+  "DQueue.takeLeased": repeating(queue, (h, see) =>
+    Effect.flatMap(h.takeLeased, ({ done, value }) => Effect.andThen(see(value), done))
+  ),
   "DQueue.offer": row(fullQueue, (h, see) => forEachNumber((n) => Effect.andThen(h.offer(n), see(n)))),
   "DQueue.offerAll": row(fullQueue, (h, see) => forEachNumber((n) => Effect.andThen(h.offerAll([n]), see(n)))),
   "DQueue.stream": streaming(queue, (h) => h.stream, Number),

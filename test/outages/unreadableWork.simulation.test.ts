@@ -43,7 +43,7 @@ const kinds: Record<
   tuples: {
     many: 8,
     put: (h, target) => h.tuple.out([target]),
-    process: (h, handler) => h.tuple.process([any], ([target], { returns }) => handler(target, returns + 1))
+    process: (h, handler) => h.tuple.process([any], ([target], { deliveries }) => handler(target, deliveries))
   },
   jobs: {
     many: 34,

@@ -107,7 +107,7 @@ describe("workers in processes", () => {
       process.kill(pid, "SIGKILL")
       yield* space.take(["failed", "WorkerDied", any, any])
       const lease = yield* Effect.scoped(Effect.tap(space.takeLeased(["job", 1]), ({ done }) => done))
-      assert.strictEqual(lease.returns, 1)
+      assert.strictEqual(lease.deliveries, 2)
     })
   )
 

@@ -8,7 +8,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import type { Listed } from "./Corpus.ts"
 
-/** How often a batch may be leased by workers that die, before its files are reported as the cause. */
+/** How often a batch may fail before its files are reported as the cause. Ten crashes have the same effect. */
 export const MAX_DELIVERIES = 21
 
 /** Maximum files per batch. Each batch costs one take and one lock. */
@@ -24,7 +24,7 @@ const Batch = Schema.Tuple([Schema.Literal("hand"), Schema.String, Schema.Array(
 const Done = Schema.Tuple([Schema.Literal("done"), Schema.String, Schema.Int, Schema.Int, Schema.Int, Schema.Int])
 
 /**
- * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, returns, pid]` for each result. These
+ * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, deliveries, pid]` for each result. These
  * names are stored, so they must not change.
  */
 export const space = StoreTupleSpace.make("hands", {

@@ -193,12 +193,12 @@ export class Build {
   /** Collects the results of all batches, until every one is done. */
   private readonly collect = Effect.fnUntraced({ self: this }, function* (this: Build, run: string) {
     while (this.left > 0) {
-      const [, , files, words, returns, pid] = yield* space.take(["done", run, any, any, any, any])
+      const [, , files, words, deliveries, pid] = yield* space.take(["done", run, any, any, any, any])
       this.left -= 1
       this.filesDone += files
       this.words += words
       this.doneBy.set(pid, total([this.doneBy.get(pid), { files, words }]))
-      if (returns > 0) this.takenOver += 1
+      if (deliveries > 1) this.takenOver += 1
     }
   })
 

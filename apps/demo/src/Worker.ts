@@ -69,7 +69,7 @@ export class Workers {
 
   private readonly batch = Effect.fnUntraced(
     { self: this },
-    function* (this: Workers, paths: ReadonlyArray<string>, { done, returns }: Leased<unknown>) {
+    function* (this: Workers, paths: ReadonlyArray<string>, { deliveries, done }: Leased<unknown>) {
       this.batches += 1
       yield* Effect.addFinalizer(() => Effect.sync(() => (this.batches -= 1)))
       const [first = "", ...rest] = paths
@@ -78,7 +78,7 @@ export class Workers {
         Effect.gen({ self: this }, function* () {
           let words = 0
           for (const path of paths) words += yield* this.file(path)
-          const report = space.out(["done", this.run, paths.length, words, returns, process.pid])
+          const report = space.out(["done", this.run, paths.length, words, deliveries, process.pid])
           yield* Tx.transact(Effect.andThen(done, report))
         })
       )

@@ -41,12 +41,13 @@ import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSp
 import {
   leaseEndedError,
   checkDeclaration,
+  closedWithoutDone,
   exitWithinGrace,
   failIfInterruptedByItself,
-  failWithoutDone,
   type GraceOptions,
   reportListening,
   requireKnownOptions,
+  warnWithoutDone,
   withGraceOf,
   withoutPromise,
   writeOptionNames
@@ -199,9 +200,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   readonly takeLeased = <const P>(template: P) =>
     Effect.map(
-      Effect.acquireRelease(this.lease(template), ({ end }, exit) => end(failWithoutDone(exit), false), {
-        interruptible: true
-      }),
+      Effect.acquireRelease(
+        this.lease(template),
+        ({ end }, exit) => end(Exit.isSuccess(exit) ? closedWithoutDone : exit, false),
+        { interruptible: true }
+      ),
       ({ leased }) => leased
     )
 
@@ -213,6 +216,10 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const end = (exit: Exit.Exit<unknown, unknown>, isInWorker: boolean): Effect.Effect<void> => {
         if (isOver) return Effect.void
         isOver = true
+        if (exit === closedWithoutDone) {
+          const warn = warnWithoutDone(this, `Space ${JSON.stringify(this.name)}`)
+          return Effect.andThen(warn, this.endLease(entry, deliveryEndOf(exit.cause, false)))
+        }
         if (Exit.isFailure(exit)) return this.endLease(entry, deliveryEndOf(exit.cause, isInWorker))
         this.leased--
         return Effect.void
@@ -220,7 +227,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const done = outsideTransaction(() =>
         isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
-      return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
+      return { end, leased: { tuple: tupleOf<T, P>(entry), deliveries: entry.history.deliveries + 1, done } }
     })
   }
 

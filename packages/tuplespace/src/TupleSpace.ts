@@ -23,8 +23,8 @@ export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 export interface Leased<A> {
   /** The matching tuple, which other callers can't take while the lease lasts. */
   readonly tuple: A
-  /** How many times the tuple was leased and returned before. Interruptions don't count. */
-  readonly returns: number
+  /** The number of deliveries, including this one. Interruptions don't count. */
+  readonly deliveries: number
   /**
    * Removes the tuple permanently. In a store, call it in the transaction that stores the work. Then both take effect,
    * or neither does, and nothing is stored twice. A client has no transactions, so it sends its `lease` to a function
@@ -349,14 +349,16 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   /** Predicates that templates can use with `where`. */
   readonly predicates?: Ps | undefined
   /**
-   * The number of failed deliveries after which a tuple becomes a dead letter. Default: 10, which takes about eight
-   * minutes with the default backoffs. A change also applies to existing tuples, from their next lease on.
+   * The number of failed deliveries after which a tuple becomes a dead letter. Default: 36, which takes about a day
+   * with the default backoffs. A tuple that keeps killing its process is dead after ten crashes, even if this allows
+   * more. A change also applies to existing tuples, from their next lease on.
    */
   readonly maxDeliveries?: number | undefined
   /**
    * Backoff after a failed lease, or a function from the number of deliveries to the backoff. Default: one second,
    * doubled each time, up to one hour. No take or read sees the tuple meanwhile. Then it returns to its old position.
-   * With 0 it returns immediately, so a short outage can use up its deliveries.
+   * With 0 it returns immediately, so a short outage can use up its deliveries. After a crash the backoff is random, and
+   * may be longer.
    */
   readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
   /**

@@ -226,11 +226,11 @@ for (const [name, backend] of [
       "the tuple of a leased take comes back when its session is removed, and is a dead letter after maxDeliveries",
       Effect.gen(function* () {
         yield* jobs.out(["job", 1])
-        for (const returns of [0, 1]) {
+        for (const deliveries of [1, 2]) {
           yield* Effect.scoped(
             Effect.gen(function* () {
               const lease = yield* jobs.takeLeased(["job", any])
-              assert.strictEqual(lease.returns, returns)
+              assert.strictEqual(lease.deliveries, deliveries)
               const { id } = yield* Sessions.current(Store)
               for (let heartbeat = 0; heartbeat < 10; heartbeat++)
                 if (yield* Sessions.remove(Store, id, heartbeat)) break

@@ -22,7 +22,7 @@ interface Delivered {
 
 type Handler = (delivered: Delivered) => Work
 
-/** What a queue and a space have in common. `process` and `takeLeased` remove the item if the handler succeeds. */
+/** What a queue and a space have in common. */
 interface Queue {
   readonly is: "queue" | "space"
   readonly offer: (value: Value, delay: number) => Work
@@ -51,6 +51,18 @@ const clockErrorMillis = 20
 
 /** This many deliveries of an item fail. */
 const failuresOf = (text: string) => checksum(text) % (maxDeliveries + 1)
+
+/**
+ * Calls `done` if the handler succeeds. If it fails, the scope still succeeds, and the failure follows only after it.
+ * So the missing `done` alone must fail the delivery.
+ */
+const inScope = <L extends { readonly done: Work }>(take: Work<L>, handle: (leased: L) => Work): Work => {
+  const isDone = (leased: L) =>
+    Effect.flatMap(Effect.isSuccess(handle(leased)), (isOk) => Effect.as(isOk ? leased.done : Effect.void, isOk))
+  return Effect.flatMap(Effect.scoped(Effect.flatMap(take, isDone)), (isOk) =>
+    isOk ? Effect.void : Effect.fail(failure)
+  )
+}
 
 const makeLedger = () => ({ items: new Map<string, Progress>(), idleConsumers: 0 })
 const makeLedgers = () => ({ queue: makeLedger(), space: makeLedger() })
@@ -157,7 +169,7 @@ export const failingQueue = kind<Queue, Array<string>>({
       is: "queue",
       offer: (value, delay) => queue.offer(value, { delay }),
       process: (handle) => queue.process((_, delivery) => handle(delivery)),
-      takeLeased: (handle) => Effect.scoped(Effect.flatMap(queue.takeLeased, handle)),
+      takeLeased: (handle) => inScope(queue.takeLeased, handle),
       lookForDead: Tx.explain(queue.poll),
       values: queue.values(),
       size: queue.size,
@@ -176,10 +188,7 @@ export const failingQueue = kind<Queue, Array<string>>({
 })
 
 const valueOf = (tuple: Tuple<Value>) => tuple[2]
-const delivered = ({ returns, tuple }: Leased<Tuple<Value>>): Delivered => ({
-  value: valueOf(tuple),
-  deliveries: returns + 1
-})
+const delivered = ({ deliveries, tuple }: Leased<Tuple<Value>>): Delivered => ({ value: valueOf(tuple), deliveries })
 
 /** Each template matches all tuples, but through another index. A tuple must return to each of them. */
 export const failingSpace = kind<Queue, Array<string>>({
@@ -189,12 +198,7 @@ export const failingSpace = kind<Queue, Array<string>>({
       is: "space",
       offer: (value) => space.out([0, 1, value]),
       process: (handle) => space.process([0, any, any], (_, leased) => handle(delivered(leased))),
-      takeLeased: (handle) =>
-        Effect.scoped(
-          Effect.flatMap(space.takeLeased([any, 1, any]), (leased) =>
-            Effect.andThen(handle(delivered(leased)), leased.done)
-          )
-        ),
+      takeLeased: (handle) => inScope(space.takeLeased([any, 1, any]), (leased) => handle(delivered(leased))),
       lookForDead: space.takeIfPresent([1, any, any]),
       values: Effect.map(space.readAll(everything), (tuples) => tuples.map(valueOf)),
       size: space.count([0, 1, any]),

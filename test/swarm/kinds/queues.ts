@@ -244,7 +244,7 @@ const deliver = Effect.fnUntraced(function* (h: Queue, outcome: Outcome, how: "p
   const lease: Work =
     how === "process"
       ? h.process((_, delivery) => handle(delivery))
-      : Effect.scoped(Effect.flatMap(h.takeLeased, handle))
+      : Effect.scoped(Effect.flatMap(h.takeLeased, (item) => Effect.andThen(handle(item), item.done)))
   if (outcome === "isInterrupted") yield* Effect.raceFirst(lease, Effect.delay(Deferred.await(seen), 1))
   else yield* outcome === "fails" ? Effect.flip(lease) : lease
   return yield* Effect.delay(Deferred.await(seen), 50)

@@ -16,12 +16,11 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import {
+  closedWithoutDone,
   leaseEndedError,
   describeCause,
   exitWithinGrace,
   failIfInterruptedByItself,
-  failUnlessGone,
-  failWithoutDone,
   isCausedByLeaseLoss,
   LeaseLost,
   messageOf,
@@ -32,7 +31,8 @@ import {
   runWhileLeased,
   SessionLost,
   shorten,
-  type Restore
+  type Restore,
+  warnWithoutDone
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
@@ -116,9 +116,9 @@ export const endCall = <B>(
   payload: { id: RequestId, end: endSchemaOf(result, error) },
   success: Schema.Boolean,
   run: ({ end: how, id }, { permit }) =>
-    how._tag === "Succeeded" || how._tag === "Failed"
-      ? permit(end(id, decodeExit(how)))
-      : end(id, decodeExit(how), how._tag === "Cancelled" ? how.reader : undefined),
+    how._tag === "Interrupted" || how._tag === "Cancelled"
+      ? end(id, decodeExit(how), how._tag === "Cancelled" ? how.reader : undefined)
+      : permit(end(id, decodeExit(how))),
   permission: "own",
   isKeepAlive: true
 })
@@ -154,12 +154,14 @@ const failureFields = {
 /**
  * How a handler has ended. `Cancelled` means that the handler never got the item, or that its worker is stopping. The
  * item then goes back without counting as a delivery. It has a `reader` if the client could not decode the item.
+ * `WithoutDone` means that a scope of `takeLeased` has succeeded without `done`.
  */
 const endSchemaOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
     Schema.TaggedStruct("Failed", { ...failureFields, error: omittable(error) }),
     Schema.TaggedStruct("Interrupted", {}),
+    Schema.TaggedStruct("WithoutDone", {}),
     Schema.TaggedStruct("Cancelled", readerField)
   ])
 
@@ -192,6 +194,7 @@ const encodeExit = <B>(
 /** Converts the end that a client has sent into the exit of its handler. `undefined` if the take is to be undone. */
 const decodeExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
+  if (end._tag === "WithoutDone") return closedWithoutDone
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
   const { message, tag, name = tag } = end
   const error = end.error ?? (name === undefined ? message : Object.assign(new Error(message), { name, _tag: tag }))
@@ -525,18 +528,21 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
     )
 
   /**
-   * Takes an item, and holds it until the scope closes. A scope that succeeds acknowledges the item with
-   * `result`, unless `needsDone` is set.
+   * Takes an item, and holds it until the scope closes. A scope that succeeds without `done` is a failed delivery,
+   * unless a function has completed the item. Only the server knows that. `collection` is a name for messages.
    */
-  const scoped = (result: B, { needsDone }: { readonly needsDone: boolean }) =>
+  const scoped = (collection: string) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.tap(take(restore), (lease) =>
         Effect.addFinalizer((exit) => {
           if (lease.state === "done") return Effect.void
           lease.state = "ended"
-          return Exit.isSuccess(exit) && !needsDone
-            ? failUnlessGone(acknowledge(calls, lease, result, restore), calls.labelOf(lease.item))
-            : finish(calls, lease, failWithoutDone(exit))
+          if (Exit.isFailure(exit)) return finish(calls, lease, exit as Exit.Exit<never, unknown>) // it has no result
+          return Effect.flatMap(lease.end({ _tag: "WithoutDone" }), (hasFailed) => {
+            if (hasFailed) return warnWithoutDone(lease.remote, collection)
+            const { item, session } = lease
+            return session.isLost() ? warnUnacknowledged(calls.labelOf(item), session, true) : Effect.void
+          })
         })
       )
     )

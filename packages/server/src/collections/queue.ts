@@ -166,7 +166,7 @@ const leasedTakesOf = <A>(
       withGraceOf(options, (graceMillis) =>
         handle((lease) => withoutPromise("handler", handler(lease.item.value, delivery(lease))), { graceMillis })
       ),
-    takeLeased: Effect.map(scoped(undefined, { needsDone: false }), delivery)
+    takeLeased: Effect.map(scoped(`Queue ${JSON.stringify(name)}`), delivery)
   }
 }
 

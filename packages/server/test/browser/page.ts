@@ -29,8 +29,8 @@ export const start = (urls: ReadonlyArray<string>, token: string, show: (text: s
       return Deferred.await(finished)
     })
   const playMove = Effect.gen(function* () {
-    const { done, returns, tuple } = yield* moves.takeLeased(["move", any])
-    if (yield* showUntilFinished(`move ${tuple[1]}, returned ${returns} times`)) yield* done
+    const { deliveries, done, tuple } = yield* moves.takeLeased(["move", any])
+    if (yield* showUntilFinished(`move ${tuple[1]}, returned ${deliveries - 1} times`)) yield* done
   })
   const run = <E>(effect: Effect.Effect<unknown, E, Remote>) =>
     void runtime.runFork(

@@ -67,7 +67,7 @@ describe("a tuple space in a store", () => {
         yield* loseResponses
         yield* local(once.tasks.out(["n", 1]))
         yield* Effect.andThen(untilWaiting(0), disconnect)
-        expect(yield* local(once.tasks.takeLeased([any, any]))).toMatchObject({ tuple: ["n", 1], returns: 0 })
+        expect(yield* local(once.tasks.takeLeased([any, any]))).toMatchObject({ tuple: ["n", 1], deliveries: 1 })
       })
     ))
 
@@ -219,7 +219,8 @@ it("a queue delivers the item of a failed handler again, and then makes it a dea
       const { use } = yield* (yield* twoServers(all)).client()
       yield* Effect.gen(function* () {
         yield* queue.offerAll([1, 2])
-        expect(yield* Effect.scoped(queue.takeLeased)).toMatchObject({ value: 1, deliveries: 1 })
+        const first = yield* Effect.scoped(Effect.tap(queue.takeLeased, ({ done }) => done))
+        expect(first).toMatchObject({ value: 1, deliveries: 1 })
         expect(yield* Effect.flip(queue.process((_, { deliveries }) => Effect.fail(deliveries)))).toBe(1)
         yield* Effect.flip(Effect.scoped(Effect.andThen(queue.takeLeased, new Hopeless({ message: "no" }))))
         expect(yield* queue.deadLetters()).toMatchObject([

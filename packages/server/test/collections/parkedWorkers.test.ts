@@ -69,7 +69,9 @@ test("a client's worker parks without a session, and wakes for jobs", function* 
 
 test("a client keeps its session while it holds an item", function* ({ locally, remotely, sessions }) {
   yield* locally(collections.uploads.offer("a"))
-  const held = Effect.andThen(uploads.takeLeased, Effect.delay(locally(collections.uploads.size), "1 minute"))
+  const held = Effect.flatMap(uploads.takeLeased, ({ done }) =>
+    Effect.tap(Effect.delay(locally(collections.uploads.size), "1 minute"), done)
+  )
   expect(yield* remotely(Effect.scoped(held))).toBe(0)
   yield* Effect.sleep("20 seconds")
   expect([yield* sessions, yield* locally(collections.uploads.size)]).toEqual([0, 0])

@@ -68,7 +68,7 @@ interface ArityGroup<T> {
   removedCount: number
 }
 
-const noHistory: DeliveryHistory = { deliveries: 0, interruptions: 0, error: undefined }
+const noHistory: DeliveryHistory = { deliveries: 0, crashes: 0, interruptions: 0, error: undefined }
 
 /** Removed items are dropped when there are at least this many, and they outnumber the items that are not removed. */
 const minRemovedToDrop = 1024

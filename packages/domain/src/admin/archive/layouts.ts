@@ -8,7 +8,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
 import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
-import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
+import { historyOf, withHistory } from "../../core/values/ValueMetadata.ts"
 import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { type Collection, presenceMarker } from "../../data/collections/base/Collection.ts"
@@ -210,6 +210,7 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
     dueMillis: Schema.optionalKey(Schema.Number),
     isDead: Schema.optionalKey(Schema.Literal(true)),
     deliveries: Schema.optionalKey(Schema.Int),
+    crashes: Schema.optionalKey(Schema.Natural),
     failure: Schema.optionalKey(Schema.String),
     ...expiryField
   })
@@ -223,19 +224,22 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ key, value }) => {
-      const [order, deliveries, failure] = [cells.storedOrderOf(key), deliveriesOf(value), failureOf(value)]
+      const order = cells.storedOrderOf(key)
+      const { crashes, deliveries, error: failure } = historyOf(value)
       return {
         value,
         ...(order === 0 ? {} : { order }),
         ...stateOf(key),
         ...(deliveries === 0 ? {} : { deliveries }),
+        ...(crashes === 0 ? {} : { crashes }),
         ...(failure === undefined ? {} : { failure }),
         ...expiryFieldOf(value)
       }
     },
     write: (tx, line, index) => {
-      const { deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
-      const item = withLineExpiry(base, tx, deliveries === 0 ? value : withDeliveries(value, deliveries, failure), line)
+      const { crashes = 0, deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
+      const history = { deliveries, crashes, interruptions: 0, error: failure }
+      const item = withLineExpiry(base, tx, deliveries === 0 ? value : withHistory(value, history), line)
       cells.restore(tx, stampOf(index), item, isDead === true ? "dead" : dueMillis, order)
     }
   }

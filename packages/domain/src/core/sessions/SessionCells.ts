@@ -191,8 +191,11 @@ export interface RequeueItem {
   readonly maxDeliveries: number
   /** Key of the queue's counter of items in flight and dead letters. */
   readonly taken: Key
-  /** Where and how long the item waits after a failed delivery. With 0 it goes back to its old position immediately. */
-  readonly backoff: { readonly delayed: Key; readonly tail: Key; readonly millis: number }
+  /**
+   * Where and how long the item waits after a failed delivery. With 0 it goes back to its old position immediately.
+   * Without `millis`, the default backoffs apply.
+   */
+  readonly backoff: { readonly delayed: Key; readonly tail: Key; readonly millis?: number | undefined }
 }
 
 /** Undoes a `Take`: moves the cells whose keys begin with `from` back to the prefix `to`. */
@@ -260,7 +263,9 @@ export interface RequeueTuple extends TupleEntries {
    * What a failure leads to, if a handler gets the tuple. `meta` is the prefix under which the tuple then backs off, or
    * becomes a dead letter. A plain `take` has no handler, so its tuple returns immediately.
    */
-  readonly delivery?: { readonly meta: Key; readonly maxDeliveries: number; readonly backoffMillis: number } | undefined
+  readonly delivery?:
+    | { readonly meta: Key; readonly maxDeliveries: number; readonly backoffMillis?: number | undefined }
+    | undefined
 }
 
 /** The jobs of a job queue that run under the session. They start again. */

@@ -5,7 +5,7 @@
  * | field | flag in the codec byte (hex) | bytes |
  * |---|---|---|
  * | expiry time | 80 | 8: milliseconds since 1970, a float64, big endian |
- * | numbers of interruptions and of deliveries | 40 | 4: 4 bits and 28 bits |
+ * | numbers of interruptions, crashes and deliveries | 40 | 4: 4 bits, 4 bits and 24 bits |
  * | error of the last delivery | 20 | UTF-8, then 2 bytes for its length |
  */
 import { Value } from "./Value.ts"
@@ -14,6 +14,8 @@ import { headerBytes } from "./ValueCodec.ts"
 /** The deliveries of an item or a tuple so far. `deliveries` includes the one in flight. */
 export interface DeliveryHistory {
   readonly deliveries: number
+  /** The deliveries whose process has died. */
+  readonly crashes: number
   readonly interruptions: number
   readonly error: string | undefined
 }
@@ -26,7 +28,8 @@ const expiryBytes = 8
 /** Bytes that the number of deliveries adds to a value. */
 export const deliveredBytes = 4
 /** The greatest counts that can be stored. A count that reaches its maximum stays there. */
-const maxDeliveries = 2 ** 28 - 1
+const maxDeliveries = 2 ** 24 - 1
+const maxCrashes = 15
 const maxInterruptions = 15
 const lengthBytes = 2
 /** Characters kept of an error. */
@@ -71,14 +74,20 @@ const countsOf = (value: Value): number => {
   return viewOf(bytes).getUint32(end - deliveredBytes)
 }
 
-const joinCounts = (deliveries: number, interruptions: number): number =>
-  Math.min(interruptions, maxInterruptions) * (maxDeliveries + 1) + Math.min(deliveries, maxDeliveries)
+/** Each crash is a delivery, so a reset of the deliveries also resets the crashes. */
+const joinCounts = (deliveries: number, crashes: number, interruptions: number): number =>
+  Math.min(interruptions, maxInterruptions) * 2 ** 28 +
+  Math.min(crashes, deliveries, maxCrashes) * 2 ** 24 +
+  Math.min(deliveries, maxDeliveries)
 
 /** The number of deliveries. 0 if none is stored. */
 export const deliveriesOf = (value: Value): number => countsOf(value) & maxDeliveries
 
+/** How often a process has died while its handler had the value. */
+export const crashesOf = (value: Value): number => (countsOf(value) >>> 24) & maxCrashes
+
 /** How often a handler was interrupted with the value. */
-export const interruptionsOf = (value: Value): number => countsOf(value) >>> 28
+const interruptionsOf = (value: Value): number => countsOf(value) >>> 28
 
 /** Where the stored error ends, including its length. */
 const failureEnd = (bytes: Uint8Array): number =>
@@ -149,20 +158,28 @@ export const withExpiry = (value: Value, expiryMillis: number): Value =>
 export const withoutExpiry = (value: Value): Value =>
   expiryOf(value) === undefined ? value : withMetadata(value, countsOf(value), failureOf(value), undefined)
 
+export const historyOf = (value: Value): DeliveryHistory => ({
+  deliveries: deliveriesOf(value),
+  crashes: crashesOf(value),
+  interruptions: interruptionsOf(value),
+  error: failureOf(value)
+})
+
 /**
- * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
- * no deliveries. A note of `withUnreadableFor` is kept even without a delivery.
+ * Sets the history of a value, and keeps its expiry time. Drops the error if there were no deliveries, unless it is a
+ * note of `withUnreadableFor`.
  */
-export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
+export const withHistory = (value: Value, { crashes, deliveries, error, interruptions }: DeliveryHistory): Value =>
   withMetadata(
     value,
-    joinCounts(deliveries, interruptionsOf(value)),
-    deliveries === 0 && !failure?.startsWith(readersPrefix) ? undefined : failure,
+    joinCounts(deliveries, crashes, interruptions),
+    deliveries === 0 && !error?.startsWith(readersPrefix) ? undefined : error,
     expiryOf(value)
   )
 
-export const withInterruptions = (value: Value, interruptions: number): Value =>
-  withMetadata(value, joinCounts(deliveriesOf(value), interruptions), failureOf(value), expiryOf(value))
+/** Sets the number of deliveries. Keeps the last error unless another one is given. */
+export const withDeliveries = (value: Value, deliveries: number, error = failureOf(value)): Value =>
+  withHistory(value, { deliveries, crashes: crashesOf(value), interruptions: interruptionsOf(value), error })
 
 /** Whether `reader`, the digest of a client's Schema, has failed to decode the value since its last failed delivery. */
 export const isUnreadableFor = (value: Value, reader: number | undefined): boolean =>

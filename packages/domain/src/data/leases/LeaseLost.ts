@@ -16,9 +16,7 @@ export class LeaseLost extends Schema.TaggedError<LeaseLost>()("LeaseLost", {
   id: Schema.optional(Schema.String)
 }) {}
 
-/**
- * The error of `takeLeased` and `done`. It is retryable, so that a worker which retries such errors takes a new item.
- */
+/** The error of `done`. It is retryable, so that a worker which retries such errors takes a new item. */
 export const leaseLostError = (label: string): StoreError =>
   unavailable(
     `${label} lost its lease. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`,

@@ -36,12 +36,12 @@ import type { Collection } from "../collections/base/Collection.ts"
 import { GroupTakes, type Source } from "../collections/queue/GroupTake.ts"
 import type { QueueTwoPhaseTakes } from "../collections/queue/QueueTwoPhaseTakes.ts"
 import {
+  closedWithoutDone,
   exitWithinGrace,
   failIfInterruptedByItself,
-  failUnlessGone,
-  failWithoutDone,
   type GraceOptions,
   runWhileLeased,
+  warnWithoutDone,
   withGraceOf
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
@@ -55,6 +55,11 @@ export interface LeasedItem {
   readonly sinceMillis: number
   /** `done`: its `done` has committed. `ended`: its handler or scope has ended without that. */
   state?: "done" | "ended"
+  /**
+   * Set if a `done` outside a transaction was interrupted. The work is finished, so this removal replaces the requeue
+   * at the end of the handler or scope. It returns `false` if the lease was lost.
+   */
+  lateRemoval?: Effect.Effect<boolean, StoreError, any>
 }
 
 /**
@@ -343,26 +348,25 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /**
-   * Implements `takeLeased`: holds an item until the scope closes. A scope that succeeds acknowledges the item, unless
-   * `needsDone` is set. Reports count the time until the scope closes, or until `done`, as the duration of a handler.
+   * Implements `takeLeased`: holds an item until the scope closes. A scope that succeeds without `done` is a failed
+   * delivery. Reports count the time until the scope closes, or until `done`, as the duration of a handler.
    */
-  scoped(
-    { end, remove, take }: Leasing<H>,
-    { needsDone }: { readonly needsDone: boolean }
-  ): Effect.Effect<{ readonly held: H; readonly done: Done }, StoreError, any> {
+  scoped({ end, remove, take }: Leasing<H>): Effect.Effect<{ readonly held: H; readonly done: Done }, StoreError, any> {
     const { base, label } = this.provider
     return Effect.uninterruptibleMask((restore) =>
       Effect.gen({ self: this }, function* () {
         const held = yield* this.take(take, restore)
         const count = beginHandler(yield* Effect.context(), base)
+        const store: StoreShape = yield* base.store
         yield* Effect.addFinalizer((scopeExit) => {
           if (held.state === "done") return Effect.void
-          const exit = needsDone ? failWithoutDone(scopeExit) : scopeExit
+          const exit = Exit.isSuccess(scopeExit) ? closedWithoutDone : scopeExit
           count?.(exit)
-          const finished = this.finish(held, exit, () => end(held, exit, false), restore)
-          return Exit.isSuccess(exit) ? failUnlessGone(finished, `${label}: ${held.label}`) : Effect.ignore(finished)
+          const finished = Effect.ignore(this.finish(held, exit, () => end(held, exit, false), restore))
+          const isWithoutDone = Exit.isSuccess(scopeExit) && held.lateRemoval === undefined
+          return isWithoutDone ? Effect.andThen(finished, warnWithoutDone(store.engine, label)) : finished
         })
-        return { held, done: this.doneOf(held, remove, yield* base.store, count) }
+        return { held, done: this.doneOf(held, remove, store, count) }
       })
     )
   }
@@ -398,8 +402,21 @@ export class LeasedHandlers<H extends LeasedItem> {
         // its work could be committed twice.
         (error) => Effect.withFiber(({ context }) => (isInTransaction(context) ? Effect.fail(error) : noteDone))
       )
+      const removeLater = Effect.withFiber(({ context }) => {
+        if (isInTransaction(context)) return Effect.void
+        held.lateRemoval = base.operation("done", (tx) => {
+          const isOpen = Sessions.exists(tx, session)
+          if (isOpen) remove(tx, held)
+          return isOpen
+        })
+        return Effect.void
+      })
       // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.
-      return Effect.provideService(release, base.store, store) as Done
+      return Effect.provideService(
+        Effect.onInterrupt(release, () => removeLater),
+        base.store,
+        store
+      ) as Done
     })
   }
 
@@ -415,7 +432,7 @@ export class LeasedHandlers<H extends LeasedItem> {
   ): Effect.Effect<boolean, StoreError, any> {
     if (held.state === "done") return Effect.succeed(!(held.session.isLost() && isCausedByLeaseLoss(exit)))
     held.state = "ended"
-    if (Exit.isFailure(exit)) return this.end(held, exit, end)
+    if (Exit.isFailure(exit)) return this.end(held, exit, () => held.lateRemoval ?? end(held, exit))
     return Effect.flatMap(
       releaseAndConfirm(this.provider.base.store, unlessDropped(end(held, exit)), restore),
       (isStillLeased) => (isStillLeased ? Effect.succeed(true) : restore(this.warnOfLostItem(held)))

@@ -11,6 +11,7 @@ import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import type { DeliveryHistory } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import { backoffAfterCrash, fractionOf, isCulprit, isSuspect } from "./crashes.ts"
 import { messageOf } from "./describeCause.ts"
 import { backoffAfterInterruption } from "./interruptions.ts"
 
@@ -18,9 +19,17 @@ import { backoffAfterInterruption } from "./interruptions.ts"
  * How a delivery ends without success:
  * - `cancelled`: no handler has seen the value, or its worker has stopped gracefully. This changes no count.
  * - `interrupted`: this does not count as a delivery, but many interruptions cause a backoff.
- * - an error: the handler has failed, or its process has died.
+ * - an error: the handler has failed.
+ * - a crash: its process has died. That counts as a delivery, too.
  */
-export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string }
+export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string } | Crash
+
+interface Crash {
+  /** How many items and tuples of the dead process are suspects (`crashes.ts`). */
+  readonly suspects: number
+  /** Differs for each delivery, and decides its random backoff. */
+  readonly seed: string
+}
 
 /** Classifies the end of a delivery whose handler has not succeeded. A worker is only interrupted when it stops. */
 export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean): DeliveryEnd => {
@@ -31,20 +40,51 @@ export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean):
 /** The settings that decide what follows the failure of one delivery. */
 interface FailureLimits {
   readonly maxDeliveries: number
-  readonly backoffMillis: number
+  /** What `redeliverAfter` says for this delivery. `undefined` if the collection has the default backoffs. */
+  readonly backoffMillis?: number | undefined
 }
 
 /** The backoff in milliseconds, which may be 0, or `"dead"` for a dead letter. */
 type Next = number | "dead"
 
+/** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
+const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
+
+/** With the default backoffs, this many deliveries take about a day. A job has as many attempts (`Backoffs.ts`). */
+const defaultMaxDeliveries = 36
+
+const crashMessage = "the process that handled it ended, or sent no heartbeat for its lease"
+
+/**
+ * The backoff after a crash is random, between 0 and twice that after a failure. By default it is also at least as long
+ * as a job's. A `redeliverAfter` may ask for less, but not while several suspects must be told apart: with 0, they
+ * would all keep crashing together.
+ */
+const afterCrash = (before: DeliveryHistory, { seed, suspects }: Crash, limits: FailureLimits) => {
+  const { deliveries } = before
+  const crashes = before.crashes + 1
+  if (isCulprit(crashes, suspects)) {
+    const error = `${crashMessage}. That has happened ${crashes} times, so its handler may be the cause`
+    return { history: { ...before, crashes, error }, next: "dead" as const }
+  }
+  const history = { ...before, crashes, error: crashMessage }
+  if (deliveries >= limits.maxDeliveries) return { history, next: "dead" as const }
+  const isLikeJob = limits.backoffMillis === undefined || (isSuspect(crashes) && suspects > 1)
+  const millis = (limits.backoffMillis ?? doubledBackoffMillis(deliveries)) * (2 * fractionOf(seed))
+  return { history, next: Math.max(millis, isLikeJob ? backoffAfterCrash(crashes, seed) : 0) }
+}
+
 /** Returns the history of a value after the end of a delivery, and what comes next for it. */
 export const afterDelivery = (
   history: DeliveryHistory,
   end: DeliveryEnd,
-  { backoffMillis, maxDeliveries }: FailureLimits
+  limits: FailureLimits
 ): { readonly history: DeliveryHistory; readonly next: Next } => {
-  if (typeof end === "object")
+  if (typeof end === "object") {
+    if ("seed" in end) return afterCrash(history, end, limits)
+    const { backoffMillis = doubledBackoffMillis(history.deliveries), maxDeliveries } = limits
     return { history: { ...history, ...end }, next: history.deliveries < maxDeliveries ? backoffMillis : "dead" }
+  }
   const undone = { ...history, deliveries: Math.max(0, history.deliveries - 1) }
   if (end === "cancelled") return { history: undone, next: 0 }
   const interruptions = history.interruptions + 1
@@ -63,19 +103,20 @@ export const afterStoredDelivery = (
   end: DeliveryEnd,
   terms: FailureLimits
 ): { readonly value: Value; readonly next: Next } => {
-  const { deliveriesOf, failureOf, interruptionsOf, withDeliveries, withInterruptions, withoutExpiry } = ValueMetadata
-  const before = { deliveries: deliveriesOf(stored), interruptions: interruptionsOf(stored), error: failureOf(stored) }
+  const { historyOf, withHistory, withoutExpiry } = ValueMetadata
+  const before = historyOf(stored)
   const { history, next } = afterDelivery(before, end, terms)
-  const changed = withInterruptions(withDeliveries(stored, history.deliveries, history.error), history.interruptions)
-  const value = changed.size <= limitsOf(tx).valueBytes ? changed : stored
+  const changed = withHistory(stored, history)
+  const value =
+    changed.size <= limitsOf(tx).valueBytes ? changed : withHistory(stored, { ...history, error: before.error })
   return { value: next === "dead" ? withoutExpiry(value) : value, next }
 }
 
 /** The options of a queue or a tuple space for failed deliveries, with their defaults. */
 export interface Redelivery {
   readonly maxDeliveries: number
-  /** Returns the backoff in milliseconds after the given number of deliveries. */
-  readonly backoffMillis: (deliveries: number) => number
+  /** Returns the backoff in milliseconds after the given number of deliveries, or `undefined` for the default. */
+  readonly backoffMillis: (deliveries: number) => number | undefined
 }
 
 interface RedeliveryOptions {
@@ -83,13 +124,11 @@ interface RedeliveryOptions {
   readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
 }
 
-/** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
-const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
-
 /** Checks the options of the collection that `label` names. Throws `RangeError` for an invalid one. */
 export const redeliveryOf = (label: string, options: RedeliveryOptions): Redelivery => {
-  const { maxDeliveries = 10, redeliverAfter = doubledBackoffMillis } = options
+  const { maxDeliveries = defaultMaxDeliveries, redeliverAfter } = options
   wholeOption(`maxDeliveries of ${label}`, maxDeliveries, 1)
+  if (redeliverAfter === undefined) return { maxDeliveries, backoffMillis: () => undefined }
   if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
   const backoffMillis = (deliveries: number) => {
     const backoff = typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter

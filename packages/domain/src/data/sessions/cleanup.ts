@@ -12,8 +12,10 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { fractionOf, JobStates } from "../../work/jobs/stored/states/JobStates.ts"
+import { crashesOf } from "../../core/values/ValueMetadata.ts"
+import { JobStates } from "../../work/jobs/stored/states/JobStates.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import { isSuspect } from "../leases/crashes.ts"
 import type { DeliveryEnd } from "../leases/redelivery.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
 
@@ -23,9 +25,9 @@ interface Kind<A> {
   readonly prefixes: (action: A) => ReadonlyArray<Key>
   /**
    * Runs the action, which is stored at `key`. An action with much to do stops after `max` items, and returns `"more"`
-   * to be run again.
+   * to be run again. `suspects` is what `countSuspects` has returned for the actions that run together.
    */
-  readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
+  readonly run: (tx: TxView, action: A, key: Key, max: number, suspects: number) => "more" | void
 }
 
 type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
@@ -33,15 +35,6 @@ type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
 /** Each character of a key stands for a byte. */
 const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
 const Keys = Schema.Array(StoredKey)
-
-const sessionEndedMessage = "the process that handled it ended, or sent no heartbeat for its lease"
-
-/**
- * Makes the backoff of an item or a tuple random, between 0 and twice its length. If one item kills its process, the
- * items being handled concurrently fail, too. With equal backoffs they would all be redelivered together, and all
- * become dead letters.
- */
-const randomBackoff = (millis: number, seed: Key): number => millis * (2 * fractionOf(seed))
 
 const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
 
@@ -51,8 +44,8 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
-const deliveryEndFor = (tx: TxView, key: Key): DeliveryEnd =>
-  isPlanned(tx, key) ? "cancelled" : { error: sessionEndedMessage }
+const deliveryEndFor = (tx: TxView, key: Key, suspects: number): DeliveryEnd =>
+  isPlanned(tx, key) ? "cancelled" : { suspects, seed: key }
 
 const kinds: Kinds = {
   // Requeues an item of a queue that was being handled.
@@ -64,13 +57,10 @@ const kinds: Kinds = {
       dead: StoredKey,
       maxDeliveries: Schema.Finite,
       taken: StoredKey,
-      backoff: Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite })
+      backoff: Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.optional(Schema.Finite) })
     }),
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
-    run: (tx, action, key) => {
-      const backoff = { ...action.backoff, millis: randomBackoff(action.backoff.millis, key) }
-      requeue(tx, { ...action, backoff }, deliveryEndFor(tx, key))
-    }
+    run: (tx, action, key, _, suspects) => requeue(tx, action, deliveryEndFor(tx, key, suspects))
   },
   // Moves the reserved items of a two-phase take back into their queue.
   moveBack: {
@@ -116,7 +106,7 @@ const kinds: Kinds = {
       masks: Keys,
       registry: StoredKey,
       delivery: Schema.optional(
-        Schema.Struct({ meta: StoredKey, maxDeliveries: Schema.Finite, backoffMillis: Schema.Finite })
+        Schema.Struct({ meta: StoredKey, maxDeliveries: Schema.Finite, backoffMillis: Schema.optional(Schema.Finite) })
       )
     }),
     prefixes: ({ delivery, index, inFlight, ready, registry }) => [
@@ -126,10 +116,7 @@ const kinds: Kinds = {
       registry,
       ...index
     ],
-    run: (tx, { delivery: terms, ...action }, key) => {
-      const delivery = terms && { ...terms, backoffMillis: randomBackoff(terms.backoffMillis, key) }
-      requeueTuple(tx, { ...action, delivery }, deliveryEndFor(tx, key))
-    }
+    run: (tx, action, key, _, suspects) => requeueTuple(tx, action, deliveryEndFor(tx, key, suspects))
   },
   // Ends the runs of the session's active jobs in one queue.
   jobs: {
@@ -153,13 +140,15 @@ const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =
   // The cast is right, because the table has each kind under its own name.
   Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
 
-/** Fetches the items and tuples that these actions return. Each would otherwise need a round trip of its own. */
-export const prefetchActions = (tx: TxView, cells: ReadonlyArray<{ readonly value: Value }>): void => {
+/**
+ * Returns how many of the items and tuples that these actions requeue are suspects after this crash (`crashes.ts`).
+ * Fetches them all together. Each would otherwise need a round trip of its own.
+ */
+export const countSuspects = (tx: TxView, cells: ReadonlyArray<{ readonly value: Value }>): number => {
   const actions = cells.map(({ value }) => Cells.cleanupOf(value))
-  tx.prefetch(
-    actions.flatMap((action) => (action.kind === "giveBack" || action.kind === "restore" ? [action.inFlight] : [])),
-    []
-  )
+  const keys = actions.flatMap((it) => (it.kind === "giveBack" || it.kind === "restore" ? [it.inFlight] : []))
+  tx.prefetch(keys, [])
+  return keys.flatMap((key) => tx.get(key) ?? []).filter((value) => isSuspect(crashesOf(value) + 1)).length
 }
 
 /**
@@ -186,11 +175,17 @@ export const removeEmptyAction = (tx: TxView, key: Key, value: Value): void => {
 }
 
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
-export const runAction = (tx: TxView, key: Key, value: Value, max: number): "done" | "more" | "unknown" => {
+export const runAction = (
+  tx: TxView,
+  key: Key,
+  value: Value,
+  max: number,
+  suspects = 1
+): "done" | "more" | "unknown" => {
   const action = Cells.cleanupOf(value)
   const kind = kindOf(action)
   if (kind === undefined) return "unknown"
-  if (kind.run(tx, action, key, max) === "more") return "more"
+  if (kind.run(tx, action, key, max, suspects) === "more") return "more"
   tx.delete(key)
   return "done"
 }

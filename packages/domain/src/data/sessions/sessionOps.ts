@@ -11,7 +11,7 @@ import * as Cells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
-import { isEmptyAction, prefetchActions, removeEmptyAction, runAction } from "./cleanup.ts"
+import { countSuspects, isEmptyAction, removeEmptyAction, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -128,10 +128,10 @@ export const runCleanup = (tx: TxView, sid: string, max: number): number => {
   const end = prefixEnd(Cells.cleanupPrefix(sid))
   for (let start = Cells.cleanupPrefix(sid); ;) {
     const items = tx.range({ start, end, limit: max })
-    prefetchActions(tx, items)
+    const suspects = countSuspects(tx, items)
     let unknown = 0
     for (const { key, value } of items) {
-      const result = runAction(tx, key, value, max)
+      const result = runAction(tx, key, value, max, suspects)
       if (result === "more") return max
       if (result === "unknown") unknown++
     }

@@ -381,7 +381,7 @@ describe("acknowledged takes", () => {
         const partition = Effect.sync(() => (state.down = true))
         for (const takeAndPartition of [
           queue.process(() => partition),
-          Effect.scoped(Effect.andThen(queue.takeLeased, partition))
+          Effect.scoped(Effect.flatMap(queue.takeLeased, ({ done }) => Effect.andThen(partition, done)))
         ]) {
           yield* p.run(queue.offer("x"))
           const taker = yield* Effect.forkChild(p.run(takeAndPartition))

@@ -70,7 +70,7 @@ const templateToJson = (template: Tuple): ReadonlyArray<Schema.Json> =>
 const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const id = { id: RequestId }
   const which = Schema.Literals(["oldest", "first", "all"])
-  const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int, label: Schema.String }))
+  const leased = Schema.Option(Schema.Struct({ tuple, deliveries: Schema.Int, label: Schema.String }))
   const holder = Schema.Literals(["handler", "waiter"])
   const withUndoData = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => {
@@ -249,8 +249,8 @@ const waitingTakes = (
       })
     )
   const leased = (calls: Calls, lease: HeldLease<LeasedTuple<any>, unknown>) => {
-    const { returns, tuple } = lease.item
-    return { tuple, returns, ...deliveryOf(calls, lease) }
+    const { deliveries, tuple } = lease.item
+    return { tuple, deliveries, ...deliveryOf(calls, lease) }
   }
   const process: RemoteSpace["process"] = (template, handler, options) =>
     Effect.flatMap(method(Effect.succeed)(template), (p: WithTemplate) => {
@@ -261,7 +261,7 @@ const waitingTakes = (
     })
   const takeLeased: RemoteSpace["takeLeased"] = method((p) => {
     const calls = leases(p)
-    return Effect.map(remoteHandlers(calls).scoped(undefined, { needsDone: true }), (lease) => leased(calls, lease))
+    return Effect.map(remoteHandlers(calls).scoped(`Space ${JSON.stringify(name)}`), (lease) => leased(calls, lease))
   })
   return { process, takeLeased, waitAndTake }
 }

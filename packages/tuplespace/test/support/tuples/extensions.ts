@@ -15,15 +15,15 @@ const { any, where } = TupleSpace
 export const extensionTests = ({ test }: Helpers): void => {
   describe("leases, time to live, notifications", () => {
     test(
-      "a leased tuple returns to its old position, and is a dead letter after too many returns",
+      "a leased tuple returns to its old position, and is a dead letter after too many deliveries",
       Effect.fnUntraced(function* (space: SuiteSpace) {
         yield* space.out(["job", 1, "poison"])
         yield* space.out(["job", 2, "good"])
         for (let i = 0; i < 3; i++) {
           const failed = yield* Effect.exit(
             Effect.scoped(
-              Effect.flatMap(space.takeLeased(["job", any, any]), ({ returns, tuple }) => {
-                assert.deepStrictEqual([tuple[1], returns], [1, i])
+              Effect.flatMap(space.takeLeased(["job", any, any]), ({ deliveries, tuple }) => {
+                assert.deepStrictEqual([tuple[1], deliveries], [1, i + 1])
                 return Effect.fail("boom")
               })
             )
@@ -67,7 +67,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         yield* space.out(["done", 1])
         assert.strictEqual(yield* Effect.flip(space.process(["done", any], ([, n]) => Effect.fail(n))), 1)
         assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(space.process(["done", any], () => Effect.interrupt))))
-        assert.strictEqual(yield* space.process(["done", any], (_, { returns }) => Effect.succeed(returns)), 2)
+        assert.strictEqual(yield* space.process(["done", any], (_, { deliveries }) => Effect.succeed(deliveries)), 3)
         assert.strictEqual(yield* space.count(["done", any]), 0)
       }),
       { maxDeliveries: 3, redeliverAfter: 0 }
