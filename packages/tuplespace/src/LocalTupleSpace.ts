@@ -8,8 +8,9 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import { identity } from "effect/Function"
+import { constVoid, identity } from "effect/Function"
 import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { inMillis } from "@weft/domain/unstable"
@@ -22,10 +23,11 @@ import {
   type Redelivery,
   redeliveryOf,
   refuseInTransaction,
+  refuseWorkerInTransaction,
   withoutYield,
   writeInEffectTx
 } from "@weft/domain/internal"
-import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
+import { invalidInput, isOutage, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
@@ -39,16 +41,20 @@ import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import {
+  callSite,
   leaseEndedError,
   checkDeclaration,
+  Definition as HandlerDefinition,
   exitWithinGrace,
   failIfInterruptedByItself,
   failWithoutDone,
   type GraceOptions,
   reportListening,
   requireKnownOptions,
+  runItemWorker,
   withGraceOf,
   withoutPromise,
+  type WorkerOptions,
   writeOptionNames
 } from "@weft/domain/internal/client"
 
@@ -65,7 +71,13 @@ export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
 const tuplesPerCleanup = 1024
 
 /** A local space has no session, so it never loses a lease. */
-const neverLost = { session: { isLost: () => false } }
+const neverLost = { session: { isLost: () => false, whenLost: () => constVoid } }
+
+/** A local space has no outages. But it refuses a take while `maxWaiters` takes wait, and a worker outlasts that. */
+const outages = Effect.succeed({
+  retry: <A, E, R>(self: Effect.Effect<A, E, R>) =>
+    Effect.retry(self, { while: isOutage, schedule: Schedule.spaced("1 second") })
+})
 
 /** Refuses a change inside a transaction. No rollback would undo it, and each retry would repeat it. */
 const refuseChange = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<never, StoreError> | undefined =>
@@ -179,6 +191,31 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> =>
     this.move(template, into, false)
 
+  readonly worker = <const P>(
+    template: P,
+    handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>>) => Effect.Effect<unknown, unknown, any>,
+    options?: WorkerOptions
+  ): Effect.Effect<never, StoreError, any> => {
+    const { name } = this
+    const lease = this.lease(template)
+    const worker = runItemWorker<Effect.Success<typeof lease>>(
+      {
+        name,
+        label: `Space ${JSON.stringify(name)}`,
+        outages,
+        take: (restore) => restore(lease),
+        end: ({ end }, exit) => end(exit, true)
+      },
+      ({ leased }) => withoutPromise("handler", handler(leased.tuple, leased)),
+      {
+        options,
+        definition: HandlerDefinition.ofHandler(name, handler, callSite(), "space"),
+        describe: ({ entry: { history, stamp } }) => ({ label: `tuple ${stamp}`, deliveries: history.deliveries + 1 })
+      }
+    )
+    return Effect.andThen(refuseWorkerInTransaction, worker)
+  }
+
   readonly process = <const P, B, E, R>(
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>>) => Effect.Effect<B, E, R>,
@@ -220,7 +257,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const done = outsideTransaction(() =>
         isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
-      return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
+      return {
+        ...neverLost,
+        entry,
+        end,
+        leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done }
+      }
     })
   }
 

@@ -11,6 +11,7 @@ import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { SetOptions } from "@weft/domain/DSet"
 import type { Undelivered } from "@weft/domain/DQueue"
+import type { WorkerOptions } from "@weft/domain/DJobs"
 import type { Stamp } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { CallbackArgument, NoPromise, TupleHint } from "@weft/domain/internal/client"
@@ -215,6 +216,38 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    */
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
+   * Handles matches until you interrupt it, each as `process` does. If a handler fails, the worker logs that and
+   * continues. It waits through outages. When it stops, running handlers may finish within `grace`.
+   *
+   * - Errors: `InvalidInput` for an invalid template, `concurrency` or `grace`. A permanent error of a take, such as
+   *   `Denied` or `SchemaMismatch`, which it also logs.
+   * - Conflicts: as `process`.
+   * - Cost: as `process`, for each tuple. Up to `concurrency` takes wait at a time.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { Store } from "@weft/domain"
+   * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+   * import { any } from "@weft/tuplespace/TupleSpace"
+   *
+   * const meals = StoreTupleSpace.make("meals", { tuple: Schema.Tuple([Schema.String, Schema.String]) })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* Effect.forkChild(meals.worker(["ordered", any], ([, dish]) => meals.out(["cooked", dish])))
+   *   yield* meals.out(["ordered", "soup"])
+   *   console.log(yield* meals.take(["cooked", any])) // => [ 'cooked', 'soup' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly worker: <const P extends Template<T, Ps>, B, E, R2>(
+    template: P,
+    handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>> & L) => Effect.Effect<B, E, R2> & NoPromise<B>,
+    options?: WorkerOptions
+  ) => Effect.Effect<never, StoreError, R | R2>
+  /**
    * Takes the oldest match under a lease, waiting for one, and runs `handler` with it. If the handler succeeds, the tuple
    * is removed permanently. If it fails or its process dies, the tuple returns after `redeliverAfter`, or becomes a dead
    * letter after the last of `maxDeliveries`. An interruption counts as no delivery, but a tuple that is interrupted
@@ -224,7 +257,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * the handler and takes the next match. It can't run inside a transaction.
    *
    * - Errors: those of the handler, and of `takeLeased`. After `CommitUnknown`, the tuple is either gone or delivered
-   *   again, so a worker can continue.
+   *   again.
    * - Conflicts: as `take`. The handler does not run again for a conflict.
    * - Cost: as `takeLeased`.
    *
@@ -249,16 +282,13 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>> & L) => Effect.Effect<B, E, R2> & NoPromise<B>,
     options?: {
-      /**
-       * How long the handler may continue after you interrupt this call. Default: 0. With `"30 seconds"`, a handler
-       * that needs less than that can finish when a deploy stops its worker.
-       */
+      /** How long the handler may continue after you interrupt this call. Default: 0. */
       readonly grace?: Duration.Input | undefined
     }
   ) => Effect.Effect<B, E | StoreError, R | R2>
   /**
    * Takes the oldest match under a lease, until the scope closes. If the scope closes without `done`, that is a failed
-   * delivery, even if the scope succeeds. An interruption counts as in `process`. Prefer `process` for a worker, because
+   * delivery, even if the scope succeeds. An interruption counts as in `process`. Prefer `worker` or `process`, because
    * here a lost lease does not interrupt your code. It can't run inside a transaction.
    *
    * - Errors: `InvalidInput` for an invalid template. `Overloaded` beyond `maxWaiters`. It skips a tuple that this

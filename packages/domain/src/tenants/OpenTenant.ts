@@ -9,7 +9,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { withoutYield } from "../stm/kernel/withoutYield.ts"
-import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
+import { LocalWork } from "../data/leases/LocalWork.ts"
 
 /** The interval at which a tenant with work is polled, in milliseconds. */
 export const pollMillis = 1_000

@@ -25,8 +25,7 @@ import { JobStates } from "../work/jobs/stored/states/JobStates.ts"
 import { isBusy } from "../work/jobs/stored/states/schedules.ts"
 import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
 import { hasWrongTime } from "../work/jobs/worker/ClockRepair.ts"
-import { localWork } from "../work/jobs/worker/LocalWork.ts"
-import { rateLimitEnd } from "../work/jobs/worker/rateLimitEnd.ts"
+import { limitsOfWorkers, rateLimitEnd } from "../work/jobs/worker/rateLimitEnd.ts"
 
 /** Stuck jobs are tried again after the time for which they have been stuck, but at least this many milliseconds. */
 const minStuckMillis = 60_000
@@ -164,7 +163,7 @@ export const markStuck = ({ queue, state }: Work): Effect.Effect<boolean, StoreE
     const [before, now] = [readStuck(tx, queue, state), tx.nowMillis()]
     // A parked worker does not hold the scheduler's role, so this also checks the local workers.
     const hasWorker =
-      localWork.get(tx.store)?.limits.has(queue) === true || new JobStates(queue).schedulerOf(tx) !== undefined
+      limitsOfWorkers.get(tx.store)?.has(queue) === true || new JobStates(queue).schedulerOf(tx) !== undefined
     const isUnserved = before === undefined && !hasWorker
     const sinceMillis = before?.sinceMillis ?? now
     const stuckMillis = Math.max(minStuckMillis, now - sinceMillis)

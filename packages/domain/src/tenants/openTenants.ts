@@ -20,7 +20,7 @@ import { millisOption } from "../backend/input/durations.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
-import { type LocalWork, localWork } from "../work/jobs/worker/LocalWork.ts"
+import { type LocalWork, localWork } from "../data/leases/LocalWork.ts"
 import { metricLabels } from "./metricLabels.ts"
 import { OpenTenant } from "./OpenTenant.ts"
 

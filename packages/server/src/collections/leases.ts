@@ -10,7 +10,6 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
@@ -23,15 +22,18 @@ import {
   failUnlessGone,
   failWithoutDone,
   isCausedByLeaseLoss,
+  type ItemWorker,
   LeaseLost,
   messageOf,
   leaseLostError,
   Owner,
   RemoteFailure,
   retryUnreadableMillis,
+  runItemWorker,
   runWhileLeased,
   SessionLost,
   shorten,
+  type SlotLeases,
   type Restore
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
@@ -472,11 +474,34 @@ const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, re
     Effect.map((outcome) => outcome !== "lost")
   )
 
+/** Returns the takes and ends of a worker's slots. */
+export const slotLeases = <A, B>(calls: HandlerCalls<A, B>): SlotLeases<HeldLease<A, B>, B> => ({
+  take: (restore) => acquire(calls, restore),
+  end: (lease, exit) => {
+    if (lease.state === "done") return Effect.void
+    lease.state = "ended"
+    return finish(calls, lease, exit, true)
+  }
+})
+
+/** What a worker needs of its connection. */
+export const connectionStateOf = (connection: OwnConnection) => ({
+  outages: Effect.map(connection, ({ outages }) => outages),
+  isClosing: Effect.match(connection, { onFailure: () => false, onSuccess: ({ outages }) => outages.owner.isClosed() })
+})
+
+/** Implements the `worker` of a queue or a tuple space. */
+export const runRemoteWorker = <A>(
+  collection: { readonly name: string; readonly label: string },
+  calls: HandlerCalls<A, unknown>,
+  handler: (lease: HeldLease<A, unknown>) => Effect.Effect<unknown, unknown, any>,
+  worker: ItemWorker<HeldLease<A, unknown>>
+): Effect.Effect<never, StoreError, any> =>
+  runItemWorker({ ...collection, ...connectionStateOf(calls.connection), ...slotLeases(calls) }, handler, worker)
+
 /** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does in a process that has the store. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
   const take = (restore: Restore) => acquire(calls, restore)
-  // A worker parks as a whole (`runWorker.ts`), so its individual takes never park.
-  const takeForWorker = (restore: Restore) => acquire({ ...calls, park: undefined }, restore)
 
   /**
    * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and not confirmed. If the
@@ -506,25 +531,6 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
     )
 
   /**
-   * Takes and handles one item, for a worker that calls this in a loop. Interrupting it does not interrupt a handler
-   * that has begun. `onFork` gets the fiber of the handler.
-   */
-  const handleNext = <E, R>(
-    handler: (lease: HeldLease<A, B>) => Effect.Effect<B, E, R>,
-    onFork: (fiber: Fiber.Fiber<unknown, unknown>, lease: HeldLease<A, B>) => void
-  ): Effect.Effect<void, StoreError, R | Remote> =>
-    Effect.uninterruptibleMask(
-      Effect.fnUntraced(function* (restore) {
-        const lease = yield* takeForWorker(restore)
-        const exit = yield* Effect.exit(runWhileLeased(lease, handler, onFork))
-        // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
-        // uninterruptible child fiber, so the worker still waits for it before it ends.
-        const finished = finish(calls, lease, yield* failIfInterruptedByItself(lease, exit, restore), true)
-        yield* Effect.forkChild(finished, { startImmediately: true, uninterruptible: true })
-      })
-    )
-
-  /**
    * Takes an item, and holds it until the scope closes. A scope that succeeds acknowledges the item with
    * `result`, unless `needsDone` is set.
    */
@@ -541,5 +547,5 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
       )
     )
 
-  return { handle, handleNext, scoped }
+  return { handle, scoped }
 }

@@ -34,11 +34,12 @@ import {
   leasing,
   leaseFields,
   remoteHandlers,
+  runRemoteWorker,
   type WithLease
 } from "./leases.ts"
 import { Reader } from "./Reader.ts"
 import { readFirst, upTo } from "./readFirst.ts"
-import { requireKnownOptions, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
+import { callSite, Definition, requireKnownOptions, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, retryingInOutages, stepsOfStream } from "../client/retryingInOutages.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
@@ -147,8 +148,10 @@ const listsOf = <A>(send: Stub<QueueTable<A>>["send"]): Pick<DPriorityQueue<A, R
 const leasedTakesOf = <A>(
   { connection, name, send, store }: Stub<QueueTable<A>>,
   reader: Reader
-): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased"> => {
+): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased" | "worker"> => {
   type Item = Omit<Delivery<A>, "done">
+  const label = `Queue ${JSON.stringify(name)}`
+  const labelOf = ({ stamp }: Item) => `item ${stamp.version}.${stamp.index}`
   const calls: HandlerCalls<Item, unknown> = {
     connection,
     store,
@@ -157,15 +160,22 @@ const leasedTakesOf = <A>(
     park: (reader) => send("lease", { reader }),
     end: (id, end) => send("end", { id, end }),
     acknowledge: (id, result) => send("acknowledge", { id, result }),
-    labelOf: ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
+    labelOf: (item) => `${label}: ${labelOf(item)}`
   }
   const { handle, scoped } = remoteHandlers(calls)
   const delivery = (lease: HeldLease<Item, unknown>) => ({ ...lease.item, ...deliveryOf(calls, lease) })
+  const run =
+    <B, E, R>(handler: (value: A, given: Delivery<A> & WithLease) => Effect.Effect<B, E, R>) =>
+    (lease: HeldLease<Item, unknown>) =>
+      withoutPromise("handler", handler(lease.item.value, delivery(lease)))
   return {
-    process: (handler, options) =>
-      withGraceOf(options, (graceMillis) =>
-        handle((lease) => withoutPromise("handler", handler(lease.item.value, delivery(lease))), { graceMillis })
-      ),
+    worker: (handler, options) =>
+      runRemoteWorker({ name, label }, calls, run(handler), {
+        options,
+        definition: Definition.ofHandler(name, handler, callSite(), "queue"),
+        describe: ({ item }) => ({ label: labelOf(item), deliveries: item.deliveries })
+      }),
+    process: (handler, options) => withGraceOf(options, (graceMillis) => handle(run(handler), { graceMillis })),
     takeLeased: Effect.map(scoped(undefined, { needsDone: false }), delivery)
   }
 }

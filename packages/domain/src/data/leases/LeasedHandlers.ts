@@ -45,6 +45,9 @@ import {
   withGraceOf
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
+import { trackedEnd } from "./LocalWork.ts"
+import { runStoreWorker } from "./runStoreWorker.ts"
+import type { ItemWorker, SlotLeases } from "./workerSlots.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -326,17 +329,40 @@ export class LeasedHandlers<H extends LeasedItem> {
     })
   }
 
+  /** Returns a handler that gets its `done`, and is counted in reports. */
+  private counted<B, E, R>(handler: (held: H, done: Done) => Effect.Effect<B, E, R>, remove: Leasing<H>["remove"]) {
+    const { base } = this.provider
+    return (held: H) =>
+      Effect.flatMap(base.store, (store) =>
+        countedHandler(base, () => withoutPromise("handler", handler(held, this.doneOf(held, remove, store))))
+      )
+  }
+
+  /** Implements `worker`. */
+  worker(
+    { end, remove, take }: Leasing<H>,
+    handler: (held: H, done: Done) => Effect.Effect<unknown, unknown, any>,
+    worker: ItemWorker<H>
+  ): Effect.Effect<never, StoreError, any> {
+    const leases: SlotLeases<H, unknown> = {
+      take: (restore) => this.take(take, restore),
+      end: (held, exit) => {
+        if (held.state === "done") return Effect.void
+        held.state = "ended"
+        const ended = trackedEnd(this.provider.base.store, held.session, unlessDropped(end(held, exit, true)))
+        return Effect.ignore(this.end(held, exit, () => ended))
+      }
+    }
+    return runStoreWorker(this.provider, leases, this.counted(handler, remove), worker)
+  }
+
   /** Implements `process`. */
   process<B, E, R>(
     { end, remove, take }: Leasing<H>,
     handler: (held: H, done: Done) => Effect.Effect<B, E, R>,
     options: GraceOptions | undefined
   ): Effect.Effect<B, E | StoreError, any> {
-    const { base } = this.provider
-    const run = (held: H) =>
-      Effect.flatMap(base.store, (store) =>
-        countedHandler(base, () => withoutPromise("handler", handler(held, this.doneOf(held, remove, store))))
-      )
+    const run = this.counted(handler, remove)
     return withGraceOf(options, (graceMillis) =>
       this.handle(take, run, (held, exit) => end(held, exit, graceMillis !== undefined), { graceMillis })
     )

@@ -48,3 +48,9 @@ export const takeInstead: Remedy = {
   inside: "Use `take` there: if the transaction fails, nothing is taken.",
   outside: "Or call it outside."
 }
+
+/** The first step of a worker. */
+export const refuseWorkerInTransaction = /* @__PURE__ */ onlyOutside(
+  "A worker",
+  "Start it outside, and start the transaction in its handler."
+)

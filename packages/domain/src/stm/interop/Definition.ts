@@ -44,9 +44,14 @@ export class Definition {
     return new Definition(`${name} (definition)`, site)
   }
 
-  /** For the handler of a job queue. */
-  static ofHandler(queue: string, { name }: { readonly name: string }, site: CallSite): Definition {
-    return new Definition(`${name || "handler"} of job queue ${JSON.stringify(queue)}`, site)
+  /** For the handler of a job queue, or of another `kind` of collection. */
+  static ofHandler(
+    collection: string,
+    { name }: { readonly name: string },
+    site: CallSite,
+    kind = "job queue"
+  ): Definition {
+    return new Definition(`${name || "handler"} of ${kind} ${JSON.stringify(collection)}`, site)
   }
 
   /** Adds the frame of this function to the failures of a call. */

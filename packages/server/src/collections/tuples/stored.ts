@@ -13,12 +13,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { withGraceOf, withoutPromise } from "@weft/domain/internal/client"
+import { callSite, Definition, logOnFailure, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
 import { forClients, type LeasedTuple, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
-import type { DeadLetter, TupleSpace } from "@weft/tuplespace/TupleSpace"
+import type { DeadLetter, Leased, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
 import { beginWait, retryingInOutages } from "../../client/retryingInOutages.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -49,6 +49,7 @@ import {
   leasing,
   readerField,
   remoteHandlers,
+  runRemoteWorker,
   type WithLease
 } from "../leases.ts"
 import { RequestId } from "../locks/fields.ts"
@@ -252,18 +253,31 @@ const waitingTakes = (
     const { returns, tuple } = lease.item
     return { tuple, returns, ...deliveryOf(calls, lease) }
   }
+  const run =
+    <B, E, R>(calls: Calls, handler: (tuple: any, given: Leased<any> & WithLease) => Effect.Effect<B, E, R>) =>
+    (lease: HeldLease<LeasedTuple<any>, unknown>) =>
+      withoutPromise("handler", handler(lease.item.tuple, leased(calls, lease)))
+  const callsFor = (template: unknown) => Effect.map(method(Effect.succeed)(template), (p: WithTemplate) => leases(p))
   const process: RemoteSpace["process"] = (template, handler, options) =>
-    Effect.flatMap(method(Effect.succeed)(template), (p: WithTemplate) => {
-      const calls = leases(p)
-      const run = (lease: HeldLease<LeasedTuple<any>, unknown>) =>
-        withoutPromise("handler", handler(lease.item.tuple, leased(calls, lease)))
-      return withGraceOf(options, (graceMillis) => remoteHandlers(calls).handle(run, { graceMillis }))
-    })
+    Effect.flatMap(callsFor(template), (calls) =>
+      withGraceOf(options, (graceMillis) => remoteHandlers(calls).handle(run(calls, handler), { graceMillis }))
+    )
+  const worker: RemoteSpace["worker"] = (template, handler, options) => {
+    const label = `Space ${JSON.stringify(name)}`
+    const definition = Definition.ofHandler(name, handler, callSite(), "space")
+    return Effect.flatMap(logOnFailure(label, callsFor(template)), (calls) =>
+      runRemoteWorker({ name, label }, calls, run(calls, handler), {
+        options,
+        definition,
+        describe: ({ item }) => ({ label: item.label, deliveries: item.returns + 1 })
+      })
+    )
+  }
   const takeLeased: RemoteSpace["takeLeased"] = method((p) => {
     const calls = leases(p)
     return Effect.map(remoteHandlers(calls).scoped(undefined, { needsDone: true }), (lease) => leased(calls, lease))
   })
-  return { process, takeLeased, waitAndTake }
+  return { process, takeLeased, waitAndTake, worker }
 }
 
 /** The stub of each remote space. */
@@ -291,7 +305,7 @@ const sendCollect = (
 const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templates, reader: Reader): RemoteSpace => {
   const { connection, listen, name, send } = stub
   const { method } = templates
-  const { process, takeLeased, waitAndTake } = waitingTakes(stub, templates, reader)
+  const { process, takeLeased, waitAndTake, worker } = waitingTakes(stub, templates, reader)
   const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
@@ -312,6 +326,7 @@ const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templ
     takeAll: method((p) => send("take", { ...p, which: "all" })),
     readAll: method((p) => send("readAll", p)),
     count: method((p) => send("count", p)),
+    worker,
     process,
     takeLeased,
     collect: (template, into) => method((p) => sendCollect(stub, "collect", p, into))(template),

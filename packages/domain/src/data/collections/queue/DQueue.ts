@@ -11,7 +11,7 @@
  * Cost, whatever the length: an offer appends the item and adds to a counter. If the queue is bounded, it also reads a
  * second counter and adds to it. A take is two reads and two writes.
  *
- * `process` and `takeLeased` deliver at least once. If the handler fails or its process dies, the item is
+ * `worker`, `process` and `takeLeased` deliver at least once. If the handler fails or its process dies, the item is
  * delivered again after a backoff (`redeliverAfter`). After `maxDeliveries` deliveries it becomes a dead letter. So
  * handlers must be idempotent. For exactly once, use a plain `take` and do the work in the same transaction.
  *

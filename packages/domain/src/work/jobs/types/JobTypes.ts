@@ -12,6 +12,7 @@ import type * as Stream from "effect/Stream"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../../data/leases/LeaseLost.ts"
+import type { WorkerOptions } from "../../../data/leases/workerLifecycle.ts"
 import type * as Changes from "../../../data/collections/base/Changes.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Added, AddOptions, JobChange, NewJob, SqlCall } from "./AddTypes.ts"
@@ -270,17 +271,6 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * - Cost: 1 read.
    */
   readonly check: Effect.Effect<void, LeaseLost | StoreError, R>
-}
-
-/** Options of `worker`: concurrency and graceful shutdown. */
-export interface WorkerOptions {
-  /** Maximum number of handlers that this worker runs concurrently. Default: 1. */
-  readonly concurrency?: number | undefined
-  /**
-   * How long running handlers may continue after you have interrupted the worker. Then they are interrupted too, and
-   * their jobs wait for another worker. This does not count as an attempt. Default: 10 seconds.
-   */
-  readonly grace?: Duration.Input | undefined
 }
 
 /**

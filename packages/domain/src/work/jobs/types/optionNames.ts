@@ -57,5 +57,3 @@ export const jobOptionNames = {
 export const scheduleOptionNames = { ...ofEachJob, times: true, start: true, end: true, overlap: true }
 
 export const changeOptionNames = { at: true, delay: true, priority: true }
-
-export const workerOptionNames = { concurrency: true, grace: true }

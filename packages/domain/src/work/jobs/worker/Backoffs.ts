@@ -16,11 +16,14 @@ import * as Schedule from "effect/Schedule"
  * The default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
  * The schedule counts backoffs instead of measuring a day. Otherwise a job could die with few attempts, only because no
  * worker ran for days.
+ *
+ * One bad job can fail its whole batch. With equal backoffs, these jobs would share a batch in each attempt, until all
+ * are dead. So each backoff varies by up to a fifth.
  */
 export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1 hour")
-]).pipe(Schedule.upTo({ times: 35 }))
+]).pipe(Schedule.jittered, Schedule.upTo({ times: 35 }))
 
 /**
  * The maximum number of steps of a schedule that a process runs for the failures of one job that it has missed. That

@@ -22,7 +22,7 @@ import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts
 import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import { transactWith } from "../../../stm/Tx.ts"
 import type { Death, OnDeadQueue } from "../stored/states/OnDeadQueue.ts"
-import { tracked } from "./LocalWork.ts"
+import { tracked } from "../../../data/leases/LocalWork.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 

@@ -6,14 +6,13 @@
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
-import { sharedByCopies } from "../../../backend/copies.ts"
-import type { StoreError } from "../../../backend/StoreError.ts"
-import type { Session } from "../../../data/sessions/Sessions.ts"
-import { engineIn } from "../../../stm/engine/Engine.ts"
-import type { StoreKey, StoreShape } from "../../../stm/engine/StoreKey.ts"
-import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
-import type { Store } from "../../../stm/store/Store.ts"
-import type { JobLimits } from "../stored/limits/JobLimits.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Session } from "../sessions/Sessions.ts"
+import { engineIn } from "../../stm/engine/Engine.ts"
+import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
+import { retry, type TxView } from "../../stm/kernel/TxView.ts"
+import type { Store } from "../../stm/store/Store.ts"
 
 /**
  * - `running`: a handler, or a commit that may start one.
@@ -30,11 +29,6 @@ const maxClosingMillis = 15_000
 
 export class LocalWork {
   /**
-   * The limits of each queue that has had a worker here. The limits in a queue's options are not stored, so only its
-   * workers know them.
-   */
-  readonly limits = new Map<string, JobLimits>()
-  /**
    * Work other than jobs adds a check here as the tenant closes. These run after the last write, and each returns the
    * store's time at which the tenant must open again, or `Infinity`.
    */
@@ -42,7 +36,7 @@ export class LocalWork {
   /** Exactly one of these is open. They say whether workers may take jobs. */
   readonly takesAllowed = Latch.makeUnsafe(true)
   readonly takesStopped = Latch.makeUnsafe(false)
-  /** Set by a take of `process`, which may wait for long and so can't count as running. The tenant resets it. */
+  /** Set by a take that may wait for long and so can't count as running. The tenant resets it. */
   hasTaken = false
   // `draining`: the tenant takes no new job, so that it can close to make room for another tenant (`waking.ts`).
   state: "open" | "draining" | "closing" = "open"

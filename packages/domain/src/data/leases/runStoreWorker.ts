@@ -1,0 +1,42 @@
+/** Runs the `worker` of a queue or a tuple space in a process that has the store. */
+import * as Effect from "effect/Effect"
+import { removeSeriesIfDropped } from "../../backend/metricSeries.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { refuseWorkerInTransaction } from "../../stm/context/onlyOutside.ts"
+import { storeIn, type StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { Collection } from "../collections/base/Collection.ts"
+import type { Session } from "../sessions/Sessions.ts"
+import { type LocalWork, localWork } from "./LocalWork.ts"
+import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.ts"
+
+/**
+ * In a tenant, a slot takes only while the tenant allows that. Each take keeps the tenant open until its next check, so
+ * that it does not close between two items of a backlog.
+ */
+const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): SlotLeases<H, unknown> => ({
+  take: (restore) =>
+    restore(work.takesAllowed.await).pipe(
+      Effect.andThen(take(restore)),
+      Effect.tap(() => Effect.sync(() => (work.hasTaken = true)))
+    ),
+  end
+})
+
+export const runStoreWorker = <H extends { readonly session: Session }>(
+  { base, label }: { readonly base: Collection<any>; readonly label: string },
+  leases: SlotLeases<H, unknown>,
+  handler: (held: H) => Effect.Effect<unknown, unknown, any>,
+  worker: ItemWorker<H>
+): Effect.Effect<never, StoreError, any> =>
+  Effect.flatMap(Effect.andThen(refuseWorkerInTransaction, base.store), ({ engine }: StoreShape) => {
+    const work = localWork.get(engine)
+    const source = {
+      ...(work === undefined ? leases : inTenant(leases, work)),
+      name: base.name,
+      label,
+      outages: Effect.map(storeIn(base.store), (store) => store.engine.outages),
+      isClosing: Effect.sync(() => engine.isClosing)
+    }
+    const run = work === undefined ? handler : (held: H) => work.track("running", handler(held))
+    return removeSeriesIfDropped(runItemWorker(source, run, worker))
+  })

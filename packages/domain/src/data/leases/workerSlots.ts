@@ -1,0 +1,115 @@
+/**
+ * Runs a worker as `concurrency` *slots*. Each slot takes one piece of work, runs the handler, ends the lease, and
+ * repeats. All workers of queues and tuple spaces work like this, and so does a client's worker of jobs.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { isOutage } from "../../backend/errors.ts"
+import type { Outages } from "../../backend/Outages.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { HolderSession } from "../../stm/client/cutOff.ts"
+import type { Definition } from "../../stm/interop/Definition.ts"
+import { hasTracer } from "../../stm/interop/spans.ts"
+import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+import { inHandlerSpan, logHandlerFailure } from "./observeHandler.ts"
+import { type Lifecycle, type RunningHandlers, runUntilStopped } from "./workerLifecycle.ts"
+
+interface Held {
+  readonly session: HolderSession
+}
+
+/** How a slot gets its work, and ends its leases. */
+export interface SlotLeases<H, B> {
+  /**
+   * Waits for one piece of work. It runs uninterruptibly, and wraps its waits in `restore`. If it fails or is
+   * interrupted, it has taken nothing.
+   */
+  readonly take: (
+    restore: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+  ) => Effect.Effect<H, StoreError, any>
+  /**
+   * Acknowledges or requeues the work, unless its handler has called `done`. An interruption means that the worker has
+   * stopped, and costs no delivery. If the store does not respond, this continues in the background.
+   */
+  readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<unknown, never, any>
+}
+
+export interface SlotHandler<H, B> {
+  readonly idOf: (held: H) => string
+  /** Runs the handler, and logs its failure. */
+  readonly run: (held: H) => Effect.Effect<B, unknown, any>
+  /** Logs a failure that `run` can't see: the handler has interrupted itself. */
+  readonly logFailure: (held: H, cause: Cause.Cause<unknown>) => Effect.Effect<void>
+}
+
+/** One turn of a slot. Interrupting it does not interrupt a handler that has begun. `running` does that. */
+export const handleNext = <H extends Held, B>(
+  { end, take }: SlotLeases<H, B>,
+  { idOf, logFailure, run }: SlotHandler<H, B>,
+  running: RunningHandlers
+): Effect.Effect<void, StoreError, any> => {
+  const track = (fiber: Fiber.Fiber<unknown, unknown>, held: H) => {
+    running.set(fiber, idOf(held))
+    fiber.addObserver(() => running.delete(fiber))
+  }
+  // The grace period may have ended since the take. Nothing would interrupt this handler then.
+  const start = (held: H) => (running.isGraceOver ? Effect.interrupt : run(held))
+  return Effect.uninterruptibleMask(
+    Effect.fnUntraced(function* (restore) {
+      const held = yield* take(restore)
+      const ran = yield* Effect.exit(runWhileLeased(held, start, track))
+      const exit = yield* failIfInterruptedByItself(held, ran, restore)
+      if (exit !== ran && exit._tag === "Failure") yield* logFailure(held, exit.cause)
+      // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
+      // uninterruptible child fiber, so the worker still waits for it before it ends.
+      yield* Effect.forkChild(running.signalFailure(end(held, exit)), { startImmediately: true, uninterruptible: true })
+    })
+  )
+}
+
+/** What the `worker` of a queue or a tuple space gives to `runItemWorker`, wherever its items are. */
+export interface ItemWorker<H> extends Pick<Lifecycle, "options"> {
+  readonly definition: Definition
+  /** `label` is the name of the item or tuple in messages, such as `item 12.0`. */
+  readonly describe: (held: H) => { readonly label: string; readonly deliveries: number }
+}
+
+interface ItemSource<H> extends SlotLeases<H, unknown>, Omit<Lifecycle, "options"> {
+  readonly name: string
+  /** Returns what repeats a take in an outage. */
+  readonly outages: Effect.Effect<Pick<Outages, "retry">, StoreError, any>
+}
+
+/** Implements the `worker` of queues and tuple spaces. */
+export const runItemWorker = <H extends Held>(
+  source: ItemSource<H>,
+  handler: (held: H) => Effect.Effect<unknown, unknown, any>,
+  { definition, describe, options }: ItemWorker<H>
+): Effect.Effect<never, StoreError, any> => {
+  const { name } = source
+  const logFailure = (held: H, cause: Cause.Cause<unknown>) => {
+    const { deliveries, label } = describe(held)
+    const annotations = { collection: name, work: label, delivery: deliveries }
+    return logHandlerFailure(`${source.label}: delivery ${deliveries} of ${label}`, cause, annotations)
+  }
+  const run = (held: H) =>
+    Effect.withFiber((fiber) => {
+      const logged = Effect.onError(definition.around(Effect.suspend(() => handler(held))), (cause) =>
+        Cause.hasInterruptsOnly(cause) ? Effect.void : logFailure(held, cause)
+      )
+      if (!hasTracer(fiber)) return logged
+      const { deliveries, label } = describe(held)
+      return inHandlerSpan(name, label, logged, { "weft.delivery": deliveries })
+    })
+  const slot = { idOf: (held: H) => describe(held).label, run, logFailure }
+  return runUntilStopped({ ...source, options }, (length, running) =>
+    Effect.flatMap(source.outages, (outages) =>
+      // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.
+      running.repeat(Array.from({ length }, () => outages.retry(handleNext(source, slot, running), isOutage)))
+    )
+  )
+}
