@@ -38,6 +38,7 @@ const isPolling = "The row itself reads again and again."
 /** The rows that never become idle, with the reason. */
 const neverIdle: Record<string, string> = {
   "TupleSpace.take": keepsItsPosition,
+  "TupleSpace.worker": keepsItsPosition,
   "TupleSpace.process": keepsItsPosition,
   "TupleSpace.takeLeased": keepsItsPosition,
   "Barrier.await": keepsItsPosition,

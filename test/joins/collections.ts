@@ -244,6 +244,7 @@ export const collectionRows: ReadonlyArray<Row> = [
     },
     isRefused: {
       changes: (h) => h.changes(),
+      worker: (h) => h.worker(Effect.succeed),
       process: (h) => h.process(Effect.succeed),
       stream: (h) => h.stream,
       takeLeased: (h) => h.takeLeased

@@ -188,6 +188,7 @@ export const coordinationRows: ReadonlyArray<Row> = [
     },
     waits: { take: (h) => h.take(all), read: (h) => h.read(all) },
     isRefused: {
+      worker: (h) => h.worker(all, Effect.succeed),
       process: (h) => h.process(all, Effect.succeed),
       takeLeased: (h) => h.takeLeased(all),
       notify: (h) => h.notify(all)

@@ -27,6 +27,7 @@ const calls: Record<string, Effect.Effect<unknown, unknown, Collections.Remote>>
   offer: remote.queue.offer(1),
   take: remote.queue.take,
   changes: Stream.runHead(remote.queue.changes()),
+  "worker of a queue": remote.queue.worker(Effect.succeed),
   "process of a queue": remote.queue.process(Effect.succeed),
   subscribe: remote.topic.subscribe("reader"),
   messages: Stream.runHead(remote.topic.messages()),

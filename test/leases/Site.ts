@@ -91,6 +91,8 @@ export const describe: Handler = ({ number, value }) => Effect.succeed(`${value}
 
 export class Site {
   readonly logs: Array<string> = []
+  /** The cause of each line of `logs`, with its stacks. */
+  readonly causes: Array<string> = []
   readonly kind: Kind
   /** The local handle of the server's release. */
   readonly work: any
@@ -189,7 +191,10 @@ export class Site {
       this.network.destroy()
       return observed
     })
-    const logger = Logger.make(({ message }) => this.logs.push(String(message)))
+    const logger = Logger.make(({ cause, message }) => {
+      this.logs.push(String(message))
+      this.causes.push(Cause.pretty(cause))
+    })
     // The backoff after a crash follows from the id of the session, so the ids must be the same in each run.
     const names = new Prng(1)
     const named = Effect.provideService(program, RandomNames, () => String(names.uint32()).padEnd(16, "x"))

@@ -37,7 +37,7 @@ export interface Kind {
   /** Each way to handle one piece of work. A job queue has no `takeLeased`. */
   readonly ways: Partial<Record<"process" | "takeLeased", (h: any, handler: Handler) => Step>>
   /** Handles work until it is interrupted. */
-  readonly worker: (h: any, handler: Handler, grace: Duration.Input) => Step
+  readonly worker: (h: any, handler: Handler, options?: object) => Step
   /** Removes all work. */
   readonly clear: (h: any) => Step
   /** Returns the error of each dead letter. */
@@ -70,8 +70,7 @@ export const items: Kind = {
     process: (h, handler) => h.process((_: string, item: unknown) => handler(ofItem(item))),
     takeLeased: (h, handler) => Effect.scoped(Effect.flatMap(h.takeLeased, (item) => handler(ofItem(item))))
   },
-  worker: (h, handler, grace) =>
-    Effect.forever(h.process((_: string, item: unknown) => handler(ofItem(item)), { grace })),
+  worker: (h, handler, options) => h.worker((_: string, item: unknown) => handler(ofItem(item)), options),
   clear: (h) => h.clear,
   ...sharedDeadLetters,
   ofOperator: fromCatalog
@@ -96,8 +95,8 @@ export const tuples: Kind = {
         )
       )
   },
-  worker: (h, handler, grace) =>
-    Effect.forever(h.process([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased)), { grace })),
+  worker: (h, handler, options) =>
+    h.worker([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased)), options),
   clear: (h) => h.takeAll([any]),
   ...sharedDeadLetters,
   ofOperator: Effect.map(workOfSpace(name), (work) => work!.handle)
@@ -130,7 +129,7 @@ export const jobs: Kind = {
     }),
   put: (h, value, startWithin) => h.add(value, { startWithin }),
   ways: { process: (h, handler) => h.process((value: string, run: unknown) => handler(ofJob(value, run))) },
-  worker: (h, handler, grace) => h.worker((value: string, run: unknown) => handler(ofJob(value, run)), { grace }),
+  worker: (h, handler, options) => h.worker((value: string, run: unknown) => handler(ofJob(value, run)), options),
   clear: (h) => forJobs(h, "active", h.cancel.bind(h)),
   deadLetters: (h) => forJobs(h, "dead", (id) => Effect.map(h.failures(id), ([last]: Array<any>) => last.message)),
   retryDead: (h) => h.retryAll("dead"),

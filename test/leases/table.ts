@@ -22,7 +22,7 @@ export interface Difference {
   readonly gives: Observed | "does not apply"
 }
 
-interface Row {
+export interface Row {
   readonly options?: Options
   /**
    * Whether the row also runs with `takeLeased`. The other rows test only code that `takeLeased` shares with `process`.
@@ -33,7 +33,7 @@ interface Row {
   readonly differences?: ReadonlyArray<Difference>
 }
 
-const needsStore: Difference = {
+export const needsStore: Difference = {
   where: { side: "LocalTupleSpace" },
   because: "its tuples are in no store, and live and die with their one process",
   gives: "does not apply"
@@ -43,11 +43,11 @@ const outcomeOfStep = (step: Step) => Effect.map(Effect.exit(step), outcomeOf)
 const handled = () => Effect.succeed("handled")
 const fail = () => Effect.fail("503")
 const forever = (step: Step) => Effect.forever(Effect.exit(step))
-const deadLetters = (site: Site) => site.run(site.kind.deadLetters(site.work))
+export const deadLetters = (site: Site) => site.run(site.kind.deadLetters(site.work))
 const gapsOf = (times: ReadonlyArray<number>) => times.slice(1).map((time, i) => Math.round(time - times[i]!))
 
 /** Runs `next` after it has added `entry` to `notes`. */
-const note = <A>(notes: Array<A>, entry: A, next: Step): Step =>
+export const note = <A>(notes: Array<A>, entry: A, next: Step): Step =>
   Effect.andThen(
     Effect.sync(() => notes.push(entry)),
     next
@@ -160,7 +160,7 @@ const failures: Record<string, Row> = {
       let uploads = 0
       const upload = () => (site.seconds < 10 ? fail() : Effect.sync(() => void uploads++))
       site.start(({ handle }) => forever(handle(upload)))
-      yield* Effect.sleep("16 seconds")
+      yield* Effect.sleep("19 seconds")
       return { uploads, dead: yield* deadLetters(site) }
     },
     expected: { uploads: 2, dead: [] }
@@ -182,7 +182,7 @@ const failures: Record<string, Row> = {
       const numbers: Array<number> = []
       const runAndStop = (work: unknown, millis: number) =>
         Effect.timeoutOption(
-          site.kind.worker(work, ({ number }) => note(numbers, number, Effect.sleep(millis)), 300),
+          site.kind.worker(work, ({ number }) => note(numbers, number, Effect.sleep(millis)), { grace: 300 }),
           300
         )
       yield* site
@@ -467,7 +467,7 @@ const changesOfData: Record<string, Row> = {
       yield* site.put("new", "a", "a")
       const seen: Array<string> = []
       const handler: Handler = ({ value }) => note(seen, value, Effect.void)
-      site.start(({ work }) => site.kind.worker(work, handler, 0), site.kind.make({ value: Schema.Literal("a") }))
+      site.start(({ work }) => site.kind.worker(work, handler), site.kind.make({ value: Schema.Literal("a") }))
       yield* Effect.sleep("1 second")
       return { seen }
     },

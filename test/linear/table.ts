@@ -1,5 +1,5 @@
 /** How the cost of each operation on a collection or a tuple space grows. `complete.test.ts` compares the rows with the API. */
-import { Effect, Option, Schema, Stream } from "effect"
+import { Effect, Latch, Option, Schema, Stream } from "effect"
 import {
   DBytes,
   DCounter,
@@ -32,6 +32,14 @@ type Numbers = ReadonlyArray<number>
 
 const next = counted((n: number) => n + 1)
 const handler = counted(() => Effect.void)
+/** Runs a worker until its handler has the first item. The handler holds that, so the worker takes no other. */
+const untilFirst = (start: (handler: () => Effect.Effect<never>, options: { grace: 0 }) => Step): Step =>
+  Effect.flatMap(Latch.make(), (hasItem) =>
+    Effect.raceFirst(
+      hasItem.await,
+      start(() => Effect.andThen(hasItem.open, Effect.never), { grace: 0 })
+    )
+  )
 const pairs = (numbers: Numbers, plus = 0) => numbers.map((n) => [n, n + plus] as const)
 const bounds = ({ own }: Share) => ({ from: own[0]!, until: own.at(-1)! + 1 })
 const each = (all: Numbers, step: (n: number) => Step): Step => Effect.forEach(all, step)
@@ -217,6 +225,7 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
         size: (h) => h.size,
         isEmpty: (h) => h.isEmpty,
         isFull: (h) => h.isFull,
+        worker: (h) => untilFirst(h.worker),
         process: (h) => h.process(handler),
         takeLeased: (h) => Effect.scoped(h.takeLeased)
       },
@@ -442,6 +451,7 @@ const tupleRows = [
       read: (h, { one }) => h.read(["n", one]),
       takeIfPresent: (h) => h.takeIfPresent(anyNumber),
       readIfPresent: (h) => h.readIfPresent(anyNumber),
+      worker: (h) => untilFirst((...rest) => h.worker(anyNumber, ...rest)),
       process: (h) => h.process(anyNumber, handler),
       takeLeased: () => returnOne,
       interests: (h) => h.interests

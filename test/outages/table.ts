@@ -204,6 +204,7 @@ export const table: Readonly<Record<string, Row>> = {
   ),
   "DQueue.takeN": repeating(queue, (h, see) => Effect.flatMap(h.takeN(1), Effect.forEach(see))),
   "DQueue.takeBetween": repeating(queue, (h, see) => Effect.flatMap(h.takeBetween(1, 9), Effect.forEach(see))),
+  "DQueue.worker": row(queue, (h, see) => h.worker(see)),
   "DQueue.process": repeating(queue, (h, see) => h.process(see)),
   "DQueue.takeLeased": repeating(queue, (h, see) => Effect.flatMap(h.takeLeased, (item) => see(item.value))),
   "DQueue.offer": row(fullQueue, (h, see) => forEachNumber((n) => Effect.andThen(h.offer(n), see(n)))),
@@ -262,6 +263,7 @@ export const table: Readonly<Record<string, Row>> = {
     (event) => event._tag === "Added" && Number(event.id)
   ),
   "TupleSpace.take": repeating(space, (h, see) => Effect.flatMap(h.take(["n", any]), ([, n]) => see(n))),
+  "TupleSpace.worker": row(space, (h, see) => h.worker(["n", any], ([, n]) => see(n))),
   "TupleSpace.process": repeating(space, (h, see) => h.process(["n", any], ([, n]) => see(n))),
   "TupleSpace.takeLeased": repeating(space, (h, see) =>
     Effect.flatMap(h.takeLeased(["n", any]), ({ done, tuple }) => Effect.andThen(see(tuple[1]), done))

@@ -91,7 +91,7 @@ const raw: Rows = {
 
 const dashboard: Rows = {
   Admin: {
-    nothing: "status stats collections locks clients spaces",
+    nothing: "status stats collections locks clients",
     read: "jobs job schedules executions execution searchEntries rows entry subscriptions",
     write: "changeJobs changeJob changeQueue changeExecution resumeFailed change edit",
     administrator: "hotKeys endSession history overview"

@@ -52,19 +52,12 @@ export class Workers {
 
   /** Works until it is interrupted. A worker that loses its lease continues with the next batch. */
   forever(fibers: number) {
-    const one = space
-      .process(["hand", this.run, any], ([, , paths], lease) => Effect.scoped(this.batch(paths, lease)))
-      .pipe(
-        Effect.catchReason("LockError", "LockLost", () => Effect.void),
-        // The batch is either done, or goes back to the space.
-        Effect.catchReason("StoreError", "CommitUnknown", () => Effect.void),
-        Effect.forever,
-        Effect.provide(RetryPolicy.layer(retry))
-      )
-    return Effect.all(
-      Array.from({ length: fibers }, () => one),
-      { concurrency: "unbounded", discard: true }
-    )
+    return space
+      .worker(["hand", this.run, any], ([, , paths], lease) => Effect.scoped(this.batch(paths, lease)), {
+        concurrency: fibers,
+        grace: 0
+      })
+      .pipe(Effect.provide(RetryPolicy.layer(retry)))
   }
 
   private readonly batch = Effect.fnUntraced(

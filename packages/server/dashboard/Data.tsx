@@ -8,7 +8,7 @@ import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
 import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
-import { link, type Params, type View } from "./route.ts"
+import { link, type Params } from "./route.ts"
 import { columnsOf, RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
@@ -27,6 +27,9 @@ export const Collections = ({ collections, params }: Pick<Status, "collections">
   </Named>
 )
 
+const sizeOf = ({ count: size, hasMore }: Section): string | undefined =>
+  size === undefined ? undefined : `${count(size)}${hasMore === true ? " or more" : ""}`
+
 const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
   <Table
     rows={useDetails(collections)}
@@ -44,7 +47,7 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
       {
         title: "size or value",
         class: "number",
-        cell: ({ sections: [first] }) => first?.count !== undefined && count(first.count)
+        cell: ({ sections: [first] }) => first && sizeOf(first)
       }
     ]}
     keyOf={({ name }) => name}
@@ -82,7 +85,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     title: each.name,
     to: link("data", { name, section: each.name }),
     isCurrent: each === section,
-    count: each.count === undefined ? undefined : count(each.count)
+    count: sizeOf(each)
   }))
   const size =
     sections.length === 1 && kind !== "DCounter" && section?.count !== undefined
@@ -99,7 +102,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
         ) : kind === "DMap" ? (
           <MapEntries collection={name} section={section} here={here} />
         ) : (
-          <Contents collection={name} section={section} view="data" here={here} />
+          <Contents collection={name} section={section} here={here} />
         )}
       </Card>
       {params.entry !== undefined && section !== undefined && (
@@ -133,12 +136,11 @@ const actionsOf = (collection: string, { actions, name: section }: Section): Rea
 interface ContentsProps {
   readonly collection: string
   readonly section: Section
-  readonly view: View
   readonly here: Params
 }
 
 /** The rows of one section of a collection or a tuple space. */
-export const Contents = ({ collection, here, section, view }: ContentsProps) => {
+const Contents = ({ collection, here, section }: ContentsProps) => {
   const { cursor } = here
   const result = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
@@ -152,7 +154,7 @@ export const Contents = ({ collection, here, section, view }: ContentsProps) => 
             keyOf={({ id }) => id}
             empty="Nothing here."
           />
-          <RowPages view={view} here={here} next={next} />
+          <RowPages here={here} next={next} />
         </>
       )}
     </Values>

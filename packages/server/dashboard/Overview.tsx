@@ -17,13 +17,12 @@ const linkOf = ({ collection, list, name, subject }: Problem, { collections, que
   if (subject === "transaction") return link("transactions", { name, span: "week" })
   if (subject === "key") return link("conflicts", { key: name })
   if (subject === "lock") return link("locks")
-  if (subject === "space") return link("tuples", { name: collection, section: list })
   if (subject === "process") return link("clients")
   if (subject === "store") return link(user === undefined ? "load" : "overview")
   if (queues.some((queue) => queue.name === collection))
     return link("jobs", { queue: collection, state: list, name: subject === "job" ? name : undefined })
   if (!collections.some((each) => each.name === collection)) return link("overview")
-  return link("data", { name: collection, section: subject === "queue" ? list : undefined })
+  return link("data", { name: collection, section: subject === "queue" || subject === "space" ? list : undefined })
 }
 
 const Problems = ({ status }: { readonly status: Status }) => {

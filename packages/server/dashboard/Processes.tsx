@@ -1,10 +1,8 @@
-/** The views "Locks", "Clients" and "Tuples" of the dashboard. They show who holds what, and who waits. */
-import type { Client, LockRequest, Section, Space, Status } from "../src/protocol/operators/AdminResponses.ts"
+/** The views "Locks" and "Clients" of the dashboard. They show who holds what, and who waits. */
+import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
-import { Contents } from "./Data.tsx"
 import { count, duration } from "./format.ts"
-import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Short, Table, Tabs, When } from "./parts.tsx"
-import { link, type Params } from "./route.ts"
+import { Action, Alert, Badge, Card, type Column, Heading, Loaded, Short, Table, When } from "./parts.tsx"
 
 const toolNames = new Map([
   ["coordination", "mutex"],
@@ -140,51 +138,5 @@ export const Clients = ({ status }: { readonly status: Status }) => (
     <p class="muted">
       To name a process, provide <code>Sessions.Owner</code> to it.
     </p>
-  </>
-)
-
-/** `params` choose the tab of one space. The others show their takers. */
-const SpaceCard = ({ params, space }: { readonly space: Space; readonly params: Params }) => {
-  const { mayWrite, name, tuples, waiting } = space
-  const sections: ReadonlyArray<Section> = [
-    { name: "delayed", actions: [] },
-    { name: "leased", actions: [] },
-    { name: "dead", actions: mayWrite ? ["retry", "remove"] : [] }
-  ]
-  const section = params.name === name ? sections.find((each) => each.name === params.section) : undefined
-  const tabs = [undefined, ...sections].map((each) => ({
-    title: each?.name ?? "takers",
-    to: link("tuples", { name, section: each?.name }),
-    isCurrent: each === section
-  }))
-  return (
-    <Card title={`${name}: ${count(tuples)}${tuples >= 1000 ? " or more" : ""} available`}>
-      <Tabs tabs={tabs} />
-      {section === undefined ? (
-        <Table
-          rows={waiting}
-          columns={[{ title: "takers wait for", cell: ({ template }) => <code>{JSON.stringify(template)}</code> }]}
-          keyOf={(_, i) => i}
-          empty="No takers are waiting."
-        />
-      ) : (
-        <Contents collection={name} section={section} view="tuples" here={params} />
-      )}
-    </Card>
-  )
-}
-
-export const Spaces = ({ params }: { readonly params: Params }) => (
-  <>
-    <Heading title="Tuples" />
-    <Loaded result={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
-      {(spaces) =>
-        spaces.length === 0 ? (
-          <Empty>There is no tuple space that you can read.</Empty>
-        ) : (
-          spaces.map((space) => <SpaceCard key={space.name} space={space} params={params} />)
-        )
-      }
-    </Loaded>
   </>
 )

@@ -10,7 +10,7 @@ import { Jobs, troubleOf, worstFirst } from "./Jobs.tsx"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
 import { Alert, Badge, Empty, Notice } from "./parts.tsx"
-import { Clients, Locks, Spaces } from "./Processes.tsx"
+import { Clients, Locks } from "./Processes.tsx"
 import { link, type Params, useRoute, type View } from "./route.ts"
 import { Transactions } from "./Transactions.tsx"
 import { Workflows } from "./Workflows.tsx"
@@ -25,8 +25,8 @@ interface Props {
 const maxListed = 8
 
 const Navigation = ({ params, status, view }: Props) => {
-  const { collections, hasSpaces, problems, queues, user, workflows } = status
-  const below = view === "transactions" || view === "tuples" ? undefined : (params.queue ?? params.name)
+  const { collections, problems, queues, user, workflows } = status
+  const below = view === "transactions" ? undefined : (params.queue ?? params.name)
   const item = (to: View, title: string, badge?: ComponentChildren) => (
     <a
       href={link(to)}
@@ -60,7 +60,6 @@ const Navigation = ({ params, status, view }: Props) => {
       {item("data", "Data")}
       {collections.slice(0, maxListed).map(({ name }) => child(link("data", { name }), name))}
       {item("locks", "Locks")}
-      {hasSpaces && item("tuples", "Tuples")}
       {item("clients", "Clients")}
       {user === undefined && item("transactions", "Transactions")}
       {user === undefined && item("conflicts", "Hot keys")}
@@ -79,8 +78,6 @@ const Content = ({ params, status, view }: Props) => {
       return <Data status={status} params={params} />
     case "locks":
       return <Locks status={status} />
-    case "tuples":
-      return <Spaces params={params} />
     case "clients":
       return <Clients status={status} />
     case "transactions":

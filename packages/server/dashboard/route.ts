@@ -7,7 +7,6 @@ export type View =
   | "workflows"
   | "data"
   | "locks"
-  | "tuples"
   | "clients"
   | "transactions"
   | "conflicts"

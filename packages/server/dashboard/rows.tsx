@@ -3,7 +3,7 @@ import type { Row } from "../src/protocol/operators/AdminResponses.ts"
 import { fieldOrder } from "./fieldOrder.ts"
 import { inList, isTime, text } from "./format.ts"
 import { type Column, Pages, Short, Table } from "./parts.tsx"
-import { link, type Params, type View } from "./route.ts"
+import { link, type Params } from "./route.ts"
 
 const columnsIn = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): ReadonlyArray<Column<Row>> =>
   (group === "fields" ? fieldOrder(rows) : [...new Set(rows.flatMap((row) => Object.keys(row.cells)))]).map((title) => {
@@ -48,9 +48,9 @@ export const EntryTable = ({
   />
 )
 
-export const RowPages = ({ here, next, view = "data" }: { here: Params; next: string | undefined; view?: View }) => (
+export const RowPages = ({ here, next }: { here: Params; next: string | undefined }) => (
   <Pages
-    first={here.cursor && link(view, { ...here, cursor: undefined })}
-    next={next && link(view, { ...here, cursor: next })}
+    first={here.cursor && link("data", { ...here, cursor: undefined })}
+    next={next && link("data", { ...here, cursor: next })}
   />
 )

@@ -1,6 +1,7 @@
 /** Runs the tuple space suite on the implementation for one process. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema, Scope, Stream } from "effect"
+import { TestClock } from "effect/testing"
 import { Store, Tx } from "@weft/domain"
 import * as LocalTupleSpace from "../src/LocalTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
@@ -94,5 +95,35 @@ it.effect("refuses each change inside a transaction, and allows reads and a chan
     assert.deepStrictEqual(yield* Tx.transact(Effect.tap(space.read([any]), Tx.onCommit(Effect.orDie(done)))), [2])
     assert.deepStrictEqual(yield* space.readAll([any]), [[2]])
     assert.isTrue(Exit.isFailure(yield* Effect.exit(done)))
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.effect("a worker outlasts maxWaiters", () =>
+  Effect.gen(function* () {
+    const space = LocalTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.String]), maxWaiters: 1 })
+    yield* Effect.forkChild(space.take(["other"]), { startImmediately: true })
+    yield* Effect.forkChild(space.worker(["job"], () => space.out(["done"])))
+    yield* TestClock.adjust("5 seconds")
+    yield* space.out(["job"])
+    yield* TestClock.adjust("1 second")
+    assert.deepStrictEqual(yield* space.readAll([any]), [["done"]])
+  })
+)
+
+it.effect("a worker dies if redeliverAfter throws, and its tuple stays", () =>
+  Effect.gen(function* () {
+    const redeliverAfter = () => assert.fail("a bug")
+    const space = LocalTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.String]), redeliverAfter })
+    yield* space.out(["job"])
+    assert.include(String(yield* Effect.exit(space.worker([any], () => Effect.fail("503")))), "a bug")
+    assert.strictEqual(yield* space.count([any]), 1)
+  })
+)
+
+it.effect("a worker is refused inside a transaction", () =>
+  Effect.gen(function* () {
+    const space = LocalTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.String]) })
+    const exit = yield* Effect.exit(Tx.transact(space.worker([any], Effect.succeed)))
+    assert.include(String(exit), "A worker can't run inside a transaction")
   }).pipe(Effect.provide(Store.layerMemory))
 )

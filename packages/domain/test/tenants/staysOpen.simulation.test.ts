@@ -114,6 +114,47 @@ describe.each(Object.entries(workers))("a job run by `%s`", (_, application) => 
   })
 })
 
+describe("the worker of a queue", () => {
+  const items = DQueue.make("items", { value: Schema.Number })
+  const application: Application = (handler) => running(items.worker(handler))
+  const offerAndWait = (...times: Array<number>) => Effect.andThen(items.offerAll(times), Effect.sleep(100))
+
+  test("keeps its tenant open while a handler runs, and no longer", function* (fleet) {
+    const { done, seen, use } = yield* start(fleet, application)
+    yield* Effect.andThen(use("a", offerAndWait(240)), Effect.sleep("245 seconds"))
+    expect([done, seen.open.size]).toEqual([["a"], 0])
+  })
+
+  test("keeps its tenant open between the items of a backlog", function* (fleet) {
+    const { done, use } = yield* start(fleet, application)
+    yield* Effect.andThen(use("a", offerAndWait(...Array(300).fill(0.011))), Effect.sleep("1 minute"))
+    expect(done).toHaveLength(300)
+  })
+
+  test(
+    "acknowledges an item if its store is briefly down when the handler ends",
+    function* (fleet) {
+      const { begun, use } = yield* start(fleet, application)
+      yield* use("a", offerAndWait(1))
+      fleet.down.add("a")
+      yield* Effect.sleep("20 seconds")
+      fleet.down.clear()
+      yield* Effect.andThen(Effect.sleep("4 minutes"), use("a", Effect.sleep("5 minutes")))
+      expect(begun).toEqual(["a"])
+    },
+    "2 minutes"
+  )
+
+  test("takes no more in a tenant that drains for another", function* (fleet) {
+    const both: Application = (handler) => Layer.merge(application(handler), workers.worker(handler))
+    const { begun, use, web } = yield* start(fleet, both, { maxBusy: 1 })
+    yield* web.create("b")
+    yield* use("a", offerAndWait(20, 20, 20))
+    yield* Effect.andThen(web.use("b", jobs.add(0)), Effect.sleep("35 seconds"))
+    expect(begun).toEqual(["a", "b"])
+  })
+})
+
 test("`onDead` keeps its tenant open", function* (fleet) {
   let runs = 0
   const onDead = () =>

@@ -9,11 +9,18 @@ import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import { InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part } from "@weft/domain/Key"
-import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
+import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
+import {
+  type By,
+  pageRows,
+  type Row,
+  type Rows,
+  type Section as Summary
+} from "../protocol/operators/AdminResponses.ts"
 import { truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
-import { holdersOf, type Listed, withHolders, type Work, workOfQueue } from "./work.ts"
+import { holdersOf, type Listed, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
 
 export interface Query {
   /** The `next` cursor of the previous page. */
@@ -192,8 +199,40 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
   ]
 }
 
-export const spaceSections = (space: Work, holders: typeof holdersOf): ReadonlyArray<Section> =>
-  workSections(space, (tuple) => ({ tuple: truncateJson(space.toJson(tuple)) }), holders)
+/** The dashboard counts the tuples of a space up to this number. */
+const maxCountedTuples = 1_000
+
+/** Returns the tabs of a space. Unlike `spaceSections`, this need not open the space. */
+export const summarizeSpace = (name: string, actions: Summary["actions"], isEmpty: boolean): Read<Array<Summary>> =>
+  Effect.map(isEmpty ? Effect.succeed({ count: 0 }) : SpaceStatus.countAvailable(name, maxCountedTuples), (counted) => [
+    { name: "available", ...counted, actions: [] },
+    ...["delayed", "leased", "dead", "takers"].map((name) => ({ name, actions: name === "dead" ? actions : [] }))
+  ])
+
+/** Converts one field of a template to JSON. */
+const fieldToJson = (value: unknown): Schema.Json =>
+  value === null || typeof value === "boolean" || (typeof value === "number" && Number.isFinite(value))
+    ? value
+    : String(value)
+
+export const spaceSections = (name: string, space: WorkOfSpace, holders: typeof holdersOf): ReadonlyArray<Section> => {
+  const fields = (tuple: unknown) => ({ tuple: truncateJson(space.toJson(tuple)) })
+  const available = Effect.map(space.available(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
+  const takers = Effect.map(SpaceStatus.takersOf(name), (found) =>
+    firstPageOnly(
+      found.map(({ stamp, template }) => ({
+        id: String(stamp),
+        cells: {},
+        fields: { template: template.map(fieldToJson) }
+      }))
+    )
+  )
+  return [
+    { name: "available", rows: () => available },
+    ...workSections(space, fields, holders),
+    { name: "takers", rows: () => takers }
+  ]
+}
 
 const queueSections = (
   entry: EntryOf<"DQueue" | "DPriorityQueue">,

@@ -29,7 +29,7 @@ import { survey } from "./manyCollections.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { searchStepOf } from "./mapSearch.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
-import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
+import { clients, endSession, lockRequests, processNames } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeAdminReads, statusOf, subscriptionsOf } from "./status.ts"
@@ -91,7 +91,9 @@ const sectionOf = Effect.fnUntraced(function* (
   yield* requireAccess(viewer, collection, access)
   const holders: typeof holdersOf = (keys) => asServer(holdersOf(keys))
   const space = yield* withoutPatterns(workOfSpace(collection))
-  const sections = space ? spaceSections(space, holders) : sectionsOf(yield* open(viewer, collection, access), holders)
+  const sections = space
+    ? spaceSections(collection, space, holders)
+    : sectionsOf(yield* open(viewer, collection, access), holders)
   return (
     sections.find(({ name }) => name === section) ??
     (yield* invalidInput(`${JSON.stringify(collection)} has no section called ${JSON.stringify(section)}`))
@@ -224,7 +226,6 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
     "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
     "Admin.endSession": ({ session, stamp }) => Effect.flatMap(viewer, (v) => endSession(v, session, stamp)),
-    "Admin.spaces": () => Effect.flatMap(viewer, (v) => asServer(spaces(v))),
     "Admin.history": ({ afterMillis }) => Effect.map(onlyAdministrators, () => samples.after(afterMillis)),
     "Admin.overview": ({ past }) => Stream.unwrap(Effect.map(onlyAdministrators, () => samples.follow(past)))
   })

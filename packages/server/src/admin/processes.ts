@@ -1,18 +1,16 @@
 /**
- * Lists the processes that use a store, and who holds and waits for locks and tuples, for the dashboard and the command
- * line. No user may read these cells. So the store must be that of an administrator, and these functions leave out what
- * the *viewer*, the person who asks, has no permission for.
+ * Lists the processes that use a store, and who holds and waits for locks, for the dashboard and the command line. No
+ * user may read these cells. So the store must be that of an administrator, and these functions leave out what the
+ * *viewer*, the person who asks, has no permission for.
  */
 import * as Effect from "effect/Effect"
-import type * as Schema from "effect/Schema"
 import { electionTree, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
-import { endSession as end, InspectCollections, InspectProcesses } from "@weft/domain/internal"
+import { endSession as end, InspectProcesses } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
-import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminResponses.ts"
+import { type Client, type LockRequest, maxRows } from "../protocol/operators/AdminResponses.ts"
 import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination primitive of a request. */
@@ -96,23 +94,3 @@ export const clients = Effect.fnUntraced(function* ({ user }: Viewer, limit: num
 })
 
 export const isSpace = (storedKind: string): boolean => storedKind === "TupleSpace"
-
-export const spaces = (viewer: Viewer): Read<ReadonlyArray<Space>> =>
-  Effect.flatMap(InspectCollections.kinds, (kinds) =>
-    Effect.forEach(
-      [...kinds].filter(([name, kind]) => isSpace(kind) && mayRead(viewer, name)),
-      ([name]) =>
-        Effect.map(SpaceStatus.get(name), ({ takers, tuples }) => ({
-          name,
-          tuples,
-          mayWrite: mayWrite(viewer, name),
-          waiting: takers.slice(0, maxRows).map(({ stamp, template }) => ({ stamp, template: template.map(toJson) }))
-        }))
-    )
-  )
-
-/** Converts one value of a template to JSON. */
-const toJson = (value: unknown): Schema.Json =>
-  value === null || typeof value === "boolean" || (typeof value === "number" && Number.isFinite(value))
-    ? value
-    : String(value)

@@ -43,10 +43,15 @@ export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQue
   return { handle, toJson, inFlight, delayed: (limit) => handle.delayed({ limit }) }
 }
 
+export interface WorkOfSpace extends Work {
+  /** The oldest tuples that a take can get. */
+  readonly available: (limit: number) => Read<ReadonlyArray<Listed>>
+}
+
 /** Returns `undefined` if the store has no such tuple space. Hides secrets, unless they are revealed. */
 export const workOfSpace = Effect.fnUntraced(function* (
   name: string
-): Effect.fn.Return<Work | undefined, StoreError, Store> {
+): Effect.fn.Return<WorkOfSpace | undefined, StoreError, Store> {
   // The cast is right, because the Schema of a space always describes tuples.
   const found = yield* getSpace(name, (tuple) => forClients(StoreTupleSpace.make(name, { tuple: tuple as Tuples }))!)
   if (Option.isNone(found)) return undefined
@@ -55,6 +60,7 @@ export const workOfSpace = Effect.fnUntraced(function* (
   return {
     handle: space,
     toJson,
+    available: (limit) => InspectItems.unexpiredListed(base, keys.tuples, limit),
     inFlight: (limit, after) => InspectItems.listed(base, keys.inFlight, limit, after),
     delayed: (limit) =>
       Effect.map(InspectItems.listed(base, keys.delayed, limit), (found) =>

@@ -64,6 +64,7 @@ describe("the dashboard", () => {
       assert.deepStrictEqual(
         found.map(({ kind, name, sections }) => [name, kind, sections[0]?.count]),
         [
+          ["desk", "TupleSpace", 1],
           ["inbox", "DQueue", 0],
           ["people", "DMap", 1]
         ]
@@ -83,10 +84,11 @@ describe("the dashboard", () => {
         )
       )
       // The take waits a moment after its fiber was started.
-      yield* Effect.repeat(admin["Admin.spaces"](), {
-        until: ([space]) => space?.waiting.length === 1,
+      const takers = yield* Effect.repeat(admin["Admin.rows"]({ collection: "desk", section: "takers" }), {
+        until: ({ rows }) => rows.length === 1,
         schedule: Schedule.spaced(5)
       })
+      assert.deepStrictEqual(takers.rows[0]!.fields, { template: ["job", "any"] })
       const overview = yield* Stream.runHead((yield* socketClient)["Admin.overview"]({ past: 1 }))
       assert.strictEqual(overview._tag, "Some")
     }).pipe(Effect.scoped, Effect.provide(served()))

@@ -4,12 +4,12 @@
  */
 import { Effect, Fiber, Layer, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DQueue, Sessions, Store } from "@weft/domain"
+import { DQueue, Sessions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { maxNameLength } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
-import { withoutMetadata } from "@weft/domain/core/values/ValueMetadata"
+import { withExpiry, withoutMetadata } from "@weft/domain/core/values/ValueMetadata"
 import type { StoreError } from "@weft/domain/StoreError"
 import { withLongLease } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
@@ -200,6 +200,29 @@ it("a dead tuple that the dashboard retries without the application's Schema wak
     }).pipe(Effect.scoped, Effect.provide(served()))
   ))
 
+it("the dashboard counts and lists the available tuples of a space, without their secrets", () =>
+  run(
+    Effect.gen(function* () {
+      const { tuples } = api
+      yield* permissions.set("reader", { read: ["tuples"] })
+      yield* Effect.forEach(["leased", "a", "b"], (path) => tuples.out(taskOf(path)))
+      yield* withLongLease(tuples.takeLeased([any, any]))
+      // No process removes this tuple, because it is written without a reminder of its expiry.
+      yield* Operation.make(Store, "expire", (tx) => {
+        const start = SpaceStatus.keysOf("tuples").tuples
+        for (const { key, value } of tx.range({ start, end: prefixEnd(start), limit: 1 }))
+          tx.set(key, withExpiry(value, 1))
+      })
+      const reader = yield* loggedIn("reader")
+      const available = Effect.map(reader["Admin.status"](), ({ collections }) => collections[0]!.sections[0])
+      expect(yield* available).toMatchObject({ name: "available", count: 1, hasMore: false })
+      const { rows } = yield* reader["Admin.rows"]({ collection: "tuples", section: "available" })
+      expect(rows).toMatchObject([{ fields: { tuple: ["b", expect.not.stringContaining("hunter2")] } }])
+      yield* Tx.transact(Effect.replicateEffect(tuples.out(taskOf("c")), 1_000))
+      expect(yield* available).toMatchObject({ hasMore: true })
+    }).pipe(Effect.scoped, Effect.provide(served({ token, users })))
+  ))
+
 it("a read-only dashboard changes no dead letter of a space", () =>
   run(
     Effect.gen(function* () {
@@ -209,6 +232,7 @@ it("a read-only dashboard changes no dead letter of a space", () =>
       const [row] = (yield* admin["Admin.rows"](dead)).rows
       const refusal = yield* Effect.flip(admin["Admin.change"]({ ...dead, id: row!.id, action: "remove" }))
       expect(refusal).toMatchObject({ reason: { _tag: "Denied" } })
-      expect(yield* admin["Admin.spaces"]()).toMatchObject([{ mayWrite: false }])
+      const [space] = yield* admin["Admin.collections"]({ names: ["tuples"] })
+      expect(space!.sections.find(({ name }) => name === "dead")!.actions).toEqual([])
     }).pipe(Effect.scoped, Effect.provide(served({ readOnly: true })))
   ))

@@ -115,7 +115,7 @@ for (const [kind, use] of Object.entries(emptied))
     const listed = names.map((name) => ({ name }))
     const { collections, queues } = yield* on(far, statusOf(administrator, listed, [], noneLost))
     expect(ofPage).toBeLessThanOrEqual(30)
-    expect([...collections, ...queues]).toHaveLength(kind === "tuple spaces" ? 0 : names.length)
+    expect([...collections, ...queues]).toHaveLength(names.length)
   })
 
 simulate("/metrics reads no cell of a dropped collection", function* (server) {

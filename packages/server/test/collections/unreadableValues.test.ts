@@ -113,6 +113,7 @@ const queue = (make: Kind["make"]): Kind => ({
     stream: (h) => first(h.stream)
   },
   works: {
+    worker: (h) => workerGetsReadableValue((handler) => h.worker(handler)),
     process: (h) => workerGetsReadableValue((handler) => h.process(handler)),
     takeLeased: (h) =>
       workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased, ({ value }: any) => handler(value))),
@@ -353,6 +354,7 @@ const kinds: Record<string, Kind> = {
       interests: (h) => h.interests,
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters(),
+      worker: (h) => workerGetsReadableValue((handler) => h.worker([any], handler)),
       process: (h) => workerGetsReadableValue((handler) => h.process([any], handler)),
       takeLeased: (h) =>
         workerGetsReadableValue((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))

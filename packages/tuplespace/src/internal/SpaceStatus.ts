@@ -4,7 +4,7 @@
  */
 import type * as Effect from "effect/Effect"
 import { isExpiredNow, Operation, type TxView } from "@weft/domain/unstable"
-import { type Key, prefixEnd, type Stamp } from "@weft/domain/core/keys/Key"
+import { type Key, type Stamp } from "@weft/domain/core/keys/Key"
 import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { decodeFrom } from "@weft/domain/core/keys/KeyDecode"
 import { Store } from "@weft/domain/Store"
@@ -13,31 +13,31 @@ import { maskPrefix, rangeOf, SpaceKeys, stampOf } from "./SpaceKeys.ts"
 import { ticketsBelow } from "./TakerTickets.ts"
 import type { Interest } from "../TupleSpace.ts"
 
-export interface SpaceStatus {
-  /** The number of tuples, at most `maxCounted`. */
-  readonly tuples: number
-  /** The takes that wait, in the order of their arrival. Reads that wait are known only to their processes. */
-  readonly takers: ReadonlyArray<Interest>
-}
-
-/** Tuples are counted up to this number, because each is read. */
-export const maxCounted = 1_000
-
 export const keysOf = (name: string): SpaceKeys =>
   new SpaceKeys({ items: encode([name, true]), index: encode([name, false]), meta: encode([name, null]) })
 
-/** Returns the state of the space called `name`. An unknown name gives an empty one. */
-export const get = (name: string): Effect.Effect<SpaceStatus, StoreError, Store> => {
-  const keys = keysOf(name)
-  return Operation.make(Store, `${name}.status`, (tx) => ({
-    tuples: tx.range({ start: keys.tuples, end: prefixEnd(keys.tuples), limit: maxCounted }).length,
-    takers: ticketsBelow(tx, keys.tickets).map(({ content, stamp }) => ({
+/**
+ * Counts the available tuples among the first `limit`. A space has no counter of them, so each is read. `hasMore` says
+ * that the count has stopped at the limit.
+ */
+export const countAvailable = (
+  name: string,
+  limit: number
+): Effect.Effect<{ readonly count: number; readonly hasMore: boolean }, StoreError, Store> =>
+  Operation.make(Store, `${name}.status`, (tx) => {
+    const first = tx.peek(rangeOf(keysOf(name).tuples, limit))
+    return { count: first.filter(({ value }) => !isExpiredNow(tx, value)).length, hasMore: first.length === limit }
+  })
+
+/** Returns the takes that wait, in the order of their arrival. Reads that wait are known only to their processes. */
+export const takersOf = (name: string): Effect.Effect<ReadonlyArray<Interest>, StoreError, Store> =>
+  Operation.make(Store, `${name}.status`, (tx) =>
+    ticketsBelow(tx, keysOf(name).tickets).map(({ content, stamp }) => ({
       takes: true,
       stamp,
       template: content.shown
     }))
-  }))
-}
+  )
 
 export const hasTakers = (name: string): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, `${name}.status`, (tx) => tx.peek(rangeOf(keysOf(name).tickets, 1)).length > 0)

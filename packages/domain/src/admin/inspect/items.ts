@@ -6,6 +6,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Collection, isExpiredNow } from "../../data/collections/base/Collection.ts"
+import { liveItems } from "../../data/collections/base/Items.ts"
 import { checkLimit, toUndelivered } from "../../data/leases/DeadLetters.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
@@ -116,3 +117,9 @@ export const listed = <A>(base: Collection<A>, prefix: Key, limit: number, after
     const items = tx.peek({ start, end: prefixEnd(prefix), limit: checkLimit(limit) })
     return toUndelivered(base, tx, items, stampOf).map((each, i) => ({ ...each, key: items[i]!.key }))
   })
+
+/** Decodes the first items or tuples whose keys begin with `prefix`, and skips the expired ones. */
+export const unexpiredListed = <A>(base: Collection<A>, prefix: Key, limit: number) =>
+  base.operation("inspect", (tx) =>
+    toUndelivered(base, tx, liveItems(base, tx, firstCellsUnder(prefix, limit)), stampOf)
+  )

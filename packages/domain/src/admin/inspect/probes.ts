@@ -193,7 +193,8 @@ export const probeOfJobs = (name: string): Probe => {
 }
 
 /** The probe for a kind whose keys only another package knows. `work` has the ranges of its items. */
-export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe => requireNoWork(name, work, alwaysCalm)
+export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe =>
+  requireNoWork(name, work, { ...alwaysCalm, judge: () => ({ isEmpty: true }) })
 
 /** The probes of Weft's own kinds. Kinds with the probe `alwaysCalm` have no cell that a check reads. */
 export const probesByKind: ReadonlyMap<string, (name: string) => Probe> = new Map([

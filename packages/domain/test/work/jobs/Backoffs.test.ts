@@ -15,6 +15,9 @@ const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, time
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
+/** The first backoff of the default schedule, with its jitter. */
+const aboutOneSecond = expect.toSatisfy((millis: number) => Math.abs(millis - 1_000) <= 200)
+
 it("an endless Schedule is stepped at most 10,000 times to compute a backoff", () => {
   let steps = 0
   const counting = Schedule.modifyDelay(Schedule.forever, () => Effect.sync(() => Duration.millis(++steps)))
@@ -49,7 +52,7 @@ it("the default schedule replaces one that depends on the job's value, if that v
   const after = (value: Option.Option<number>) =>
     new Backoffs<number>(Schedule.spaced).after({ id: "job", value, run: "run", error: "no", ...failures(1) })
   return Effect.gen(function* () {
-    expect([yield* after(Option.some(7)), yield* after(Option.none())]).toEqual([7, 1_000])
+    expect([yield* after(Option.some(7)), yield* after(Option.none())]).toEqual([7, aboutOneSecond])
   }).pipe(Effect.runPromise)
 })
 
@@ -59,7 +62,7 @@ it("a schedule that throws is logged, and the job is retried by the default one"
     throw new Error("a bug in the schedule")
   })
   return Effect.gen(function* () {
-    expect(yield* backoffAfter(broken, "no", failures(1))).toBe(1_000)
+    expect(yield* backoffAfter(broken, "no", failures(1))).toEqual(aboutOneSecond)
     expect(String(logged)).toContain("default")
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
 })
@@ -78,9 +81,10 @@ const backoffsUntilDead = (runMillis: number) =>
 
 it("the default backoff doubles from a second to an hour, and totals a day, also if no worker runs for days", () =>
   Effect.gen(function* () {
-    const backoffs = yield* backoffsUntilDead(0)
-    expect(backoffs.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])
-    expect(Math.max(...backoffs)).toBe(3_600_000)
-    expect(Math.round(backoffs.reduce((sum, backoff) => sum + backoff, 0) / 3_600_000)).toBe(24)
-    expect(yield* backoffsUntilDead(Duration.toMillis("7 days"))).toEqual(backoffs)
+    for (const runMillis of [0, Duration.toMillis("7 days")]) {
+      const backoffs = yield* backoffsUntilDead(runMillis)
+      const ratios = backoffs.map((millis, i) => millis / Math.min(3_600_000, 1_000 * 2 ** i))
+      expect(ratios.filter((ratio) => ratio >= 0.8 && ratio <= 1.2)).toHaveLength(35)
+      expect(Math.round(backoffs.reduce((sum, backoff) => sum + backoff, 0) / 3_600_000 / 24)).toBe(1)
+    }
   }).pipe(Effect.runPromise))

@@ -110,3 +110,18 @@ simulate("a `size` that is not an integer from 1 to 1,000 gets InvalidInput", fu
   for (const size of [0, 1.5, 1_001])
     expect((yield* Effect.flip(jobs.batchWorker(() => Effect.never, { size }))).reason._tag).toBe("InvalidInput")
 })
+
+for (const how of ["fails", "times out"])
+  simulate(`by default, a job that ${how} does not take its batch through every retry`, function* () {
+    const rows = DJobs.make("rows", { value: Schema.Int })
+    const timeoutOf = (value: number) => (how === "times out" && value === 3 ? 50 : undefined)
+    yield* rows.addMany(Array.from({ length: 20 }, (_, value) => ({ value, timeout: timeoutOf(value) })))
+    const inserted = new Set<number>()
+    const insertAll = Effect.fnUntraced(function* (batch: ReadonlyArray<{ readonly value: number }>) {
+      yield* Effect.sleep(100)
+      if (batch.some(({ value }) => value === 3)) return yield* Effect.fail("a value is too long")
+      return batch.map(({ value }) => Exit.succeed(inserted.add(value)))
+    })
+    yield* Effect.timeoutOption(rows.batchWorker(insertAll, { size: 20, wait: 50 }), "1 minute")
+    expect(inserted.size).toBe(19)
+  })

@@ -95,6 +95,8 @@ export const Section = Struct({
   name: Text,
   /** `undefined` if counting would have to read everything. */
   count: optional(Num),
+  /** Whether the counting has stopped at `count`. */
+  hasMore: optional(Flag),
   /** What the caller may do with a row. */
   actions: List(RowAction)
 })
@@ -125,9 +127,8 @@ export const Status = Struct({
   /** All job queues except the queues of workflows. */
   queues: List(Queue),
   workflows: List(Workflow),
-  /** All collections except job queues and tuple spaces. */
+  /** All collections except job queues. */
   collections: List(Collection),
-  hasSpaces: Flag,
   /** The store's time, to which all other times of the dashboard refer. */
   nowMillis: Num
 })
@@ -420,14 +421,3 @@ export type Client = typeof Client.Type
 
 /** At most `maxRows` of `total`. */
 export const Clients = Struct({ clients: List(Client), total: Num })
-
-export const Space = Struct({
-  name: Text,
-  /** A space with many tuples counts only the first 1,000. */
-  tuples: Num,
-  /** Whether the caller may retry and remove dead letters. `Admin.rows` lists them, as for a queue. */
-  mayWrite: Flag,
-  /** The templates that takers wait with, in the order of their arrival (`stamp`). At most `maxRows`. */
-  waiting: List(Struct({ template: Json, stamp: Num }))
-})
-export type Space = typeof Space.Type

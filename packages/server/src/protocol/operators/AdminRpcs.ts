@@ -197,7 +197,6 @@ export class AdminRpcs extends RpcGroup.make(
    * that request. Returns whether it has ended the session.
    */
   rpcWithPayload("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
-  rpcWithoutPayload("Admin.spaces", Schema.Array(Responses.Space)),
 
   /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */
   rpcWithPayload("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),
