@@ -1,10 +1,10 @@
 /** Rows like those of `table.ts`, for `worker`. They call it directly, and observe its handlers, its result and its log. */
-import { Effect, Schema, Tracer } from "effect"
+import { Effect, Schema, SchemaTransformation, Tracer } from "effect"
 import { expect } from "vitest"
 import { Migrations } from "@weft/domain"
 import type { Step } from "../outages/table.ts"
 import type { Handler } from "./kinds.ts"
-import { outcomeOf, paid, type Site, values, type Worker } from "./Site.ts"
+import { outcomeOf, paid, type Site, values } from "./Site.ts"
 import { deadLetters, needsStore, note, type Row } from "./table.ts"
 
 const startWorker = (site: Site, handler: Handler, options?: object) =>
@@ -100,9 +100,9 @@ export const workers: Record<string, Row> = {
   "a worker refuses invalid options, and logs that": {
     *play(site) {
       const invalid = [{ concurrency: 0 }, { concurrency: 1.5 }, { grace: "soon" }, { concurency: 2 }]
-      const refusals = ({ work }: Worker) =>
-        Effect.forEach(invalid, (options) => Effect.exit(site.kind.worker(work, () => Effect.void, options)))
-      return { errors: ((yield* site.start(refusals).outcome()) as Array<any>).map(outcomeOf), log: linesOf(site) }
+      const errors: Array<unknown> = []
+      for (const options of invalid) errors.push(yield* startWorker(site, () => Effect.void, options).outcome())
+      return { errors, log: linesOf(site) }
     },
     expected: { errors: Array(4).fill("InvalidInput"), log: Array(4).fill(stopped) }
   },
@@ -110,19 +110,14 @@ export const workers: Record<string, Row> = {
   "a worker with another Schema fails, and logs that": {
     *play(site) {
       yield* site.put("a")
-      const other = site.kind.make({ value: Schema.Int as any })
+      const other = site.kind.make({
+        value: Schema.Int.pipe(Schema.decodeTo(Schema.String, SchemaTransformation.numberFromString.flip()))
+      })
       const worker = site.start(({ work }) => site.kind.worker(work, () => Effect.void), other)
       return { worker: yield* worker.outcome(), log: linesOf(site), next: yield* site.next() }
     },
     expected: { worker: "SchemaMismatch", log: [stopped], next: "a 1" },
-    differences: [
-      needsStore,
-      {
-        where: { side: "remote" },
-        because: "a client sends no Schema of a collection. It skips what it can't read, as other rows show",
-        gives: "does not apply"
-      }
-    ]
+    differences: [needsStore]
   },
 
   "a permanent error of a take stops a worker, within the grace of its handlers": {
@@ -187,13 +182,13 @@ export const workers: Record<string, Row> = {
       yield* site.put("a", "b")
       const runs: Array<string> = []
       let late: Step
-      const lateOutcome = Effect.delay(Effect.exit(Effect.suspend(() => late)), "3 seconds")
+      const lateDone = Effect.flatMap(Effect.sleep("3 seconds"), () => late)
       const handler: Handler = ({ done, value }) => {
         late = done
         return note(runs, value, value === "a" ? Effect.andThen(done, Effect.fail("503")) : Effect.void)
       }
-      const worker = site.start(({ work }) => Effect.raceFirst(site.kind.worker(work, handler), lateOutcome))
-      return { late: outcomeOf((yield* worker.outcome()) as any), runs, log: linesOf(site) }
+      const worker = site.start(({ work }) => Effect.raceFirst(site.kind.worker(work, handler), lateDone))
+      return { late: yield* worker.outcome(), runs, log: linesOf(site) }
     },
     expected: { late: "InvalidInput", runs: ["a", "b"], log: [failedWith("503$")] },
     differences: [

@@ -11,7 +11,7 @@ import { endSession as end, InspectProcesses } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import { type Client, type LockRequest, maxRows } from "../protocol/operators/AdminResponses.ts"
-import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+import { may, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination primitive of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {

@@ -1,6 +1,6 @@
 /**
- * Runs a worker as `concurrency` *slots*. Each slot takes one piece of work, runs the handler, ends the lease, and
- * repeats. All workers of queues and tuple spaces work like this, and so does a client's worker of jobs.
+ * Runs a worker as one loop for each slot of its `concurrency`. A loop takes one piece of work, runs the handler, and
+ * ends the lease. All workers of queues and tuple spaces work like this, and so does a client's worker of jobs.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
