@@ -38,7 +38,7 @@ export const workers: Record<string, Row> = {
       const sent: Array<string> = []
       const send: Handler = ({ value }) => {
         if (value === "new") throw new TypeError("a bug")
-        return value === "poison" ? Effect.fail(new Error("no such address")) : note(sent, value, Effect.void)
+        return value === "poison" ? Effect.fail(new RangeError("no such address")) : note(sent, value, Effect.void)
       }
       startWorker(site, send)
       yield* Effect.sleep(500)
@@ -51,7 +51,7 @@ export const workers: Record<string, Row> = {
     },
     expected: {
       sent: ["a", "b"],
-      log: [failedWith("Error: no such address$"), failedWith("TypeError: a bug$")],
+      log: [failedWith("RangeError: no such address$"), failedWith("TypeError: a bug$")],
       haveStacks: [true, true],
       namesWorker: true
     }
@@ -117,7 +117,14 @@ export const workers: Record<string, Row> = {
       return { worker: yield* worker.outcome(), log: linesOf(site), next: yield* site.next() }
     },
     expected: { worker: "SchemaMismatch", log: [stopped], next: "a 1" },
-    differences: [needsStore]
+    differences: [
+      needsStore,
+      {
+        where: { side: "remote" },
+        because: "only the server opens the collection. A client skips what it can't read, as rows of `table.ts` show",
+        gives: "does not apply"
+      }
+    ]
   },
 
   "a permanent error of a take stops a worker, within the grace of its handlers": {

@@ -3,6 +3,7 @@ import type { Client, LockRequest, Status } from "../src/protocol/operators/Admi
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"
 import { Action, Alert, Badge, Card, type Column, Heading, Loaded, Short, Table, When } from "./parts.tsx"
+import { link } from "./route.ts"
 
 const toolNames = new Map([
   ["coordination", "mutex"],

@@ -27,7 +27,7 @@ it.each([
       const log: Array<string> = []
       const logger = Logger.layer([Logger.make(({ logLevel, message }) => log.push(`${logLevel} ${String(message)}`))])
       const client = Client.layer(desk, `weft://127.0.0.1:${port}`, { token: reader })
-      const error = yield* Effect.flip(worker.pipe(Effect.provide(logger), Effect.provide(client)))
+      const error = yield* Effect.flip(Effect.provide(worker, [logger, client]))
       expect(error.reason._tag).toBe(reason)
       expect(log).toEqual([expect.stringContaining(`Error ${label}: a worker stopped with an error`)])
     }).pipe(Effect.scoped)

@@ -41,6 +41,7 @@ export const provideStore = <T extends ReadonlyArray<unknown>, Ps, S = Store>(
     takeAll: (template) => provide(space.takeAll(template)),
     readAll: (template) => provide(space.readAll(template)),
     count: (template) => provide(space.count(template)),
+    worker: (template, handler, options) => provide(space.worker(template, handler, options)),
     process: (template, handler, options) => provide(space.process(template, handler, options)),
     takeLeased: (template) => provide(space.takeLeased(template)),
     collect: (template, into) => provide(space.collect(template, unwrap(into))),
