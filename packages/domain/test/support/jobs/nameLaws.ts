@@ -60,8 +60,9 @@ export const nameLaws: ReadonlyArray<Law> = [
       })
       yield* jobs.addMany([{ value: 30 }, { value: 70 }, { value: 5, name: "once" }, { value: 5, name: "bug" }])
       yield* Effect.replicateEffect(failNext(jobs), 4)
-      const times = (yield* jobs.list("delayed")).map(({ readyMillis }) => readyMillis)
-      assert.deepEqual([times, (yield* jobs.counts).dead], [[30, 70, 1_000], 1])
+      const [first, second, byDefault] = (yield* jobs.list("delayed")).map(({ readyMillis }) => readyMillis)
+      // The default backoff has jitter.
+      assert.deepEqual([first, second, Math.round(byDefault! / 1_000), (yield* jobs.counts).dead], [30, 70, 1, 1])
     })
   }
 ]
