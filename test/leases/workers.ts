@@ -161,16 +161,24 @@ export const workers: Record<string, Row> = {
     differences: [needsStore]
   },
 
-  "a worker's acknowledgement outlasts a store that stalls": {
+  "a worker's acknowledgement outlasts a store that stalls for longer than a lease": {
     *play(site) {
       yield* site.put("a", "b")
       const runs: Array<string> = []
-      startWorker(site, ({ value }) => note(runs, value, value === "a" ? site.stall(5) : Effect.void))
-      yield* Effect.sleep("8 seconds")
+      startWorker(site, ({ value }) => note(runs, value, value === "a" ? site.stall(40) : Effect.void))
+      yield* Effect.sleep("62 seconds")
       return { runs, next: yield* site.next() }
     },
     expected: { runs: ["a", "b"], next: "waits" },
-    differences: [needsStore]
+    differences: [
+      needsStore,
+      {
+        where: { side: "remote" },
+        because:
+          "a client's worker stores no outcome of its acknowledgements, so it retries them only within its lease",
+        gives: { runs: ["a", "b", "a"] }
+      }
+    ]
   },
 
   "a worker's handler can acknowledge in its own transaction": {

@@ -217,8 +217,12 @@ describe.each(ways)("each wait and stream, %s", (way) => {
           "AnyLock.withLock, with a timeout": timed,
           "Barrier.await": barrier,
           "Held.upgrade": upgrade,
+          "TupleSpace.worker": worker,
           ...rest
         } = unlike(/^123 waits$/)
+        // A waiting taker gets its tuple by the producer's commit, so this handler runs during the outage. A client
+        // retries its acknowledgement only within the lease, and the tuple is then delivered again.
+        if (!isRemote || worker !== "1223 waits") expect(worker).toBeUndefined()
         // These end with their session.
         for (const state of [timed, barrier, upgrade]) expect.soft(state ?? "").toMatch(/LockLost$|^$/)
         expect(rest).toEqual({})
