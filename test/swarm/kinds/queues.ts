@@ -68,9 +68,16 @@ const take = (model: Model<Items>, min: number, max: number) =>
 
 /** Returns the values that the queue refuses. */
 const offer = (model: Model<Items>, values: Array<string>, options: Offer, { capacity, strategy }: Bound) => {
-  let room = Math.max(0, capacity - stored(model.data).length)
+  const free = () => Math.max(0, capacity - stored(model.data).length)
+  let room = free()
   if (values.length > room && strategy === "suspend") return values.length > capacity ? fails("InvalidInput") : waits
-  if (values.length > room && strategy === "sliding") room += poll(model, values.length - room).length
+  if (values.length > room && strategy === "sliding") {
+    const dropped = poll(model, Math.min(values.length, capacity) - room).length
+    // Dead letters may have pushed the queue over its capacity. A new item then needs a second one to be dropped. The
+    // newest item is accepted in any case.
+    const unused = room + dropped - free()
+    room = Math.max(1, free() + poll(model, unused).length)
+  }
   const first = strategy === "sliding" ? Math.max(0, values.length - room) : 0
   const accepted = values.slice(first, first + room)
   const { delay = 0, priority = 0, timeToLive } = options
@@ -385,13 +392,13 @@ export const expiringQueue = kind<Queue, Items>({
   }
 })
 
-const bounded = (bound: Bound) =>
+const bounded = (bound: Bound, moreRows = {}) =>
   kind<Queue, Items>({
     ...anyQueue,
-    declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, ...bound })),
-    rows: { ...offerRows("DQueue", noOptions, bound), ...takeRows(bound.capacity), ...sizeRow }
+    declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, ...bound, maxDeliveries: 1 })),
+    rows: { ...offerRows("DQueue", noOptions, bound), ...takeRows(bound.capacity), ...sizeRow, ...moreRows }
   })
 
 export const boundedQueue = bounded({ capacity: 2, strategy: "suspend" })
 export const droppingQueue = bounded({ capacity: 5, strategy: "dropping" })
-export const slidingQueue = bounded({ capacity: 3, strategy: "sliding" })
+export const slidingQueue = bounded({ capacity: 3, strategy: "sliding" }, { ...failureRow, ...undeliveredRows })

@@ -6,6 +6,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Collection, isExpiredNow } from "../../data/collections/base/Collection.ts"
+import { ShardedCapacity } from "../../data/collections/base/ShardedCapacity.ts"
 import { checkLimit, toUndelivered } from "../../data/leases/DeadLetters.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
@@ -108,6 +109,10 @@ export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" 
       }
     })
   )
+
+/** Returns how many items or tuples count towards the capacity of a queue or a tuple space. */
+export const count = (name: string): Effect.Effect<number, StoreError, Store> =>
+  Operation.make(Store, "inspect.items", (tx) => new ShardedCapacity(encode([name, null, "capacity"])).count(tx))
 
 /** Decodes the first items or tuples whose keys begin with `prefix`, or the next ones `after` a key. */
 export const listed = <A>(base: Collection<A>, prefix: Key, limit: number, after?: Key) =>

@@ -23,6 +23,7 @@ import * as Histogram from "./Histogram.ts"
  * | `maxBusy` | the job queue of the tenants' wake-ups | a second in which a process has long been at `maxBusy` |
  * | `signal` | the job queue of a workflow | a suspension that something from outside has ended |
  * | `offer`, `take` | the queue, tuple space or topic | an attempt that adds or takes items, or moves a subscription |
+ * | `full` | the queue or tuple space | an attempt to add items that has found no capacity |
  * | `handler` | the queue, tuple space or topic | the handling of an item or a message |
  * | `lock` | as `lockName` gives it | `withLock`, or `withLockIfFree` that has acquired the lock |
  * | `skip` | the same | `withLockIfFree` that has not, or a wait that has reached its `timeout` |
@@ -31,7 +32,17 @@ import * as Histogram from "./Histogram.ts"
  */
 export type Kind = (typeof kinds)[number]
 
-const collectionKinds = ["queue", "crash", "unreadable", "maxBusy", "signal", "offer", "take", "handler"] as const
+const collectionKinds = [
+  "queue",
+  "crash",
+  "unreadable",
+  "maxBusy",
+  "signal",
+  "offer",
+  "take",
+  "full",
+  "handler"
+] as const
 const kinds = [
   ...collectionKinds,
   "transaction",
@@ -79,7 +90,10 @@ export interface Stats {
   readonly times: Histogram.Histogram
   /** The keys that have caused the most conflicts, each with its count. A range is listed by its first key. */
   readonly lost: ReadonlyArray<readonly [Key, number]>
-  /** The latest error, how far a clock is off, or the oldest busy tenants. Empty if there is none. */
+  /**
+   * The latest error, how far a clock is off, or the oldest busy tenants. For `full`, the most items with which the
+   * latest attempt would have succeeded. Empty if there is none.
+   */
   readonly detail: string
   /** When the calls were made, and how the latest ones have ended. Absent without a call. */
   readonly course?: Course.Course | undefined

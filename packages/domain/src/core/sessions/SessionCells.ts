@@ -208,6 +208,8 @@ export interface Remove {
   readonly keys: ReadonlyArray<Key>
   /** A name that the caller has given its request, by which it finds this action if it never learns the stamp. */
   readonly nonce?: string | undefined
+  /** If the action stands for a client's lease: when the client got its item, by the store's clock. */
+  readonly since?: number | undefined
 }
 
 /** A request for tree locks. Deletes its tickets, whose stamp is that of the action's key. */
@@ -253,6 +255,8 @@ export interface TupleEntries {
 export interface RequeueTuple extends TupleEntries {
   readonly kind: "restore"
   readonly nonce: string
+  /** If a client of a server has leased the tuple: when, by the store's clock. */
+  readonly since?: number | undefined
   /** Key of the tuple while it is taken, and when it is available again. */
   readonly inFlight: Key
   readonly ready: Key

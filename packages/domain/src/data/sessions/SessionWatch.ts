@@ -10,7 +10,8 @@
  *
  * A process that waits for work needs no session, but must still recover the work of dead processes. It is *on call*:
  * instead of polling, one transaction waits until the store has a session or a leftover (see below), and then starts
- * the ticks. Watching writes nothing, so two processes on call don't keep each other awake.
+ * the ticks. Watching writes nothing, so two processes on call don't keep each other awake. A process may also be on
+ * call for one collection. It then waits until that collection has work in flight (`lookAtWork.ts`).
  *
  * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
@@ -21,13 +22,13 @@ import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import type * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
-import { isOutage } from "../../backend/errors.ts"
+import { isDenial, isOutage } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { isTestClock, monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { inBackground } from "../../backend/time/timers.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as ReminderCells from "../../core/ReminderCells.ts"
 import { HeartbeatObserver } from "../../core/sessions/HeartbeatObserver.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
@@ -37,8 +38,9 @@ import { closeMillis } from "../../stm/client/DueWork.ts"
 import { handlingReminders } from "../expiry/reminders.ts"
 import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
-import type { TxView } from "../../stm/kernel/TxView.ts"
+import { retry, type TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { isAfterWait } from "../../stm/operations/waits.ts"
 import { retryUntil } from "../../stm/waiting/retryUntil.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import { leaseOf } from "./sessionContext.ts"
@@ -100,9 +102,8 @@ class SessionWatch {
   private last: SessionScan | undefined
   private hasSearchedLeftovers = false
   private readonly ticksStopped = Latch.makeUnsafe(true)
-  /** How many callers run `onCall`, and the one fiber that waits for all of them. */
-  private onCallCount = 0
-  private onCallFiber: Fiber.Fiber<unknown> | undefined
+  /** For each argument of `onCall`: how many callers run it, and the one fiber that waits for all of them. */
+  private readonly onCalls = new Map<Key | undefined, { count: number; readonly fiber: Fiber.Fiber<unknown> }>()
   /**
    * The monotonic time before which a leftover does not start the ticks. A leftover that this process can't handle stays,
    * and would otherwise start them again immediately.
@@ -139,7 +140,7 @@ class SessionWatch {
    */
   disown(sid: string, clock: Clock.Clock, hasLeftNothing = false): void {
     this.own.delete(sid)
-    if (hasLeftNothing && this.onCallCount > 0) return
+    if (hasLeftNothing && this.onCalls.has(undefined)) return
     if (this.ignoredSid === sid) this.ignoredSid = undefined
     this.whileAnyExists(clock)
   }
@@ -153,6 +154,11 @@ class SessionWatch {
     return this.own.has(sid)
   }
 
+  /** Whether the ticks will run until the store has no session. */
+  get isWatching(): boolean {
+    return this.isNeeded || this.own.size > 0
+  }
+
   /** Watches for as long as the store has any session. */
   whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
     this.isNeeded = true
@@ -162,20 +168,40 @@ class SessionWatch {
   }
 
   /** Keeps this process on call until it is interrupted. Any number of callers share one wait. */
-  readonly onCall: Effect.Effect<never> = Effect.clockWith((clock) =>
-    Effect.callback<never>(() => {
-      if (this.onCallCount++ === 0) {
-        const context = Context.add(this.engine.context, Clock.Clock, clock)
-        this.onCallFiber = this.engine.forkWith(context, inBackground(this.withStore(this.tickWhenNeeded(clock))))
-      }
-      return Effect.sync(() => {
-        if (--this.onCallCount === 0) this.onCallFiber?.interruptUnsafe()
+  onCall(inFlight: Key | undefined): Effect.Effect<never> {
+    return Effect.clockWith((clock) =>
+      Effect.callback<never>(() => {
+        const call = this.onCalls.get(inFlight) ?? { count: 0, fiber: this.tickWhenNeeded(clock, inFlight) }
+        this.onCalls.set(inFlight, call)
+        call.count++
+        return Effect.sync(() => {
+          if (--call.count > 0) return
+          this.onCalls.delete(inFlight)
+          call.fiber.interruptUnsafe()
+        })
       })
-    })
-  )
+    )
+  }
 
-  private tickWhenNeeded(clock: Clock.Clock): Effect.Effect<never, never, any> {
-    const untilNeeded = Operation.make(this.store, "session.onCall", (tx) => {
+  private tickWhenNeeded(clock: Clock.Clock, inFlight: Key | undefined): Fiber.Fiber<unknown> {
+    const untilNeeded = inFlight === undefined ? this.untilAnySession(clock) : this.untilAnyUnder(inFlight)
+    // If the wait fails, the ticks take its place.
+    const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))
+    const tick = Effect.sync(() => this.whileAnyExists(clock))
+    const loop = Effect.forever(Effect.all([this.ticksStopped.await, waited, tick], { discard: true }))
+    const context = Context.add(this.engine.context, Clock.Clock, clock)
+    return this.engine.forkWith(context, inBackground(this.withStore(loop)))
+  }
+
+  private untilAnyUnder(inFlight: Key): Effect.Effect<void, StoreError, any> {
+    return Operation.make(this.store, "session.onCall", (tx) => {
+      // After a wait it reads nothing. Short tasks would be over by then, and each would cost another read.
+      if (!isAfterWait(tx) && tx.range(firstUnder(inFlight)).length === 0) throw retry
+    })
+  }
+
+  private untilAnySession(clock: Clock.Clock): Effect.Effect<void, StoreError, any> {
+    return Operation.make(this.store, "session.onCall", (tx) => {
       const { user } = this.engine
       const [session, action] = [exists, cleanup].map((prefix) => ({ ...Cells.rangeOf(prefix, user), limit: 2 }))
       const reminders = user === undefined ? [ReminderCells.first] : []
@@ -192,10 +218,6 @@ class SessionWatch {
       tx.wakeAt(Math.ceil(searchMillis))
       return wait()
     })
-    // If the wait fails, the ticks take its place.
-    const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))
-    const tick = Effect.sync(() => this.whileAnyExists(clock))
-    return Effect.forever(Effect.all([this.ticksStopped.await, waited, tick], { discard: true }))
   }
 
   /**
@@ -252,7 +274,7 @@ class SessionWatch {
     return Effect.gen({ self: this }, function* () {
       const observer = new HeartbeatObserver(run.leaseMillis)
       const [removeFor, cleanUpFor] = [oneFiberPerUser(this.fork), oneFiberPerUser(this.fork)]
-      const isWanted = () => this.running === run && (this.isNeeded || this.own.size > 0)
+      const isWanted = () => this.running === run && this.isWatching
       for (let tick = 0; isWanted(); tick++) {
         yield* Effect.sleep(run.leaseMillis / 4)
         if (!isWanted() || this.engine.isClosing) break
@@ -269,7 +291,7 @@ class SessionWatch {
         const seen = Array.from(scan.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
         const expired = observer.observe(scan.atMillis, scan.version, seen)
         for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
-          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.store, sid, count)), {
+          const removeAll = Effect.forEach(ofUser, ([sid, count]) => this.removeDead(sid, count), {
             concurrency: maxSuspects
           })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
@@ -282,6 +304,13 @@ class SessionWatch {
       this.running = undefined
       if (!this.engine.isClosing) this.ticksStopped.openUnsafe()
     })
+  }
+
+  /** A process that may only read can't end the session. It stops watching, because it would otherwise poll forever. */
+  private removeDead(sid: string, heartbeat: number): Effect.Effect<unknown, never, any> {
+    return Effect.catch(remove(this.store, sid, heartbeat), (error) =>
+      Effect.sync(() => void (this.isNeeded &&= !isDenial(error)))
+    )
   }
 
   private readonly fork = (work: Effect.Effect<void, never, any>): void => this.engine.fork(this.withStore(work))
@@ -384,6 +413,8 @@ class SessionWatch {
   }
 }
 
+export const firstUnder = (start: Key): Range => ({ start, end: prefixEnd(start), limit: 1 })
+
 const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
   entries.flatMap(({ cell: { value }, key }) => {
     const sid = Cells.trySidOf(key, prefix)
@@ -412,6 +443,9 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
   return watch
 }
 
+/** Whether this process watches the sessions already. */
+export const isWatching = (engine: Engine): boolean => watches.get(engine)?.isWatching === true
+
 /**
  * Starts the watch. Call this where a dead process may decide the result, as in a take that does not wait, which misses
  * the items of that process. It adds nothing to the transaction.
@@ -436,6 +470,9 @@ export const isOfOtherProcess = (tx: TxView, store: StoreKey<any>, sid: string):
 export const hasSilentSession = <Id>(store: StoreKey<Id>): Effect.Effect<boolean, StoreError, Id> =>
   Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).findSilent())
 
-/** Keeps this process on call in a store, until the effect is interrupted. */
-export const onCall = <Id>(store: StoreKey<Id>): Effect.Effect<never, never, Id> =>
-  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).onCall)
+/**
+ * Keeps this process on call in a store, until the effect is interrupted. With `inFlight`, the key prefix of a
+ * collection's work in flight, it is on call only for that work.
+ */
+export const onCall = <Id>(store: StoreKey<Id>, inFlight?: Key): Effect.Effect<never, never, Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).onCall(inFlight))

@@ -6,6 +6,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { isDenial } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -83,7 +84,8 @@ const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, s
     )
     if (key === undefined) break
     yield* Effect.catchCauseIf(endWith(store, key), isDataFailure, (cause) =>
-      Effect.sync(() => void (failure ??= cause))
+      // What this process may not write, it leaves to the others.
+      Effect.sync(() => void (isDenial(Cause.squash(cause)) || (failure ??= cause)))
     )
     start = successor(key)
   }

@@ -79,7 +79,12 @@ const kinds: Kinds = {
     run: moveBack
   },
   remove: {
-    schema: Schema.Struct({ kind: Schema.Literal("remove"), keys: Keys, nonce: Schema.optional(Schema.String) }),
+    schema: Schema.Struct({
+      kind: Schema.Literal("remove"),
+      keys: Keys,
+      nonce: Schema.optional(Schema.String),
+      since: Schema.optional(Schema.Finite)
+    }),
     prefixes: ({ keys }) => keys,
     run: (tx, { keys }) => keys.forEach((key) => tx.delete(key))
   },
@@ -110,6 +115,7 @@ const kinds: Kinds = {
     schema: Schema.Struct({
       kind: Schema.Literal("restore"),
       nonce: Schema.String,
+      since: Schema.optional(Schema.Finite),
       inFlight: StoredKey,
       ready: StoredKey,
       index: Keys,

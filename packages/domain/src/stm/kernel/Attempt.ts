@@ -112,6 +112,8 @@ export class Attempt implements TxView, TransactionHandle {
   wakeMillis = Number.POSITIVE_INFINITY
   /** Chooses the changes that end that wait (`retryUntil`). Without a filter, any change to the read set ends it. */
   wakes: WakeFilter | undefined = undefined
+  /** Only in the root: the effects that run for as long as that wait lasts (`duringWait`). */
+  declare duringWait: Map<unknown, Effect.Effect<never>> | undefined
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** The unique values that the running operation has generated with `draw`, also in its earlier runs. */

@@ -60,8 +60,26 @@ export const countedHandler = <A, E, R>(
     return Effect.onExitPrimitive(begun, (exit) => end?.(exit))
   })
 
-/** Counts a handler that has run in a client, if the transaction that ends its lease commits. */
-export const countHandlerOfClient = (tx: TxView, name: string, exit: Exit.Exit<unknown, unknown>): void => {
+/** Counts a handler that has run in a client since a time of the store, if the transaction that ends its lease commits. */
+export const countHandlerOfClient = (
+  tx: TxView,
+  name: string,
+  exit: Exit.Exit<unknown, unknown>,
+  sinceMillis: number | undefined
+): void => {
   const tally = reporterOf(tx)?.tally("handler", name)
-  if (tally !== undefined) tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit)) })
+  if (tally === undefined) return
+  const millis = sinceMillis === undefined ? undefined : Math.max(0, tx.nowMillis() - sinceMillis)
+  tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit) && millis !== undefined && tally.time(millis)) })
+}
+
+/**
+ * Counts an attempt to add items to a full collection. It would have succeeded with at most `maxItems` there. The store
+ * does not know the capacity, so `weft problems` takes it from here.
+ */
+export const countFull = (tx: TxView, name: string, maxItems: number): void => {
+  const tally = reporterOf(tx)?.tally("full", name)
+  if (tally === undefined) return
+  tally.call()
+  tally.detail = String(maxItems)
 }

@@ -2,6 +2,7 @@
  * Helpers for the operations of collections that wait for a change, such as the `take` of a queue. The plain way to
  * wait is to throw `retry` (`kernel/TxView.ts`).
  */
+import type * as Effect from "effect/Effect"
 import { fencesOf } from "../fences/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
@@ -13,6 +14,13 @@ export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.la
 
 /** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
 export const mayWait = (tx: TxView): boolean => !asAttempt(tx).transaction.isOneOperation
+
+/** Runs `effect` while the attempt, or its live query, waits for a change. Of effects with the same `name`, one runs. */
+export const duringWait = (tx: TxView, name: unknown, effect: Effect.Effect<never>): void => {
+  const { root } = asAttempt(tx)
+  root.duringWait ??= new Map()
+  root.duringWait.set(name, effect)
+}
 
 /**
  * Call this before `retry`, to wait in a queue of all operations with the same `waitsFor`, such as all takers of one

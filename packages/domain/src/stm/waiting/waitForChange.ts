@@ -39,7 +39,8 @@ export const refusalOfWait = (attempt: Attempt): Error | undefined => {
 
 /** Waits until something read has changed. All commits that the attempt has read from must have an outcome. */
 export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {
-  const wait = waitForCommit(engine, attempt)
+  const commit = waitForCommit(engine, attempt)
+  const wait = attempt.duringWait === undefined ? commit : Effect.raceAllFirst([commit, ...attempt.duringWait.values()])
   if (attempt.wakeMillis === Number.POSITIVE_INFINITY) return wait
   // Something becomes visible by time (`TxView.wakeAt`), so the wait ends then at the latest.
   return Effect.raceFirst(wait, sleepUntil(engine.backend, attempt.wakeMillis, attempt.clockMillis))

@@ -46,6 +46,31 @@ export const deliveryLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a sliding queue that items in flight or dead letters fill keeps them, and the newest item",
+    run: Effect.gen(function* () {
+      const options = { value: ofKind(Schema.Int), capacity: 1, strategy: "sliding", maxDeliveries: 1 } as const
+      const queue = DQueue.make("law-overfull", options)
+      const ensureLeft = (expected: string) =>
+        Effect.map(queue.values(), (left) => ensure(left.join() === expected, `left: ${left.join()}`))
+      yield* queue.offer(1)
+      const whileInFlight = yield* Effect.flip(
+        queue.process(() => Effect.flip(Effect.all([queue.offer(2), queue.offer(3)])))
+      )
+      ensure(String(whileInFlight) === "true,true", `offers: ${whileInFlight}`)
+      yield* ensureLeft("3")
+      yield* Effect.ignore(queue.process(() => Effect.fail("no")))
+      ensure(!(yield* queue.offerIfRoom(4)), "offerIfRoom has exceeded the capacity")
+      ensure((yield* queue.offerAll([5, 6])).length === 0, "items were refused")
+      yield* ensureLeft("6")
+      ensure((yield* queue.retryDeadLetters(1)) === 1, "the first dead letter is gone")
+      yield* queue.offer(7)
+      yield* ensureLeft("7")
+      ensure((yield* queue.removeDeadLetters()) === 1, "the second dead letter is gone")
+      yield* queue.take
+      ensure((yield* queue.offerIfRoom(8)) && !(yield* queue.offerIfRoom(9)), "the capacity has changed")
+    })
+  },
+  {
     name: "poll returns an item that is `undefined`",
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-undefined", { value: Schema.UndefinedOr(Schema.Int) })

@@ -98,24 +98,40 @@ const heldTooLong = Effect.fnUntraced(function* (
   })
 })
 
-/** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
+/** Whether a collection has had no capacity for the latest attempt of its producers, and is still too full for it. */
+const isStillFull = Effect.fnUntraced(function* ({ past }: CheckContext, collection: string) {
+  const { course, detail } = past.of("full", collection)?.total ?? {}
+  if (course === undefined) return false
+  const offers = past.breakdown("offer", collection)
+  if (offers.some(({ total }) => (total.course?.lastMillis ?? 0) > course.lastMillis)) return false
+  return (yield* InspectItems.count(collection)) > Number(detail)
+})
+
+/**
+ * Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long.
+ * `hasBacklog` says that work waits whose end will free capacity.
+ */
 const checkHandlers = Effect.fnUntraced(function* (
   context: CheckContext,
   collection: string,
   items: InspectItems.Items,
-  noun: string
+  noun: string,
+  hasBacklog: boolean
 ) {
   const { nowMillis, past } = context
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
   const failure = dead.at(-1)?.failure
+  const isBlocking =
+    dead.length > 0 && inFlight.length === 0 && !hasBacklog && (yield* isStillFull(context, collection))
+  const blocking = isBlocking ? ". It is full, and blocks producers until dead letters are retried or removed" : ""
   return [
     dead.length > 0 &&
       ({
         kind: "failing",
         level: "error",
         list: "dead",
-        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}`,
+        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${blocking}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
       } satisfies Finding),
     items.waiting.length + inFlight.length > 0 && checkFailing(track, tolerances.item, nowMillis),
@@ -149,9 +165,10 @@ const checkLateItem = Effect.fnUntraced(function* (
 export const queueProblems = Effect.fnUntraced(function* (context: CheckContext, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofQueue(collection)
   const late = yield* Effect.forEach(items.waiting, (item) => checkLateItem(context, collection, item, "item"))
+  const hasBacklog = items.waiting.some(({ dueMillis }) => dueMillis === undefined)
   return problemsAbout(
     { subject: "queue", collection },
-    ...(yield* checkHandlers(context, collection, items, "item")),
+    ...(yield* checkHandlers(context, collection, items, "item", hasBacklog)),
     ...late
   )
 })
@@ -168,7 +185,8 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
   const problems = [
     ...problemsAbout(
       { subject: "space", collection },
-      ...(yield* checkHandlers(context, collection, items, "tuple")),
+      // Available tuples may be data that stays.
+      ...(yield* checkHandlers(context, collection, items, "tuple", false)),
       overdueRetry
     )
   ]

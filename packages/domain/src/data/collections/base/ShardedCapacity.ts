@@ -14,11 +14,18 @@
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../../core/values/Value.ts"
+import type { ExpiredItems } from "../../expiry/ExpiredItems.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 
 /** The maximum number of counters that the free capacity is split over. */
 const maxShards = 16
+
+/**
+ * A collection may be far over its limit, because that was lowered. A transaction then looks for at most this many
+ * expired items beyond those whose capacity it needs.
+ */
+const maxExcess = 256
 
 export class ShardedCapacity {
   /** The maximum number of items. `Infinity`: no limit. */
@@ -80,6 +87,29 @@ export class ShardedCapacity {
       missing -= Math.min(free, missing)
     }
     return wanted - missing
+  }
+
+  /** Like `reserve`, but if the capacity does not suffice, `evict` first removes expired items, and releases theirs. */
+  reserveEvicting(
+    tx: TxView,
+    wanted: number,
+    expired: ExpiredItems,
+    evict: (keys: ReadonlyArray<Key>) => void
+  ): number {
+    const reserved = this.reserve(tx, wanted)
+    if (reserved === wanted) return reserved
+    // If the total equals the limit, `reserve` has emptied all shards, and the count is known without another read.
+    const excess = tx.counter(this.total) === this.max ? 0 : this.count(tx) - this.max
+    const found = expired.find(tx, Math.min(excess, maxExcess) + wanted - reserved)
+    if (found.length === 0) return reserved
+    evict(found.map(({ key }) => key))
+    return reserved + this.reserve(tx, wanted - reserved)
+  }
+
+  /** Whether `reserveEvicting` would find no capacity for an item. Writes nothing. */
+  isFull(tx: TxView, expired: ExpiredItems): boolean {
+    const excess = this.count(tx) - this.max
+    return excess >= 0 && expired.find(tx, Math.min(excess, maxExcess) + 1).length <= excess
   }
 
   /**

@@ -12,6 +12,7 @@ import { undecodable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import * as InboxCells from "../../../core/InboxCells.ts"
 import type { Key } from "../../../core/keys/Key.ts"
+import { onCallInWait } from "../../../data/sessions/lookAtWork.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { adviceIn } from "../../../stm/context/advice.ts"
 import { needsCommit } from "../../../stm/operations/ownWrites.ts"
@@ -59,8 +60,10 @@ const waitForOutcome = (queue: JobQueue<any>, tx: TxView, id: string, serial: nu
     state === undefined || isDone({ state }) ? newestOutcome(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
   // A serial far from the expected one means that the id has vanished and was added again, for an unrelated job.
   if (!Outcomes.isSameLine(typeof found === "number" ? found : found.serial, serial)) return gone
-  if (typeof found === "number") throw retry
-  return found
+  if (typeof found !== "number") return found
+  // The job's worker may die. A blocked job may wait for children in any queue.
+  onCallInWait(tx, queue.base.store, state === "blocked" ? undefined : cells.lists.active)
+  throw retry
 }
 
 /**

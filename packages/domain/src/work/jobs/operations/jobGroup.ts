@@ -13,7 +13,7 @@ import { finiteMillis, groupOf, rateOf } from "../stored/newJob.ts"
 import { readInSteps } from "../stored/pages.ts"
 import type { JobGroup } from "../types/ControlTypes.ts"
 import { limitOptionNames, withoutPause } from "../types/optionNames.ts"
-import type { JobQueue } from "./JobQueue.ts"
+import { type JobQueue, lookAtJobs } from "./JobQueue.ts"
 
 const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   const { groups } = cells
@@ -32,7 +32,8 @@ const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   return counts
 }
 
-export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string): JobGroup<any> => {
+export const jobGroup = <A>(queue: JobQueue<A>, given: string): JobGroup<any> => {
+  const { base, catchUp, cells } = queue
   const group = () => groupOf({ key: given }).key
   const change = (label: string, next: (before: Gates.Gate, tx: TxView) => Gates.Gate) =>
     base.operation(`group.${label}`, (tx) => {
@@ -72,6 +73,8 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
         ...(rateLimit !== undefined && { rateLimit: rateLimit && { ...rateLimit } })
       }
     }),
-    counts: base.checkedOperation("group.counts", (tx) => catchUp.observe(tx, () => countsOf(tx, cells, group())))
+    counts: base.checkedOperation("group.counts", (tx) =>
+      lookAtJobs(queue, tx, () => catchUp.observe(tx, () => countsOf(tx, cells, group())))
+    )
   }
 }

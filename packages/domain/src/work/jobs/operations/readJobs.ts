@@ -14,7 +14,7 @@ import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { searchOf } from "./bulkSteps.ts"
 import { findJobs } from "./findJobs.ts"
-import { findAddedJob, type JobQueue, shownValue } from "./JobQueue.ts"
+import { findAddedJob, type JobQueue, lookAtJobs, shownValue } from "./JobQueue.ts"
 
 /** How many jobs or schedules a list has by default. */
 export const defaultPageJobs = 100
@@ -54,7 +54,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
 
 export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, id: string) =>
   queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
-    const first = findAddedJob(queue, tx, id)
+    const first = lookAtJobs(queue, tx, () => findAddedJob(queue, tx, id))
     if (first === undefined || first.metadata.state === "used") return Option.none()
     // If a second job with this id waits to run after the first, the caller gets that newer one.
     return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
@@ -75,7 +75,7 @@ export const listJobs = <A, B>(
     base.values.convertAll(jobs, (job) => toJob(queue, results, tx, job))
   if (typeof filter !== "string") {
     const checked = Effect.andThen(
-      base.operation("list", (tx) => catchUp.observe(tx, checkLimit)),
+      base.operation("list", (tx) => lookAtJobs(queue, tx, () => catchUp.observe(tx, checkLimit))),
       searchOf(filter)
     )
     return Effect.flatMap(checked, (search) => findJobs(queue, search, { after, limit }, show))
@@ -85,7 +85,7 @@ export const listJobs = <A, B>(
     if (!states.includes(filter)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(filter)}`)
     const start =
       after === undefined ? cells.lists[filter] : successor(cells.listKey(after.id, listPositionOf(after, filter)))
-    const jobs = catchUp.observe(tx, () => cells.listPage(tx, filter, start, limit))
+    const jobs = lookAtJobs(queue, tx, () => catchUp.observe(tx, () => cells.listPage(tx, filter, start, limit)))
     tx.prefetch(cells.valueKeys(jobs), [])
     return show(tx, jobs)
   })

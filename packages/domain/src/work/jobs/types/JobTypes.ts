@@ -372,7 +372,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: `NoJobResult` if the job is dead, cancelled or gone, or was added from SQL and refused by the queue.
    *   `Undecodable` if this process can't read the result, or has a `result` Schema and the worker stored none.
    * - Conflicts: changes of the job.
-   * - Cost: 1 read at each change of the job, and no polling.
+   * - Cost: 1 read at each change of the job. While the queue has active jobs, the process watches for dead workers.
    */
   readonly awaitResult: (id: string) => Effect.Effect<B, NoJobResult | StoreError, R>
   /**
