@@ -341,6 +341,26 @@ describe("at maxBusy", () => {
   })
 })
 
+test(
+  "a look at work in flight does not keep a tenant open",
+  function* (fleet) {
+    const uploads = DQueue.make("uploads", { value: Schema.Int })
+    const { seen, use, web } = yield* start(fleet, () => Layer.empty)
+    yield* Effect.forkScoped(
+      web.use(
+        "a",
+        Effect.andThen(
+          uploads.offer(1),
+          uploads.process(() => Effect.never)
+        )
+      )
+    )
+    yield* Effect.all([Effect.sleep("1 second"), use("a", uploads.size), Effect.sleep("5 seconds")])
+    expect([seen.openings, seen.open.size]).toEqual([["a"], 0])
+  },
+  "10 seconds"
+)
+
 describe("a workflow step that waits for data", () => {
   const payments = DQueue.make("payments", { value: Schema.Int })
   const Order = Workflow.make("Order", { payload: {}, idempotencyKey: () => "one" })
