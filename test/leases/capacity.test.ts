@@ -87,15 +87,15 @@ it("between two deep searches, an offer finds an expired item at the front at on
       Effect.gen(function* () {
         const refill = (fill: Step) =>
           Effect.andThen(inOther(Effect.andThen(suspend.clear, fill)), Effect.sleep("10 seconds"))
-        const refused = yield* dropping.offerAll([1, 2, 3, 4])
+        const refused = yield* Effect.andThen(suspend.offerAll([1, 2, 3]), suspend.offerIfRoom(4))
         yield* Effect.delay(refill(Effect.all([suspend.offer(1, soon), suspend.offerAll([2, 3])])), "1 second")
-        const atFront = yield* dropping.offer(4)
+        const atFront = yield* suspend.offerIfRoom(4)
         yield* Effect.delay(refill(Effect.all([suspend.offerAll([1, 2]), suspend.offer(3, soon)])), "1 second")
         return [refused, atFront, yield* Effect.timeout(suspend.offer(4), "1 minute")]
       })
     )
   )
-  expect(results).toEqual([[4], true, true])
+  expect(results).toEqual([false, true, true])
 })
 
 it("an expired item beyond the reach of a deep search is removed in the background", async () => {

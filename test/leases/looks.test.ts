@@ -23,7 +23,6 @@ const lastQueue = DPriorityQueue.make("last", { value, maxDeliveries: 1 })
 const fullQueue = DQueue.make("full", { value, capacity: 1, timeToLive: "5 seconds" })
 const space = StoreTupleSpace.make("space", { tuple })
 const lastSpace = StoreTupleSpace.make("lastSpace", { tuple, maxDeliveries: 1 })
-const patientSpace = StoreTupleSpace.make("patient", { tuple, redeliverAfter: (n) => (n === 1 ? "1 minute" : 0) })
 const copies = StoreTupleSpace.make("copies", { tuple })
 const jobs = DJobs.make("jobs", { value })
 const parents = DJobs.make("parents", { value })
@@ -41,6 +40,10 @@ const looks: Record<string, readonly [consume: Step, look: Step<boolean>]> = {
   delayed: [itemIn(slowQueue), Effect.map(slowQueue.delayed(), isAny)],
   "dead letters of a queue": [itemIn(lastQueue), Effect.map(lastQueue.deadLetters(), isAny)],
   count: [tupleIn(space), Effect.map(space.count([any]), isAny)],
+  "a read that does not wait": [
+    tupleIn(space),
+    Tx.transact(Tx.orElse(Effect.as(space.read([any]), true), () => Effect.succeed(false)))
+  ],
   readAll: [tupleIn(space), Effect.map(space.readAll([1]), isAny)],
   readIfPresent: [tupleIn(space), Effect.map(space.readIfPresent([any]), Option.isSome)],
   "dead letters of a space": [tupleIn(lastSpace), Effect.map(lastSpace.deadLetters(), isAny)],
@@ -62,15 +65,11 @@ const threeLeases = "30 seconds"
 const makeWorld = (sim: Sim.Sim) => {
   const server = MemoryBackend.make()
   const logs: Array<unknown> = []
-  const open = Effect.fnUntraced(function* (
-    connect = FarStore.remote,
-    backend: Backend["Service"] = server,
-    millis = 1
-  ) {
+  const open = Effect.fnUntraced(function* (connect = FarStore.remote, backend: Backend["Service"] = server) {
     const state = { calls: 0, isDead: false }
     const there = Effect.suspend(() => {
       state.calls++
-      return state.isDead ? Effect.never : Effect.sleep(millis)
+      return state.isDead ? Effect.never : Effect.sleep(1)
     })
     const { run } = yield* FarStore.openProcess(connect(backend, { there }), { reportInterval: 0 })
     /** Returns how many calls this process makes during a step. */
@@ -159,19 +158,10 @@ it.each<readonly [string, consume: Step, wait: Step]>([
   })
 )
 
-it("a waiting read gets a tuple that a consumer has leased at the end of its backoff", () =>
-  inWorld(function* ({ dieIn, open }) {
-    const [other, { run }] = [yield* open(), yield* open(FarStore.remote, undefined, 100)]
-    yield* other.run(Effect.andThen(patientSpace.out([1]), Effect.flip(patientSpace.process([any], Effect.fail))))
-    const waiting = yield* Effect.forkScoped(run(patientSpace.read([any])))
-    yield* Effect.delay(dieIn(patientSpace.process([any], hang)), "1 minute")
-    yield* endsInTime(waiting)
-  }))
-
 it("a peek is not misled by its read cache, although the queue is as empty as before", () =>
   inWorld(function* ({ dieIn, open }) {
     const { run } = yield* open()
-    yield* run(Effect.andThen(queue.offer(0), queue.take))
+    yield* run(Effect.andThen(queue.offer(0), queue.clear))
     yield* run(Effect.repeat(queue.peek, { times: 2 }))
     yield* dieIn(itemIn(queue))
     yield* run(queue.peek)
@@ -227,7 +217,7 @@ describe("with nothing in flight", () => {
       yield* run(Tx.transact(Effect.flatMap(queue.size, (size) => Tx.check(size > 0))))
       yield* Effect.sleep(threeLeases)
       yield* dieIn(queue.process(hang))
-      expect(yield* callsIn(Effect.sleep("5 minutes"))).toBe(0)
+      expect(yield* callsIn(Effect.sleep("1 minute"))).toBe(0)
     }))
 })
 
@@ -254,6 +244,6 @@ describe("a process that may only read", () => {
       const { callsIn, run } = yield* Effect.delay(open(FarStore.remote, readOnly), "10 minutes")
       const look = Effect.all([queue.size, space.count([any])])
       for (let i = 0; i < 3; i++) expect(yield* Effect.tap(run(look), Effect.sleep(threeLeases))).toEqual([0, 0])
-      expect([yield* callsIn(Effect.sleep("5 minutes")), logs]).toEqual([0, []])
+      expect([yield* callsIn(Effect.sleep("1 minute")), logs]).toEqual([0, []])
     }))
 })

@@ -167,8 +167,11 @@ class SessionWatch {
     this.start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
   }
 
-  /** Keeps this process on call until it is interrupted. Any number of callers share one wait. */
-  onCall(inFlight: Key | undefined): Effect.Effect<never> {
+  /**
+   * Keeps this process on call until it is interrupted. With `inFlight`, the key prefix of a collection's work in
+   * flight, it is on call only for that work. Any number of callers share one wait.
+   */
+  onCall(inFlight?: Key): Effect.Effect<never> {
     return Effect.clockWith((clock) =>
       Effect.callback<never>(() => {
         const call = this.onCalls.get(inFlight) ?? { count: 0, fiber: this.tickWhenNeeded(clock, inFlight) }
@@ -470,9 +473,6 @@ export const isOfOtherProcess = (tx: TxView, store: StoreKey<any>, sid: string):
 export const hasSilentSession = <Id>(store: StoreKey<Id>): Effect.Effect<boolean, StoreError, Id> =>
   Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).findSilent())
 
-/**
- * Keeps this process on call in a store, until the effect is interrupted. With `inFlight`, the key prefix of a
- * collection's work in flight, it is on call only for that work.
- */
-export const onCall = <Id>(store: StoreKey<Id>, inFlight?: Key): Effect.Effect<never, never, Id> =>
-  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).onCall(inFlight))
+/** Keeps this process on call in a store, until the effect is interrupted. */
+export const onCall = <Id>(store: StoreKey<Id>): Effect.Effect<never, never, Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).onCall())

@@ -16,7 +16,7 @@ import { duringWait, mayWait } from "../../stm/operations/waits.ts"
 import { fetchAlong } from "../../stm/reads/expectedReads.ts"
 import { firstUnder, isWatching, recoverAbandoned, watchOf } from "./SessionWatch.ts"
 
-/** Keeps this process on call while the transaction waits. `inFlight` is that of `onCall`. */
+/** Keeps this process on call while the transaction waits. Without `inFlight`, for the work of all collections. */
 export const onCallInWait = (tx: TxView, store: StoreKey<any>, inFlight?: Key): void =>
   duringWait(
     tx,
