@@ -49,7 +49,8 @@ describe("a hung handler in a client is overdue after a minute, if earlier ones 
       function* ({ serve, service, store }) {
         yield* serve("one", { login: undefined, token: Redacted.make(tokenOf("worker")) })
         const use = (yield* service("worker")).use as (step: Any) => Effect.Effect<unknown, unknown>
-        const linesNow = Effect.provideService(lines, Backend, store) as Effect.Effect<ReadonlyArray<string>, unknown>
+        // The cast is right, because the check opens a process of its own.
+        const linesNow = Effect.provideService(lines as Effect.Effect<Array<string>, unknown, Backend>, Backend, store)
         yield* Effect.andThen(use(earlier), Effect.forkScoped(use(hung)))
         expect(yield* Effect.delay(linesNow, "55 seconds")).toEqual([])
         expect(yield* Effect.delay(linesNow, "20 seconds")).toEqual([

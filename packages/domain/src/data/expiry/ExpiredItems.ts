@@ -8,7 +8,7 @@
  */
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
-import { asAttempt } from "../../stm/kernel/Attempt.ts"
+import { transactionOf } from "../../work/jobs/inbox/InboxProbe.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../stm/operations/ownWrites.ts"
 import { nextPageLength } from "../../stm/store/scan.ts"
@@ -39,7 +39,7 @@ export class ExpiredItems {
 
   /** For a full collection: returns up to `wanted` expired items. Adds nothing to the read set. */
   find(tx: TxView, wanted: number): ReadonlyArray<Item> {
-    const { root, transaction } = asAttempt(tx)
+    const [root, transaction] = [tx.root, transactionOf(tx)]
     const last = this.lastDeep.get(tx.store) ?? { beganMillis: Number.NEGATIVE_INFINITY, mayHaveLeftAny: true }
     this.lastDeep.set(tx.store, last)
     if (Math.abs(tx.nowMillis() - last.beganMillis) >= deepIntervalMillis) {
