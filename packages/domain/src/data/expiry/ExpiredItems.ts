@@ -8,7 +8,7 @@
  */
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
-import { transactionOf } from "../../work/jobs/inbox/InboxProbe.ts"
+import { transactionOf } from "../../stm/operations/waits.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../stm/operations/ownWrites.ts"
 import { nextPageLength } from "../../stm/store/scan.ts"

@@ -9,6 +9,9 @@ import { asAttempt } from "../kernel/Attempt.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { QueuedWait } from "../waiting/WaitQueues.ts"
 
+/** Identifies a transaction over all its attempts. */
+export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
+
 /** Whether the attempt before this one waited for a change (`retry`). */
 export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastAbortReason?._tag === "Wait"
 

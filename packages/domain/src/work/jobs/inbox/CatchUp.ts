@@ -18,7 +18,8 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
-import { afterBody, allowsOtherCommits, InboxProbe, relayAndRestart, transactionOf } from "./InboxProbe.ts"
+import { transactionOf } from "../../../stm/operations/waits.ts"
+import { afterBody, allowsOtherCommits, InboxProbe, relayAndRestart } from "./InboxProbe.ts"
 import { hasInbox } from "../operations/inboxRows.ts"
 
 /**

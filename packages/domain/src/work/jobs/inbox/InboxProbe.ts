@@ -30,9 +30,6 @@ interface Probe {
   exit?: Exit.Exit<ReadReply, StoreError>
 }
 
-/** Identifies a transaction over all its attempts. */
-export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
-
 /**
  * Whether a relay can commit while this transaction runs. It can't under `Store.runLocked` (`isExclusive`), which
  * blocks all other commits, or under `Tx.explain` (`standsIn`), which is a dry run.
