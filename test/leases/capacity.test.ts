@@ -1,5 +1,5 @@
 /** Expired items don't fill a queue or a tuple space, although the process that added them has ended. */
-import { Array, type Duration, Effect, Logger, Schema } from "effect"
+import { Array, type Duration, Effect, Logger, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { DPriorityQueue, DQueue, type Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -63,6 +63,11 @@ it("concurrent offers all find expired items behind a living one", async () => {
 it("size is right after one look", async () => {
   const sizes = Effect.andThen(dropping.size, Effect.delay(dropping.size, "1 second"))
   expect(await afterRestart(dropping.offerAll([1, 2, 3], brief), sizes)).toBe(0)
+})
+
+it("a live query of the size sees items expire", async () => {
+  const untilEmpty = Stream.runCollect(Stream.takeUntil(Tx.live(dropping.size), (size) => size === 0))
+  expect(await afterRestart(dropping.offerAll([1, 2, 3], brief), untilEmpty, "1 minute")).toEqual([3, 0])
 })
 
 it("a priority queue finds expired items behind one of a higher priority", async () => {

@@ -158,14 +158,13 @@ it.each<readonly [string, consume: Step, wait: Step]>([
   })
 )
 
-it("a peek is not misled by its read cache, although the queue is as empty as before", () =>
+it("a read is not misled by its read cache, although the consumer has changed nothing that it returns", () =>
   inWorld(function* ({ dieIn, open }) {
     const { run } = yield* open()
-    yield* run(Effect.andThen(queue.offer(0), queue.clear))
-    yield* run(Effect.repeat(queue.peek, { times: 2 }))
-    yield* dieIn(itemIn(queue))
-    yield* run(queue.peek)
-    expect(yield* Effect.delay(run(queue.peek), threeLeases)).toEqual(Option.some(1))
+    yield* run(Effect.andThen(lastQueue.offer(1), Effect.repeat(lastQueue.deadLetters(), { times: 2 })))
+    yield* dieIn(lastQueue.process(hang))
+    yield* run(lastQueue.deadLetters())
+    expect(yield* Effect.delay(run(lastQueue.deadLetters()), threeLeases)).toHaveLength(1)
   }))
 
 it("a writer that looks does not conflict with an acknowledgement", () =>
