@@ -59,7 +59,7 @@ const typed: Rows = {
   },
   topic: { read: "messages next subscriptions values", write: "publishAll subscribe done seek unsubscribe trim" },
   bytes: { read: "size read changes", write: "write append resize" },
-  doc: { read: "get changes", write: "set replace" },
+  doc: { read: "get changes", write: "set getAndSet replace" },
   space: {
     read: "read notify readIfPresent readAll count interests deadLetters",
     write: "out take lease receive end acknowledge requeue collect copyCollect retryDeadLetters removeDeadLetters"

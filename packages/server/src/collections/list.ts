@@ -7,25 +7,31 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { KnownFields, knownField } from "./KnownFields.ts"
-import { readFirst } from "./readFirst.ts"
+import { optionalValue, readFirst } from "./readFirst.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const at = { index: Schema.Int }
   const many = { values: Schema.Array(value) }
-  const fields = new KnownFields(value)
   const bound = omittable(Schema.Int)
   return {
     get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index), batched),
     set: readFirst(
-      rpc("write", { ...at, value, ...knownField }, Schema.Option(value), (p) =>
-        fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value))
-      )
+      rpc("write", { ...at, value }, Schema.Option(value), ({ index, value: item }, server) =>
+        server.keeping(
+          item,
+          (merge) => merge(h.get(index), item, { key: index, isItem: true }),
+          (next) => h.set(index, next)
+        )
+      ),
+      optionalValue
     ),
     appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values), batched),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
     insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
-    remove: readFirst(rpc("write", at, Schema.Option(value), (p) => h.remove(p.index))),
+    remove: readFirst(
+      rpc("write", at, Schema.Option(value), (p) => h.remove(p.index)),
+      optionalValue
+    ),
     indexOf: rpc("read", { value }, Schema.Option(Schema.Int), (p) => h.indexOf(p.value)),
     count: rpc("read", { value }, Schema.Int, (p) => h.count(p.value)),
     removeValue: rpc("write", { value }, Schema.Boolean, (p) => h.removeValue(p.value)),
@@ -38,7 +44,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
 
 type ListTable<A> = ReturnType<typeof listTable<A>>
 
-const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>, { known }: KnownFields): DList<A, Remote> => {
+const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>): DList<A, Remote> => {
   const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
   const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
   const remove = (index: number) => send("remove", { index })
@@ -46,7 +52,7 @@ const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>, { known }: Kn
   return {
     name,
     get: (index) => send("get", { index }),
-    set: (index, value) => send("set", { index, value, known }),
+    set: (index, value) => send("set", { index, value }),
     append: (value) => appendAll([value]),
     appendAll,
     prepend: (value) => prependAll([value]),
@@ -73,5 +79,5 @@ export interface ListKind extends KindTypes {
 
 export const listKind = collectionKind<ListKind>(["DList"], (handle, { value }) => ({
   table: listTable(handle, wire(value!)),
-  client: (stub) => listHandle(stub, new KnownFields(value!))
+  client: listHandle
 }))

@@ -37,7 +37,7 @@ import {
   type WithLease
 } from "./leases.ts"
 import { Reader } from "./Reader.ts"
-import { readFirst, upTo } from "./readFirst.ts"
+import { allValues, readFirst, upTo } from "./readFirst.ts"
 import { requireKnownOptions, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, retryingInOutages, stepsOfStream } from "../client/retryingInOutages.ts"
 
@@ -94,11 +94,13 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     offerAllReady: rpc("wait", { values }, Schema.Void, (p) => Effect.asVoid(h.offerAll(p.values))),
     takeBetween: readFirst(
       rpc("take", between, Schema.Option(values), (p, server) => server.orNone(h.takeBetween(p.min, p.max))),
+      (taken) => Option.toArray(taken).flatMap(allValues),
       upTo
     ),
     takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
     pollUpTo: readFirst(
       rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
+      allValues,
       upTo
     ),
     peek: rpc("read", {}, Schema.Option(value), () => h.peek, batched),

@@ -1,4 +1,5 @@
 /** Sets (`DSet`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
@@ -25,7 +26,10 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     removeFirst: removeFirstCall(value, { keys: (range) => h.values(range) }, h),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
-    takeFirst: readFirst(rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range))),
+    takeFirst: readFirst(
+      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range)),
+      (taken) => Option.toArray(taken).map((key) => [["key"], key])
+    ),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
     clear: rpc("write", {}, Schema.Void, () => h.clear),

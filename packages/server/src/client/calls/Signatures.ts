@@ -5,6 +5,9 @@
  * Schemas with which the client has declared it (`protocol/calls/signatures.ts`). On each new connection, the client
  * asks the server to compare these with its own. No call waits for that response. Until it has come, each call carries
  * its signature, and the server checks it as part of the call.
+ *
+ * Collections are checked value by value, so their signatures are not compared in advance. A write carries the digest,
+ * and a server with other Schemas asks for the text (`serve/schemas/ClientSchemas.ts`).
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
@@ -35,6 +38,8 @@ export class Signatures {
   private readonly ownSignatures = new Map<string, Signature>()
   /** The members whose signature the present server need not see again. */
   private readonly accepted = new Set<string>()
+  /** The collections whose signature a server has asked for. The next server probably needs it, too. */
+  readonly requested = new Set<string>()
   /** Whether a signature or a call has turned out to be incompatible with the server of the present connection. */
   private hasMismatch = false
 
@@ -45,6 +50,13 @@ export class Signatures {
   /** Returns the signature that a call of a member must carry now. */
   textFor(tag: string): string | undefined {
     return this.accepted.has(tag) ? undefined : this.ownSignatures.get(tag)?.text
+  }
+
+  /** Returns what a write to a collection must carry now. Over HTTP, a server remembers no text (`isKept`). */
+  digestOrText(tag: string, { digest, text }: Signature, isKept: boolean): string {
+    if (!this.requested.has(tag) || this.accepted.has(tag)) return String(digest)
+    if (isKept) this.accepted.add(tag)
+    return text
   }
 
   noteMismatch(): void {

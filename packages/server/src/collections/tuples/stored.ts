@@ -31,6 +31,7 @@ import {
   type Stub,
   batched,
   feed,
+  described,
   kind,
   type KindTypes,
   type Member,
@@ -53,7 +54,7 @@ import {
 } from "../leases.ts"
 import { RequestId } from "../locks/fields.ts"
 import { Reader } from "../Reader.ts"
-import { readFirst, upTo } from "../readFirst.ts"
+import { allValues, readFirst, upTo } from "../readFirst.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 
 type Tuple = ReadonlyArray<unknown>
@@ -86,6 +87,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
       templates.rpc("take", { which, max: omittable(Schema.Int) }, Schema.Array(tuple), (template, p, server) =>
         withUndoData(server, h.take(template, p.which, p.max))
       ),
+      allValues,
       upTo
     ),
     lease: templates.rpc(
@@ -347,7 +349,7 @@ export const storedTuplesMember = (
     stubs.set(handle, stub)
     return handle
   }
-  return { name, store, table, client }
+  return { name, store, table, client, described: described({ value: tuple }) }
 }
 
 export const storedTuplesKind = /* @__PURE__ */ kind<StoredTuplesKind>((handle) => {

@@ -1,7 +1,8 @@
 /**
  * A client and a server may be of different releases of an application. So the client sends the signatures of its
  * functions and queries, and the server compares them with its own. A *signature* describes the Schemas of a payload, a
- * result and an error. docs/internals/RPC.md has the design.
+ * result and an error. That of a collection has its key and its value as the payload. docs/internals/RPC.md has the
+ * design.
  */
 import * as Schema from "effect/Schema"
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
@@ -17,12 +18,13 @@ export const signaturesTag = "signatures of the API"
 
 /**
  * A call has the text of its signature in this header, until the client knows that its server accepts the signature.
+ * A write to a collection has the digest instead, unless the server needs the text.
  */
 export const signatureHeader = "weft-signature"
 
 /** What the text of a signature has, as JSON. */
 export interface Shapes {
-  readonly kind: "function" | "query"
+  readonly kind: "collection" | "function" | "query"
   readonly payload: Shape
   readonly success: Shape
   readonly error: Shape

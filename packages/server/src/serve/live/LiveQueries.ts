@@ -28,7 +28,7 @@ import {
 import { progressTag } from "../../protocol/live/mutations.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
 import { progressQuery } from "../calls/Mutation.ts"
-import { requireCompatible } from "../calls/verdicts.ts"
+import { requireCompatible } from "../schemas/verdicts.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { ifReadable, type MaySee } from "../errors/visibility.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"

@@ -43,12 +43,25 @@ const compareSignatures = (client: Shapes, server: Shapes): Verdict => {
 }
 
 /** A client can send any text. This bounds the work by the size of the server's own Schemas, in characters. */
-const maxSignatureLength = (own: string): number => 4 * own.length + 4096
+export const isTooLong = (text: string, own: Signature): boolean => text.length > 4 * own.text.length + 4096
 
-/** The maximum number of verdicts that a server caches for one function or query. Few releases are in use at a time. */
-const maxVerdicts = 8
+/** The maximum number of signatures of clients that a server caches for one member. Few releases are in use at a time. */
+const maxCached = 8
 
-const verdictsOn = memoize((_: Signature) => new Map<string, Verdict>())
+/** Returns a cache for what the server computes from a client's signature and its own. */
+export const cachedByText = <A>() => {
+  const cacheOf = memoize((_: Signature) => new Map<string, A>())
+  return (own: Signature, text: string, compute: () => A): A => {
+    const cache = cacheOf(own)
+    if (!cache.has(text)) {
+      if (cache.size === maxCached) cache.clear()
+      cache.set(text, compute())
+    }
+    return cache.get(text)!
+  }
+}
+
+const cachedVerdict = cachedByText<Verdict>()
 
 const compare = (text: string, own: string): Verdict => {
   try {
@@ -61,14 +74,8 @@ const compare = (text: string, own: string): Verdict => {
 export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
   const own = signature?.()
   if (own === undefined || text === own.text) return { compatibility: "all" }
-  if (text.length > maxSignatureLength(own.text))
-    return { compatibility: "none", why: "the client's Schemas are much larger" }
-  const known = verdictsOn(own)
-  if (!known.has(text)) {
-    if (known.size === maxVerdicts) known.clear()
-    known.set(text, compare(text, own.text))
-  }
-  return known.get(text)!
+  if (isTooLong(text, own)) return { compatibility: "none", why: "the client's Schemas are much larger" }
+  return cachedVerdict(own, text, () => compare(text, own.text))
 }
 
 /**

@@ -1,0 +1,77 @@
+/**
+ * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
+ * write would remove them. The server therefore merges the write with the stored value. Its own handle then does the
+ * same for the fields of a release that is newer still. `collections/sentFields.ts` has the opposite case.
+ */
+import * as Effect from "effect/Effect"
+import { format } from "effect/Formatter"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { merge } from "@weft/domain/internal"
+import { isSameValue } from "@weft/domain/internal/client"
+import { undecodable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Merge, Place } from "../../collections/Kind.ts"
+import { outdated } from "../../protocol/calls/signatures.ts"
+import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
+import type { Client, ClientSchemas } from "./ClientSchemas.ts"
+
+type Parser = (value: unknown, options?: { onExcessProperty: "error" }) => Effect.Effect<unknown, unknown, any>
+
+/** Tries without excess fields first. Otherwise a union may choose an earlier member, which drops some fields. */
+const exactly = (parse: Parser) => (value: unknown) =>
+  Effect.catch(parse(value, { onExcessProperty: "error" }), () => parse(value))
+
+/** Returns the value to write, or the path of an unknown field that has no place in it. */
+const merged = Effect.fnUntraced(function* (client: ClientSchemas, stored: unknown, value: unknown, place: Place) {
+  const { isItem, path = [], root = "value" } = place
+  const [whole, known] = (["whole", "known"] as const).map((purpose) => client.schemaAt([root, ...path], purpose))
+  const [encodeKnown, decode] = [exactly(Schema.encodeEffect(known!)), exactly(Schema.decodeEffect(whole!))]
+  const seen = yield* Effect.option(encodeKnown(stored))
+  // A write replaces a value that its client can't read at all.
+  if (Option.isNone(seen)) return Result.succeed(value)
+  // Decoding the call has filled in the defaults of the unknown fields. They may be all that the stored value has.
+  const refilled = yield* Effect.option(decode(seen.value))
+  if (Option.exists(refilled, (each) => isSameValue(each, stored, "asStored"))) return Result.succeed(value)
+  const sides = [yield* exactly(Schema.encodeEffect(whole!))(stored), seen.value, yield* encodeKnown(value)]
+  // A position does not identify an item of a list, so that merges like an element of an array.
+  const [all, part, next] = isItem === true ? sides.map((side) => [side]) : sides
+  const result = merge(all, part, next, false)
+  if (Result.isFailure(result)) return Result.fail(result.failure.slice(isItem === true ? 1 : 0))
+  return Result.succeed(yield* decode(isItem === true ? (result.success as [unknown])[0] : result.success))
+})
+
+const wouldLose = (
+  name: string,
+  { key, path = [], root = "value" }: Place,
+  field: ReadonlyArray<string> | undefined
+) => {
+  const subject = `The ${root}${key === undefined ? "" : ` at ${format(key)}`} of ${JSON.stringify(name)}`
+  const what =
+    field === undefined
+      ? "has fields that this client does not know. With them, its write does not match the server's Schema"
+      : `has the field ${[...path, ...field].join(".")}, which this client does not know and its write would lose`
+  const advice = "Use a newer client, or discard what this one does not know by getAndSet or remove"
+  return undecodable(`${subject} ${what}. Nothing was written. ${advice}`, { key: name })
+}
+
+/** Returns how to merge the writes of a client, or `undefined` if it knows all fields. */
+export const mergeOf = (name: string, client: Client): Merge | undefined => {
+  if (client === "equal" || (client !== "opaque" && client.knowsAll)) return undefined
+  return Effect.fnUntraced(function* (
+    read: Effect.Effect<Option.Option<unknown>, StoreError, any>,
+    value: any,
+    place: Place
+  ) {
+    // A write also replaces a value that the server can't read.
+    const stored = yield* Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
+    if (Option.isNone(stored) || value === undefined) return value
+    if (client === "opaque") return yield* outdated(name, "the server can't tell which fields the client knows")
+    const result = yield* Effect.mapError(
+      catchDecoderDefect(merged(client, stored.value, value, place), Effect.fail),
+      () => wouldLose(name, place, undefined)
+    )
+    return Result.isSuccess(result) ? result.success : yield* wouldLose(name, place, result.failure)
+  })
+}
