@@ -1,6 +1,7 @@
 /**
  * Keeps an older server from losing fields that only its client knows. Decoding drops them, so the server would store the
- * value without them, and report success. So it refuses such a call. `KnownFields.ts` has the opposite case.
+ * value without them, and report success. So it refuses such a call. `serve/schemas/unknownFields.ts` has the
+ * opposite case.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

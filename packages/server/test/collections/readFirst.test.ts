@@ -1,18 +1,20 @@
 /**
- * Writes that return stored values, from a client whose Schema differs from the server's. Such a client reads the value
- * first, and writes only if it can decode it, so that it removes no value that it can't read.
+ * Writes that return stored values, from a client whose Schema differs from the server's. If the server can't tell that
+ * the client decodes a value, the client reads it first. So it removes no value that it can't read.
  */
 import { Effect, type Exit, Option, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
-import { DList, DMap, DQueue } from "@weft/domain"
+import { DDoc, DList, DMap, DPriorityQueue, DQueue, DRef, DSet } from "@weft/domain"
 import type { StoreError } from "@weft/domain/StoreError"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import { clientOf, oneStore, openPage, outcomeOf } from "../support/releases.ts"
-import { run } from "../support/served.ts"
+import { recorder, run } from "../support/served.ts"
 
 const Small = Schema.Int.check(Schema.isLessThan(100))
+/** The server can't run this check. */
+const Opaque = Schema.Int.check(Schema.makeFilter((value: number) => value < 100))
 
 const apiOf = <A>(value: Schema.Codec<A, any>) => ({
   list: DList.make("list", { value }),
@@ -35,28 +37,73 @@ const watched = (value: Schema.Codec<number> = Small) => {
 }
 
 it.each([
-  ["an equal Schema", Schema.Int, [1, 1]],
-  ["a Schema that reads all of the server's values", Schema.Finite, [2, 1]],
-  ["a narrower Schema", Small, [2, 2]]
-])("two removals need the expected number of round trips if the client has %s", (_, value, expected) =>
+  ["an equal Schema", Schema.Int, 1],
+  ["a Schema that reads all of the server's values", Schema.Finite, 1],
+  ["a narrower Schema", Small, 1],
+  ["a check of its own", Opaque, 2]
+])("a removal reads first only if it must, if the client has %s", (_, value, expected) =>
   run(
     Effect.gen(function* () {
       const { hook, schema } = watched(value)
       const { client, local, server, use } = yield* connect(watched(Schema.Int).schema, schema)
-      yield* local(server.list.appendAll([0, 1]))
-      for (const [first, count] of expected.entries()) {
-        let responses = 0
-        hook.onRead = Effect.sync(() => responses++)
-        expect(yield* use(client.list.removeFirst)).toEqual(Option.some(first))
-        expect(responses).toBe(count)
-      }
+      yield* local(server.list.append(0))
+      let reads = 0
+      hook.onRead = Effect.sync(() => reads++)
+      expect([yield* use(client.list.removeFirst), reads]).toEqual([Option.some(0), expected])
     })
   )
 )
 
+it("a client that lacks a literal gets each readable value at once, and removes no other", () =>
+  run(
+    Effect.gen(function* () {
+      const releaseOf = (...kinds: ReadonlyArray<string>) => {
+        const [key, value] = [Schema.Literals(kinds), Schema.Struct({ kind: Schema.Literals(kinds) })]
+        const initial = { kind: "a" }
+        return {
+          ...apiOf(value),
+          keyed: DMap.make("keyed", { key, value }),
+          set: DSet.make("set", { value: key }),
+          ref: DRef.make("ref", { value, initial }),
+          doc: DDoc.make("doc", { value: Schema.Struct({ part: value }), initial: { part: initial } }),
+          priorities: DPriorityQueue.make("priorities", { value })
+        }
+      }
+      const [server, api] = [releaseOf("a", "b", "c"), releaseOf("a", "b")]
+      const { local, serve } = yield* oneStore()
+      const sent: Array<Buffer> = []
+      const use = yield* clientOf(api, yield* recorder(yield* serve(server), sent))
+      const { doc, keyed, list, map, priorities, queue, ref, set, space } = Collections.remote(api)
+      const a = { kind: "a" }
+      type Run = Effect.Effect<unknown, StoreError, any>
+      const callsOf = (kind: string, value = { kind }): ReadonlyArray<readonly [prepare: Run, call: Run]> => [
+        [server.map.set("k", value), map.getOrSet("k", () => a)],
+        [server.map.set("k", value), map.getAndSet("k", a)],
+        [server.map.set("k", value), map.remove("k")],
+        [server.map.set("k", value), map.takeFirst()],
+        [server.keyed.set(kind, a), keyed.takeFirst()],
+        [server.set.add(kind), set.takeFirst()],
+        [server.ref.set(value), ref.getAndSet(a)],
+        [server.doc.set({ part: value }), doc.at("part").getAndSet(a)],
+        [server.list.prepend(value), list.set(0, a)],
+        [server.list.prepend(value), list.removeFirst],
+        [server.queue.offerAll([a, value]), queue.takeN(2)],
+        [server.priorities.offerAll([a, value]), priorities.pollUpTo(2)],
+        [server.space.out([value]), space.takeAll([any])]
+      ]
+      for (const [prepare, call] of callsOf("b")) yield* Effect.andThen(local(prepare), use(call))
+      expect(Buffer.concat(sent).includes("confirmed")).toBe(false)
+      // The code `ResultOfWrite`, or a requeue, would show that the server has committed.
+      for (const [prepare, call] of callsOf("c"))
+        expect(outcomeOf(yield* Effect.andThen(local(prepare), use(Effect.exit(call))))).toBe("Undecodable")
+      expect(Buffer.concat(sent).includes("requeue")).toBe(false)
+    }) as Effect.Effect<void>
+  ))
+
 describe.each([
   ["wider", Schema.Finite],
-  ["narrower", Small]
+  ["narrower", Small],
+  ["custom", Opaque]
 ])("with a %s Schema, later writes do not overtake a write that must read first", (_, schema) => {
   it.each(["calls", "mutations"])("%s", (way) =>
     run(
@@ -85,7 +132,7 @@ describe.each([
           expect(outcomes).toEqual([some(1), undefined, some(2), some(3), undefined])
           expect(yield* local(server.map.get(key))).toEqual(some(4))
         }
-        if (schema !== Small) return
+        if (schema === Schema.Finite) return
         // A removal that fails after its read does not block later writes.
         yield* local(server.map.set("unreadable", 100))
         expect(yield* inOrder(map.remove("unreadable"), map.set("next", 1))).toEqual(["Undecodable", undefined])
@@ -123,7 +170,7 @@ it("takeAll, pollUpTo and takeBetween terminate although a producer is faster th
 it("concurrent takes get each item once", () =>
   run(
     Effect.gen(function* () {
-      const { client, local, server, use } = yield* connect(Schema.Int, Small)
+      const { client, local, server, use } = yield* connect(Schema.Int, Opaque)
       const items = Array.from({ length: 20 }, (_, i) => i)
       yield* local(server.queue.offerAll(items))
       const taken = yield* use(Effect.forEach(items, () => client.queue.take, { concurrency: "unbounded" }))
@@ -142,7 +189,7 @@ it("a removal succeeds for a value whose JSON differs each time, by comparing de
             encode: SchemaGetter.transform((plain) => [nonce++, plain] as const)
           })
         )
-      const { client, local, server, use } = yield* connect(encrypted(Schema.Int), encrypted(Small))
+      const { client, local, server, use } = yield* connect(encrypted(Schema.Int), encrypted(Opaque))
       yield* local(server.list.append(7))
       expect(yield* use(client.list.removeFirst)).toEqual(Option.some(7))
     })

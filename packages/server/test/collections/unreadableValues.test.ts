@@ -234,6 +234,7 @@ const kinds: Record<string, Kind> = {
     fails: {
       get: (h) => h.get,
       at: (h) => h.at("target").get,
+      getAndSet: (h) => h.getAndSet({ target: "js" }),
       update: (h) => h.update(() => ({ target: "js" }))
     },
     works: { set: (h) => h.set({ target: "js" }) },

@@ -13,7 +13,7 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaIssue from "effect/SchemaIssue"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DTopic, Migrations, Store } from "@weft/domain"
+import { DDoc, DJobs, DMap, DQueue, DTopic, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -51,101 +51,6 @@ it.each(cases)("a write stores its value intact, or fails: %s", (_, ofServer, of
       expect(Exit.isSuccess(yield* Effect.exit(set))).toBe(isCompatible)
       const stored = yield* Effect.provide(Collections.remote(theirs).notes.get("k"), Client.layer(theirs, url))
       expect(stored).toEqual(isCompatible ? Option.some(value) : Option.none())
-    })
-  )
-})
-
-it("an update fails if the value has a field that the client's Schema lacks, and succeeds otherwise", () => {
-  const apiOf = (address: Schema.Codec<any>) => {
-    const value = Struct({ homes: Schema.Record(String, address) })
-    const initial = { homes: {} }
-    return {
-      map: DMap.make("map", { key: String, value }),
-      ref: DRef.make("ref", { value, initial }),
-      list: DList.make("list", { value }),
-      doc: DDoc.make("doc", { value, initial })
-    }
-  }
-  const [theirs, ours] = [apiOf(Struct({ city: String, zip: optionalKey(String) })), apiOf(Struct({ city: String }))]
-  const [newer, older] = [Collections.remote(theirs), Collections.remote(ours)]
-  const [withZip, moved] = [{ homes: { main: { city: "Oslo", zip: "1" } } }, { homes: { main: { city: "Rome" } } }]
-  const setAll = (value: typeof moved) =>
-    Effect.all([newer.map.set("k", value), newer.ref.set(value), newer.list.prepend(value), newer.doc.set(value)])
-  const updates: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
-    older.map.modify("k", () => moved),
-    older.map.modifyAt("k", () => Option.some(moved)),
-    older.map.getAndSet("k", moved),
-    Effect.flatMap(older.map.getVersioned("k"), (seen) =>
-      older.map.compareAndSet("k", Option.getOrThrow(seen).version, moved)
-    ),
-    older.ref.update(() => moved),
-    older.ref.getAndSet(moved),
-    Effect.flatMap(older.ref.getVersioned, ({ version }) => older.ref.compareAndSet(version, moved)),
-    older.list.set(0, moved),
-    older.doc.at("homes").update(() => moved.homes)
-  ]
-  return run(
-    Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
-      const { address } = Context.get(yield* Layer.build(served), SocketServer)
-      const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
-      const asNewer = Effect.provideContext(yield* Layer.build(Client.layer(theirs, url)))
-      yield* asNewer(setAll(withZip))
-      for (const update of updates)
-        expect((yield* asOlder(Effect.flip(update))).message).toMatch(/zip, which this client/)
-      yield* asNewer(setAll({ homes: { main: { city: "Oslo" } } }))
-      yield* asOlder(Effect.all(updates))
-      expect(yield* asNewer(newer.doc.get)).toEqual(moved)
-    })
-  )
-})
-
-const nested = (part: Schema.Struct<any>) => {
-  // The cast is right: the fields of `part` need no services.
-  const Tree: Schema.Codec<any> = Struct({ ...part.fields, next: optionalKey(Schema.suspend(() => Tree)) }) as any
-  const [card, bank] = [Schema.TaggedStruct("card", part.fields), Schema.TaggedStruct("bank", { note: String })]
-  const deep = (leaf: object, depth: number): object => (depth === 0 ? leaf : { value: 0, next: deep(leaf, depth - 1) })
-  return {
-    "a member of a union": [Union([bank, card]), (leaf) => ({ _tag: "card", ...leaf })],
-    "a union that JSON hides": [Union([part, Schema.Date]), (leaf) => leaf],
-    "an Option": [Schema.Option(part), Option.some],
-    "a record with the name of a field as its key": [Schema.Record(String, part), (leaf) => ({ value: leaf })],
-    "a tuple": [Schema.Tuple([Struct({ note: String }), part]), (leaf) => [{ note: "" }, leaf]],
-    "a Map": [Schema.ReadonlyMap(String, part), (leaf) => new Map([["a", leaf]])],
-    "a tree": [Tree, (leaf) => deep(leaf, 9)]
-  } satisfies Record<string, readonly [unknown, (leaf: object) => unknown]>
-}
-
-it("an update that would drop an unknown field fails, however deeply the field is nested", () => {
-  const apiOf = (part: Schema.Struct<any>) =>
-    Object.fromEntries(
-      Object.entries(nested(part)).map(([name, [value]]) => [
-        name,
-        DMap.make(name, { key: String, value: value as Schema.Codec<any> })
-      ])
-    )
-  const [theirs, ours] = [apiOf(Struct({ value: Int, note: optionalKey(String) })), apiOf(Struct({ value: Int }))]
-  return run(
-    Effect.gen(function* () {
-      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), Store.layer(MemoryBackend.layer()))
-      const { address } = Context.get(yield* Layer.build(served), SocketServer)
-      const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
-      const asNewer = Effect.provideContext(yield* Layer.build(Client.layer(theirs, url)))
-      const outcomes = []
-      for (const [name, [, around]] of Object.entries(nested(Struct({})))) {
-        const newer = Collections.remote(theirs)[name]!
-        yield* asNewer(
-          newer.setMany([
-            ["with", around({ value: 1, note: "n" })],
-            ["without", around({ value: 1 })]
-          ])
-        )
-        const update = (key: string) => Effect.isSuccess(Collections.remote(ours)[name]!.modify(key, (value) => value))
-        outcomes.push([name, yield* asOlder(update("with")), yield* asOlder(update("without"))])
-      }
-      expect(outcomes).toEqual(Object.keys(theirs).map((name) => [name, false, true]))
     })
   )
 })

@@ -10,11 +10,13 @@
  * | `whole` | encodes a value only as far as its fields are visible, so not to JSON text or a ciphertext |
  * | `known` | does the same without the fields that the client lacks, and fails if the client can't read the value |
  */
+import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
+import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaTransformation from "effect/SchemaTransformation"
-import { forWire, isClassShape, linkOf, type Shape, type ShapeOf } from "@weft/domain/core/values/Shape"
+import { equal, forWire, isClassShape, linkOf, type Shape, type ShapeOf } from "@weft/domain/core/values/Shape"
 import { newChecks } from "@weft/domain/core/values/ShapeChecks"
 import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
 import { mayGetTypeTag } from "@weft/domain/core/values/ShapeJson"
@@ -27,6 +29,8 @@ export type Purpose = "read" | "whole" | "known"
 
 export interface Options extends SchemaAST.ParseOptions {
   readonly onDoubt?: () => void
+  /** Called for each field that a `known` Schema drops. */
+  readonly onDrop?: () => void
 }
 
 /** Whether the client accepts a value. `undefined` if the server can't tell. */
@@ -82,14 +86,24 @@ const asCoded = (shape: Shape): Shape =>
     ? { t: "coded", type: { ...shape, encoded: undefined }, encoded: shape.encoded }
     : shape
 
+/** The encoded side needs the context, so that an optional field stays optional. */
+const linkToJson = (ast: SchemaAST.Declaration): SchemaAST.Link => {
+  const link = linkOf(ast)!
+  return copy(link, { to: copy(link.to, { context: ast.context }) })
+}
+
 const lazily = (ast: SchemaAST.Suspend, rewrite: (inner: AST) => AST): AST =>
   new SchemaAST.Suspend(() => rewrite(ast.thunk()), ast.annotations, ast.checks, ast.encoding, ast.context)
 
 const withoutOtherFields = (ast: AST, { fields }: ShapeOf<"struct">): AST => {
-  const encode = (struct: any) =>
-    Object.fromEntries(Object.entries(struct).filter(([key]) => Object.hasOwn(fields, key)))
-  const to = copy(Schema.Unknown.ast, { context: ast.context })
-  return copy(ast, { encoding: [new SchemaAST.Link(to, SchemaTransformation.transform({ decode: encode, encode }))] })
+  const encode = SchemaGetter.transformEffect((struct: any, { onDrop }: Options) => {
+    const known = Object.entries(struct).filter(([key]) => Object.hasOwn(fields, key) || onDrop?.())
+    return Effect.succeed(Object.fromEntries(known))
+  })
+  const transformation = new SchemaTransformation.Transformation(SchemaGetter.passthrough<any>(), encode)
+  return copy(ast, {
+    encoding: [new SchemaAST.Link(copy(Schema.Unknown.ast, { context: ast.context }), transformation)]
+  })
 }
 
 export class Pairing {
@@ -142,8 +156,13 @@ export class Pairing {
   /** If the JSON of two members could look alike, one gets a type tag. The other side may not expect that. */
   private haveSameTypeTags(own: Shape, client: Shape): boolean {
     const { layouts } = this
+    // The type tag of a bigint literal has its position among the others.
+    const nameOf = (member: Shape) =>
+      member.t === "literal" && !nativeKinds.includes(kindOf(member))
+        ? member.value
+        : kindOf(member) + [...layouts.tags(member)].join()
     const outline = (union: Shape) => {
-      const names = layouts.stored(union).map((member) => kindOf(member) + [...layouts.tags(member)].join())
+      const names = layouts.stored(union).map(nameOf)
       return names.filter((name, i) => !nativeKinds.includes(name) || names.indexOf(name) === i).join()
     }
     const mayHaveTags = (members: ReadonlyArray<Shape>) =>
@@ -202,7 +221,7 @@ export class Pairing {
   }
 
   private transformation(ast: AST, own: ShapeOf<"coded">, client: Shape, union: Shape): AST {
-    const [link, ...later] = ast.encoding ?? [linkOf(ast as SchemaAST.Declaration)!]
+    const [link, ...later] = ast.encoding ?? [linkToJson(ast as SchemaAST.Declaration)]
     const next = later.length === 0 ? link.to : copy(link.to, { encoding: [...(link.to.encoding ?? []), ...later] })
     const linked = (type: AST, encoded: Shape) =>
       copy(type, { encoding: [copy(link, { to: this.pair(next, encoded) })] })
@@ -212,7 +231,10 @@ export class Pairing {
     const type = () =>
       bare._tag === "Declaration" ? this.node(bare, own.type, client.type) : this.pair(bare, client.type)
     if (this.purpose !== "read") return this.showsFields(own, client) ? type() : linked(ast, client.encoded)
-    return linked(this.tested(type(), own.storedAs === client.storedAs ? undefined : inDoubt), client.encoded)
+    // If only its encoded side has changed, so has the code of a transformation.
+    const isRecoded = !isClassShape(own) && equal(own.type, client.type) && !equal(own.encoded, client.encoded)
+    const isSame = own.storedAs === client.storedAs && !isRecoded
+    return linked(this.tested(type(), isSame ? undefined : inDoubt), client.encoded)
   }
 
   /** Whether to merge the decoded side of a transformation, instead of the encoded one. */
@@ -242,8 +264,11 @@ export class Pairing {
     const required = Object.keys(client.fields).filter(
       (name) => !client.fields[name]!.optional && fieldOf(own, name)?.optional !== false
     )
-    // A transformation may omit a field that the value has, or add one.
-    const isVisible = required.every((name) => fieldOf(own, name)?.shape.t !== "coded")
+    // A transformation may omit a field that the value has.
+    const isVisible = ast.propertySignatures.every(
+      ({ name, type }) =>
+        !required.includes(name as string) || (SchemaAST.isOptional(type) && !fieldOf(own, name)!.mayBeOmitted)
+    )
     const hasRequired: Test = (value) => required.every((name) => Object.hasOwn(value, name))
     const test = isComparable && isVisible ? hasRequired : inDoubt
     const paired = this.tested(copy(ast, { propertySignatures, indexSignatures }), test)

@@ -10,7 +10,7 @@ import { wire } from "../../protocol/Wire.ts"
 import type { Client, ClientSchemas } from "./ClientSchemas.ts"
 import type { Options } from "./Pairing.ts"
 
-const isCertainToRead = (client: ClientSchemas, parts: ReadonlyArray<Part>) => {
+export const isCertainToRead = (client: ClientSchemas, parts: ReadonlyArray<Part>) => {
   let isCertain = true
   // With excess fields, a union could choose another member than the one that is sent.
   const options: Options = { onExcessProperty: "error", onDoubt: () => void (isCertain = false) }

@@ -16,28 +16,31 @@ import type { Merge, Place } from "../../collections/Kind.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
 import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
 import type { Client, ClientSchemas } from "./ClientSchemas.ts"
+import type { Options } from "./Pairing.ts"
 
-type Parser = (value: unknown, options?: { onExcessProperty: "error" }) => Effect.Effect<unknown, unknown, any>
+type Parser = (value: unknown, options?: Options) => Effect.Effect<unknown, unknown, any>
 
 /** Tries without excess fields first. Otherwise a union may choose an earlier member, which drops some fields. */
-const exactly = (parse: Parser) => (value: unknown) =>
-  Effect.catch(parse(value, { onExcessProperty: "error" }), () => parse(value))
+const exactly = (parse: Parser) => (value: unknown, options?: Options) =>
+  Effect.catch(parse(value, { ...options, onExcessProperty: "error" }), () => parse(value, options))
 
 /** Returns the value to write, or the path of an unknown field that has no place in it. */
 const merged = Effect.fnUntraced(function* (client: ClientSchemas, stored: unknown, value: unknown, place: Place) {
   const { isItem, path = [], root = "value" } = place
   const [whole, known] = (["whole", "known"] as const).map((purpose) => client.schemaAt([root, ...path], purpose))
   const [encodeKnown, decode] = [exactly(Schema.encodeEffect(known!)), exactly(Schema.decodeEffect(whole!))]
-  const seen = yield* Effect.option(encodeKnown(stored))
-  // A write replaces a value that its client can't read at all.
+  let hasUnknown = false
+  const seen = yield* Effect.option(encodeKnown(stored, { onDrop: () => void (hasUnknown = true) }))
+  if (Option.isSome(seen) && !hasUnknown) return Result.succeed(value)
+  const all = yield* exactly(Schema.encodeEffect(whole!))(stored)
+  // Only the client's tests have failed. A write replaces a value that its client can't read at all.
   if (Option.isNone(seen)) return Result.succeed(value)
   // Decoding the call has filled in the defaults of the unknown fields. They may be all that the stored value has.
   const refilled = yield* Effect.option(decode(seen.value))
   if (Option.exists(refilled, (each) => isSameValue(each, stored, "asStored"))) return Result.succeed(value)
-  const sides = [yield* exactly(Schema.encodeEffect(whole!))(stored), seen.value, yield* encodeKnown(value)]
   // A position does not identify an item of a list, so that merges like an element of an array.
-  const [all, part, next] = isItem === true ? sides.map((side) => [side]) : sides
-  const result = merge(all, part, next, false)
+  const wrap = (side: unknown) => (isItem === true ? [side] : side)
+  const result = merge(wrap(all), wrap(seen.value), wrap(yield* encodeKnown(value)), false)
   if (Result.isFailure(result)) return Result.fail(result.failure.slice(isItem === true ? 1 : 0))
   return Result.succeed(yield* decode(isItem === true ? (result.success as [unknown])[0] : result.success))
 })
