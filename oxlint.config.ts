@@ -210,10 +210,11 @@ const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   errors: [],
   limits: [],
   net: ["limits"],
+  schemas: ["limits"],
   store: ["errors", "limits"],
   calls: ["errors", "limits", "outages"],
   locks: ["calls", "store"],
-  live: ["errors", "limits", "net", "calls", "partitions", "outages"]
+  live: ["errors", "limits", "net", "calls", "partitions", "outages", "schemas"]
 }
 
 const serverBan = (folder: string): Ban => ({

@@ -13,11 +13,10 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
 import { fieldsOf } from "../protocol/calls/payloads.ts"
-import { Unconfirmed } from "../protocol/calls/Unconfirmed.ts"
 import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
 import { unreadableValue } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
-import type { Call, Part } from "./Kind.ts"
+import { type Call, type Part, signed } from "./Kind.ts"
 import { beforeAttempt } from "./retryUntilWritten.ts"
 
 /**
@@ -35,9 +34,9 @@ export const readFirst = <P, A>(
     catchDecoderDefect(Schema.decodeEffect(JsonCodec.of(wire<A>(success)))(result), Effect.fail)
   return {
     ...call,
-    // `confirmed` is the result of the last `Unconfirmed`. It and that error never reach the client's handle.
+    ...signed,
+    // `confirmed` is the result of the last `Unconfirmed`.
     payload: { ...fieldsOf(call.payload), confirmed: Schema.optionalKey(Schema.Json) },
-    error: Unconfirmed,
     run: (p: any, server) => server.ifConfirmed(p.confirmed, success, partsOf, call.run(p, server)),
     confirmation: {
       isExpected: false,

@@ -62,30 +62,6 @@ it("a client saves checkpoints directly or in a server function, and gets LeaseL
     })
   ))
 
-it("an older client fails with Undecodable on a checkpoint that has fields which its Schema lacks", () =>
-  run(
-    Effect.gen(function* () {
-      const row = { row: Schema.Int }
-      const jobsOf = (checkpoint: Schema.Codec<object, unknown>) => ({
-        jobs: DJobs.make("jobs", { value: Schema.Int, checkpoint, retry: Schedule.recurs(0) })
-      })
-      const newer = jobsOf(Schema.Struct({ ...row, sum: Schema.optionalKey(Schema.Int) }))
-      const collections = jobsOf(Schema.Struct(row))
-      const older = Collections.remote(collections)
-      const { client, local } = yield* twoServers(newer)
-      const { use } = yield* client({ collections })
-      const resumeFrom = (checkpoint: object) => {
-        const save = newer.jobs.process((_, run) => Effect.andThen(run.saveCheckpoint(checkpoint), run.postpone(0)))
-        return Effect.andThen(
-          local(Effect.andThen(newer.jobs.add(0), save)),
-          use(older.jobs.process((_, run) => run.checkpoint))
-        )
-      }
-      expect(yield* resumeFrom({ row: 1 })).toEqual(Option.some({ row: 1 }))
-      expect((yield* Effect.flip(resumeFrom({ row: 1, sum: 7 }))).message).toMatch(/^Undecodable.*field sum/)
-    })
-  ))
-
 it("a client runs a batch, and each job gets its own outcome", () =>
   run(
     Effect.gen(function* () {

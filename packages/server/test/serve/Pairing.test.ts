@@ -234,7 +234,8 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
   ],
   [
     "that is absent, beside an Exit",
-    ...([New, Old].map((part) => Schema.Exit(part, String, String)) as [Any, Any]),
+    Schema.Exit(New, String, String),
+    Schema.Exit(Old, String, String),
     Exit.succeed({ n: 0 }),
     Exit.succeed({ n: 1 }),
     Exit.succeed({ n: 1 })

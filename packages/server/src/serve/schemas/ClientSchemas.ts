@@ -14,8 +14,9 @@ import type { Shape } from "@weft/domain/core/values/Shape"
 import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
 import { Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { docChildOf } from "@weft/domain/internal/client"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { Described, Path } from "../../collections/Kind.ts"
-import type { Shapes } from "../../protocol/calls/signatures.ts"
+import type { Shapes, Signature } from "../../protocol/calls/signatures.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
 import { fieldsText, Pairing, type Purpose } from "./Pairing.ts"
@@ -59,7 +60,6 @@ const parse = cachedByText<Client>()
 
 const clientOf = (own: Described, text: string): Client => {
   if (text === own.signature().text) return "equal"
-  if (isTooLong(text, own.signature())) return "opaque"
   return parse(own.signature(), text, () =>
     Result.getOrElse(
       Result.try(() => new ClientSchemas(own, text)),
@@ -69,16 +69,20 @@ const clientOf = (own: Described, text: string): Client => {
 }
 
 /** For each connection and collection, the last signature. Its text is empty if that is too long. */
-const connections = new WeakMap<object, Map<Described, { readonly digest: string; readonly text: string }>>()
+const connections = sharedByCopies(
+  "clientSignatures",
+  () => new WeakMap<object, Map<Described, Pick<Signature, "digest" | "text">>>()
+)
 
-const remember = (own: Described, connection: object, given: string) =>
-  Effect.map(CurrentAccount, (account) => {
+const remember = (own: Described, connection: object, given: string) => {
+  const [digest, text] = [murmur3(given), isTooLong(given, own.signature()) ? "" : given]
+  return Effect.map(CurrentAccount, (account) => {
     const signatures = connections.get(connection) ?? new Map()
-    const text = isTooLong(given, own.signature()) ? "" : given
     account?.add(2 * (text.length - (signatures.get(own)?.text.length ?? 0)))
-    connections.set(connection, signatures.set(own, { digest: String(murmur3(given)), text }))
+    connections.set(connection, signatures.set(own, { digest, text }))
     return clientOf(own, text)
   })
+}
 
 const equal = Effect.succeed<Client>("equal")
 
@@ -92,6 +96,8 @@ export const clientSchemas = (
   if (header.startsWith("{")) return remember(own, connection, header)
   return Effect.suspend(() => {
     const known = connections.get(connection)?.get(own)
-    return known?.digest === header ? Effect.succeed(clientOf(own, known.text)) : Effect.fail(Unconfirmed.make({}))
+    return known?.digest === Number(header)
+      ? Effect.succeed(clientOf(own, known.text))
+      : Effect.fail(Unconfirmed.make({}))
   })
 }

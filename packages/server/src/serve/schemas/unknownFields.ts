@@ -11,7 +11,6 @@ import * as Schema from "effect/Schema"
 import { merge } from "@weft/domain/internal"
 import { isSameValue } from "@weft/domain/internal/client"
 import { undecodable } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
 import type { Merge, Place } from "../../collections/Kind.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
 import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
@@ -62,11 +61,7 @@ const wouldLose = (
 /** Returns how to merge the writes of a client, or `undefined` if it knows all fields. */
 export const mergeOf = (name: string, client: Client): Merge | undefined => {
   if (client === "equal" || (client !== "opaque" && client.knowsAll)) return undefined
-  return Effect.fnUntraced(function* (
-    read: Effect.Effect<Option.Option<unknown>, StoreError, any>,
-    value: any,
-    place: Place
-  ) {
+  return Effect.fnUntraced(function* (read: Effect.Effect<Option.Option<unknown>, any, any>, value: any, place: Place) {
     // A write also replaces a value that the server can't read.
     const stored = yield* Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
     if (Option.isNone(stored) || value === undefined) return value
