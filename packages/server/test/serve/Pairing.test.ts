@@ -153,10 +153,11 @@ it.each<readonly [string, server: Any, client: Any, value: unknown]>([
   ["other type tags", Literals(["", 1n, 2n]), Literals(["", 2n, 1n]), 1n],
   [
     "a required field that the server may omit",
-    Struct({ a: Schema.OptionFromOptionalKey(Int) }),
-    Struct({ a: Schema.Option(Int) }),
-    { a: Option.none() }
+    Struct({ a: Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(0), { encodingStrategy: "omit" })) }),
+    Struct({ a: Int }),
+    { a: 0 }
   ],
+  ["a first element of its own", Array(Two), Schema.TupleWithRest(Tuple([Schema.Literal("a")]), [Two]), ["b"]],
   ["no type tags", Union([String, Schema.BigInt]), Schema.BigInt, 1n],
   ["other keys in a record", Schema.Record(String, Int), Schema.Record(pattern, Int), { a: 1 }],
   ["only the older of two encodings", Union([Schema.FiniteFromString, Schema.Finite]), Schema.Finite, 1]
@@ -186,6 +187,14 @@ const refused = Symbol("refused")
 const inside = (of: (part: Any) => Any, wrap: (part: any) => unknown, isKept = true) =>
   [of(New), of(Old), wrap({ n: 0, x: "x" }), wrap({ n: 1 }), isKept ? wrap({ n: 1, x: "x" }) : refused] as const
 const same = (part: unknown) => part
+/** Its decoded side shows no fields. */
+const joined = (part: Any) =>
+  part.pipe(
+    Schema.decodeTo(String, {
+      decode: SchemaGetter.transform((fields) => JSON.stringify(fields)),
+      encode: SchemaGetter.transform((text) => JSON.parse(text))
+    })
+  )
 const named = (name: string) => Struct({ [name]: optionalKey(Int) }).pipe(Schema.encodeKeys({ [name]: "n" }))
 
 it.each<readonly [string, server: Any, client: Any, stored: unknown, written: unknown, expected: unknown]>([
@@ -205,6 +214,15 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
       (part) => Struct({ part, url: optionalKey(Schema.URL) }),
       (part) => ({ part })
     )
+  ],
+  ["on the encoded side only", ...inside(joined, JSON.stringify)],
+  [
+    "beside a date that the client reads as a string",
+    Struct({ ...New.fields, at: Schema.Date }),
+    Struct({ ...Old.fields, at: String }),
+    { n: 0, x: "x", at: new Date(0) },
+    { n: 1, at: "1970-01-01" },
+    { n: 1, x: "x", at: new Date(0) }
   ],
   ["in an Option", ...inside(Schema.Option, Option.some)],
   ["in a union with type tags", ...inside((part) => Union([part, Schema.Record(String, String), Schema.Date]), same)],
@@ -298,9 +316,7 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
   ]
 ])("a write over a field %s", (_, server, client, stored, written, expected) => {
   const result = pair(server, client).write(stored, written)
+  const toJson = Schema.encodeSync(JsonCodec.of(Schema.toType(server)))
   if (expected === refused) expect(`${result}`).toMatch(/this client does not know/)
-  else
-    expect(Exit.map(result, Schema.encodeSync(Schema.toCodecJson(Schema.toType(server))))).toEqual(
-      Exit.succeed(Schema.encodeSync(Schema.toCodecJson(Schema.toType(server)))(expected))
-    )
+  else expect(Exit.map(result, toJson)).toEqual(Exit.succeed(toJson(expected)))
 })

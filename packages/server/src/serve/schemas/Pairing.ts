@@ -137,8 +137,7 @@ export class Pairing {
     const filter = Schema.makeFilter((value, _, { onDoubt }: Options) => {
       const isAccepted = test(value)
       if (isAccepted !== true) onDoubt?.()
-      // A doubt must not fail, because a union would then try its next member, which is not the one that is sent.
-      return isAccepted !== false || this.purpose === "read" || this.tentative === this
+      return isAccepted !== false || this.tentative === this
     })
     return copy(ast, { checks: [...(ast.checks ?? []), filter] })
   }
