@@ -5,6 +5,7 @@ import * as HttpRouter from "effect/http/HttpRouter"
 import { RpcClient, RpcSerialization, RpcServer } from "effect/rpc"
 import { expect, it } from "vitest"
 import { DDoc, DJobs, DList, DMap, DRef, Store } from "@weft/domain"
+import { permissionsMap } from "@weft/domain/core/SystemKeys"
 import { described } from "../../src/collections/Kind.ts"
 import * as Collections from "../../src/Collections.ts"
 import { signatureHeader } from "../../src/protocol/calls/signatures.ts"
@@ -309,5 +310,18 @@ it("a client that lacks only a literal or has a stricter check writes without a 
       expect(
         mergeOf("map", yield* clientSchemas(of(9, "a", "b", "c"), {}, of(5, "a", "b").signature().text))
       ).toBeUndefined()
+    })
+  ))
+
+it("each write of a client replaces a user's permissions whole", () =>
+  run(
+    Effect.gen(function* () {
+      const apiOf = (value: Schema.Codec<any>) => ({ all: DMap.make(permissionsMap, { key: String, value }) })
+      const [old, next] = [apiOf(Struct({ n: Int })), apiOf(Struct({ n: Int, x: optionalKey(String) }))]
+      const { local, serve } = yield* oneStore()
+      const use = yield* clientOf(old, yield* serve(next))
+      yield* local(next.all.set("ada", withX))
+      yield* use(Collections.remote(old).all.set("ada", edited))
+      expect(yield* local(next.all.values())).toEqual([edited])
     })
   ))

@@ -8,6 +8,7 @@ import { format } from "effect/Formatter"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import { permissionsMap } from "@weft/domain/core/SystemKeys"
 import { merge } from "@weft/domain/internal"
 import { isSameValue } from "@weft/domain/internal/client"
 import { undecodable } from "@weft/domain/internal/errors"
@@ -58,9 +59,12 @@ const wouldLose = (
   return undecodable(`${subject} ${what}. Nothing was written. ${advice}`, { key: name })
 }
 
-/** Returns how to merge the writes of a client, or `undefined` if it knows all fields. */
+/**
+ * Returns how to merge the writes of a client, or `undefined` if it knows all fields. Permissions are never merged,
+ * because an unknown field may grant something.
+ */
 export const mergeOf = (name: string, client: Client): Merge | undefined => {
-  if (client === "equal" || (client !== "opaque" && client.knowsAll)) return undefined
+  if (client === "equal" || (client !== "opaque" && client.knowsAll) || name === permissionsMap) return undefined
   return Effect.fnUntraced(function* (read: Effect.Effect<Option.Option<unknown>, any, any>, value: any, place: Place) {
     // A write also replaces a value that the server can't read.
     const stored = yield* Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
