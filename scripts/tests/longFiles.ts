@@ -100,6 +100,7 @@ const takingLong = [
   "packages/server/test/collections/leases.test.ts",
   "packages/server/test/collections/paging.test.ts",
   "packages/server/test/collections/queueRules.test.ts",
+  "packages/server/test/collections/unknownFields.test.ts",
   "packages/server/test/collections/unreadableValues.test.ts",
   "packages/server/test/live/authorize.test.ts",
   "packages/server/test/live/mutations.test.ts",
