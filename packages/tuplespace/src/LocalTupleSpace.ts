@@ -253,11 +253,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const end = (exit: Exit.Exit<unknown, unknown>, isInWorker: boolean): Effect.Effect<void> => {
         if (isOver) return Effect.void
         isOver = true
-        if (exit === closedWithoutDone) {
-          const warn = warnWithoutDone(this, `Space ${JSON.stringify(this.name)}`)
-          return Effect.andThen(warn, this.endLease(entry, deliveryEndOf(exit.cause, false)))
+        if (Exit.isFailure(exit)) {
+          const ended = this.endLease(entry, deliveryEndOf(exit.cause, isInWorker))
+          if (exit !== closedWithoutDone) return ended
+          return Effect.andThen(ended, warnWithoutDone(this, `Space ${JSON.stringify(this.name)}`))
         }
-        if (Exit.isFailure(exit)) return this.endLease(entry, deliveryEndOf(exit.cause, isInWorker))
         this.leased--
         return Effect.void
       }
