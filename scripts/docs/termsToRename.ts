@@ -4,7 +4,7 @@ export const termsToRename: ReadonlyArray<string> = `
   death, declaration, decline, digest, entry, exit, external transaction, fast path, fault, fence, fingerprint,
   first position, flaw, flow, flush, follower, forget, front, function, gap, gate, generation, guard, head, held,
   history, hold, hole, id cell, inbox, item, label, late, layout, lease, line, locator, long, lost, mask, member,
-  mode, move, mover, name, next, node, nonce, notice, open, origin, owner, pair, parent, path, pending, period,
+  mode, mover, name, next, node, nonce, notice, open, origin, owner, pair, parent, path, pending, period,
   position, private, probe, program, reader, receipt, relay, reminder, report, reservation, reserve, retired, rollup,
   row, run, schedule, scheduler, seal, selector, serial, set, set aside, settled, shard, share, signature, simple,
   span, speculative row, stale flag, stall, stamp, step, subject, suffix, suspect, sweep, tag, target, template, tick,

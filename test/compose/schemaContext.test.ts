@@ -367,7 +367,7 @@ test("a map without indexes is checked and migrated with the caller's setting", 
   class Orgs extends Tenants.Service<Orgs>()("Orgs", { backend: () => InprocBackend.layer() }) {}
   const check = Effect.scoped(Layer.build(Migrations.layerCheck([map])))
   const inTenant = withKey(Effect.all([map.set(1, { text: "a", n: 0, b: 1 }), check, check]))
-  yield* Effect.provide(Effect.provide(inTenant, Orgs.get("acme")), Orgs.layer)
+  yield* Effect.provide(inTenant, Layer.provide(Orgs.get("acme"), Orgs.layer))
   yield* lacking(Migrations.migrate(map))
   expect(yield* lacking(map.get(1))).toEqual(Option.some({ text: "a", n: 0, b: 1 }))
 })

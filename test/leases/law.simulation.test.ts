@@ -5,7 +5,8 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
 import { type Column, columns, Site } from "./Site.ts"
-import { type Difference, table } from "./table.ts"
+import type { Difference } from "./rows.ts"
+import { table } from "./table.ts"
 import { workers } from "./workers.ts"
 
 const appliesTo = (column: Column, { where }: Difference) =>

@@ -3,55 +3,21 @@
  * expected result. A column is a kind of work, a way to take it, and a side (local or remote). A column may differ from
  * the row's result only for a stated reason. "Weft behaves like this today" is not a reason.
  */
-import { Effect, Schema, type Scope, Stream } from "effect"
+import { Effect, Schema, Stream } from "effect"
 import { Archive, Backup, Catalog, Migrations, Store } from "@weft/domain"
 import { endSession, InspectProcesses } from "@weft/domain/internal"
 import { statusOf } from "../../packages/server/src/admin/status.ts"
 import { administrator } from "../../packages/server/src/admin/Viewer.ts"
 import type { Step } from "../outages/table.ts"
 import type { Handler } from "./kinds.ts"
-import { type Column, describe, type Options, outcomeOf, paid, type Site, values, type Worker } from "./Site.ts"
-
-type Observed = Record<string, unknown>
-type Play = (site: Site) => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, Observed, any>
-
-export interface Difference {
-  readonly where: Partial<Column>
-  readonly because: string
-  /** The fields that differ from the row's expected result. */
-  readonly gives: Observed | "does not apply"
-}
-
-export interface Row {
-  readonly options?: Options
-  /**
-   * Whether the row also runs with `takeLeased`. The other rows test only code that `takeLeased` shares with `process`.
-   */
-  readonly hasScopes?: boolean
-  readonly play: Play
-  readonly expected: Observed
-  readonly differences?: ReadonlyArray<Difference>
-}
-
-export const needsStore: Difference = {
-  where: { side: "LocalTupleSpace" },
-  because: "its tuples are in no store, and live and die with their one process",
-  gives: "does not apply"
-}
+import { deadLetters, type Difference, needsStore, note, type Observed, type Play, type Row } from "./rows.ts"
+import { describe, outcomeOf, paid, type Site, values, type Worker } from "./Site.ts"
 
 const outcomeOfStep = (step: Step) => Effect.map(Effect.exit(step), outcomeOf)
 const handled = () => Effect.succeed("handled")
 const fail = () => Effect.fail("503")
 const forever = (step: Step) => Effect.forever(Effect.exit(step))
-export const deadLetters = (site: Site) => site.run(site.kind.deadLetters(site.work))
 const gapsOf = (times: ReadonlyArray<number>) => times.slice(1).map((time, i) => Math.round(time - times[i]!))
-
-/** Runs `next` after it has added `entry` to `notes`. */
-export const note = <A>(notes: Array<A>, entry: A, next: Step): Step =>
-  Effect.andThen(
-    Effect.sync(() => notes.push(entry)),
-    next
-  )
 
 /** Ends the sessions in the store. Their processes notice that only at their next heartbeat. */
 const endSessions = Effect.flatMap(

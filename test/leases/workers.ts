@@ -1,11 +1,11 @@
 /** Rows like those of `table.ts`, for `worker`. They call it directly, and observe its handlers, its result and its log. */
-import { Effect, Schema, SchemaTransformation, Tracer } from "effect"
+import { Cause, Effect, Schema, SchemaTransformation, Tracer } from "effect"
 import { expect } from "vitest"
 import { Migrations } from "@weft/domain"
 import type { Step } from "../outages/table.ts"
 import type { Handler } from "./kinds.ts"
 import { outcomeOf, paid, type Site, values } from "./Site.ts"
-import { deadLetters, needsStore, note, type Row } from "./table.ts"
+import { deadLetters, needsStore, note, type Row } from "./rows.ts"
 
 const startWorker = (site: Site, handler: Handler, options?: object) =>
   site.start(({ work }) => site.kind.worker(work, handler, options))
@@ -38,7 +38,9 @@ export const workers: Record<string, Row> = {
       const sent: Array<string> = []
       const send: Handler = ({ value }) => {
         if (value === "new") throw new TypeError("a bug")
-        return value === "poison" ? Effect.fail(new RangeError("no such address")) : note(sent, value, Effect.void)
+        return value === "poison"
+          ? Effect.fail(new Cause.IllegalArgumentError("no such address"))
+          : note(sent, value, Effect.void)
       }
       startWorker(site, send)
       yield* Effect.sleep(500)
@@ -51,7 +53,7 @@ export const workers: Record<string, Row> = {
     },
     expected: {
       sent: ["a", "b"],
-      log: [failedWith("RangeError: no such address$"), failedWith("TypeError: a bug$")],
+      log: [failedWith("IllegalArgumentError: no such address$"), failedWith("TypeError: a bug$")],
       haveStacks: [true, true],
       namesWorker: true
     }

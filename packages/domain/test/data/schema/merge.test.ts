@@ -64,9 +64,12 @@ it("keeps text with unknown fields if the write leaves it alone, and refuses oth
 
 it("looks at each element of a reversed array a constant number of times", () => {
   let reads = 0
-  const next = Array.from({ length: 500 }, (_, i) =>
-    Object.defineProperty({}, "n", { enumerable: true, get: () => (reads++, 499 - i) })
-  )
+  const next = Array.from({ length: 500 }, (_, i) => ({
+    get n() {
+      reads++
+      return 499 - i
+    }
+  }))
   const stored = Array.from({ length: 500 }, (_, n) => ({ n, x: n }))
   expect(merged(stored, next)).toEqual(stored.toReversed())
   expect(reads).toBeLessThanOrEqual(3 * 500)

@@ -13,10 +13,10 @@ const got = <A, E, R>(read: Effect.Effect<Option.Option<A>, E, R>) => Effect.map
 const messageOf = <A, E extends Error, R>(effect: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(effect), ({ message }) => message)
 
-const run = <A, E>(body: (logs: ReadonlyArray<string>) => Generator<Effect.Effect<any, E, any>, A, any>) => {
+const run = (body: (logs: ReadonlyArray<string>) => Generator<Effect.Effect<any, unknown, Store>, void, any>) => {
   const logs: Array<string> = []
   const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
-  const program = Effect.gen(() => body(logs) as Generator<Effect.Effect<unknown, E, Store.Store>, A>)
+  const program = Effect.gen(() => body(logs))
   return Effect.runPromise(Effect.provide(program, [Store.layerMemory, logger]))
 }
 
