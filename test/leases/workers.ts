@@ -69,6 +69,18 @@ export const workers: Record<string, Row> = {
     expected: { worker: "waits", first: failedWith("Error: the handler was interrupted"), dead: 1 }
   },
 
+  "a worker logs that work is dead, under the name that its failures have": {
+    options: { maxDeliveries: 1 },
+    *play(site) {
+      yield* site.put("a")
+      yield* startWorker(site, () => Effect.fail("503")).outcome(500)
+      const [failed, dead] = linesOf(site)
+      const label = / of (\S+ \S+) failed/.exec(failed!)![1]!
+      return { dead: dead?.replace(label, "it") }
+    },
+    expected: { dead: expect.stringMatching(/^it is (dead after attempt|a dead letter after delivery) 1\. .*503/) }
+  },
+
   "a worker runs one handler at a time, or as many as its concurrency": {
     *play(site) {
       return { peaks: [yield* peakWith(site), yield* peakWith(site, { concurrency: 3 })], next: yield* site.next() }

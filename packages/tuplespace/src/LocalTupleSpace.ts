@@ -24,6 +24,7 @@ import {
   redeliveryOf,
   refuseInTransaction,
   refuseWorkerInTransaction,
+  warnOfDeadLetter,
   withoutYield,
   writeInEffectTx
 } from "@weft/domain/internal"
@@ -332,7 +333,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       if (next === "dead") this.dead.add({ ...entry, history, expiresAtMillis: Infinity })
       else this.backoffs.add({ ...entry, history }, Math.min(now + next, entry.expiresAtMillis), fiber.context)
       this.requeueDue(now)
-      return Effect.void
+      const subject = `Space ${JSON.stringify(this.name)}: tuple ${entry.stamp}`
+      return next === "dead" ? warnOfDeadLetter(subject, history) : Effect.void
     })
     // `redeliverAfter` may throw, which must not lose the tuple.
     return Effect.tapDefect(ended, () => Effect.sync(() => this.undoTake(entry)))

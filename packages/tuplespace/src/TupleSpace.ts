@@ -302,8 +302,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Moves all matches into another space in one step. Returns their number.
    *
-   * - Errors: `InvalidInput` if `into` is not in the same store, or not of the same client. `Undecodable` for a tuple with fields that this
-   *   process does not know.
+   * - Errors: `InvalidInput` if `into` is not in the same store, or not of the same client.
    * - Conflicts: as `takeAll`.
    * - Cost: as `takeAll`, and an `out` for each tuple, in one commit.
    */

@@ -73,11 +73,11 @@ it.live("an older release moves a tuple to another space with its new field, and
     const [newFrom, newInto] = [StoreTupleSpace.make("from", newer), StoreTupleSpace.make("into", newer)]
     yield* newInto.out([{ id: 0 }])
     yield* newFrom.out([{ id: 1, note: "forwarded" }])
-    assert.include((yield* Effect.flip(from.collect([any], into))).message, "would lose")
+    yield* from.copyCollect([any], into)
     yield* Tx.transact(Effect.flatMap(from.take([any]), (tuple) => into.out(tuple)))
     yield* newFrom.out([{ id: 2, note: "copied" }])
     yield* Tx.transact(Effect.flatMap(from.take([any]), ([{ id }]) => into.out([{ id: id + 1 }])))
-    const expected = [[{ id: 0 }], [{ id: 1, note: "forwarded" }], [{ id: 3 }]] as const
+    const expected = [[{ id: 0 }], [{ id: 1, note: "forwarded" }], [{ id: 1, note: "forwarded" }], [{ id: 3 }]] as const
     assert.deepEqual(yield* newInto.takeAll([any]), expected)
   }).pipe(Effect.provide(Store.layerMemory))
 )

@@ -4,8 +4,11 @@
  */
 import * as Cause from "effect/Cause"
 import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
 import { millisOf, millisOption } from "../../backend/input/durations.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
+import type { Key, Stamp } from "../../core/keys/Key.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import type { DeliveryHistory } from "../../core/values/ValueMetadata.ts"
@@ -91,6 +94,21 @@ export const afterDelivery = (
   return { history: { ...undone, interruptions }, next: backoffAfterInterruption(interruptions) }
 }
 
+/** `subject` names a collection and its item or tuple, as the log of a worker does. */
+export const warnOfDeadLetter = (subject: string, { deliveries, error }: DeliveryHistory): Effect.Effect<void> =>
+  Effect.logWarning(
+    `${subject} is a dead letter after delivery ${deliveries}. \`retryDeadLetters\` requeues it. ${error}`
+  )
+
+/** Identifies stored work by any key of its collection, and a key part that begins with its stamp. */
+type Work = readonly [kind: "Queue" | "Space", key: Key, stamp: Key]
+
+const subjectOf = ([kind, key, stamp]: Work): string => {
+  // The casts are right for each key that Weft has made.
+  const [name, { index, version }] = [decodePart(key, 0).part as string, decodePart(stamp, 0).part as Stamp]
+  return `${kind} ${JSON.stringify(name)}: ${kind === "Queue" ? "item" : "tuple"} ${version}.${index}`
+}
+
 /**
  * `afterDelivery` for a stored value, whose metadata has its history.
  *
@@ -101,7 +119,8 @@ export const afterStoredDelivery = (
   tx: TxView,
   stored: Value,
   end: DeliveryEnd,
-  terms: FailureLimits
+  terms: FailureLimits,
+  work: Work
 ): { readonly value: Value; readonly next: Next } => {
   const { historyOf, withHistory, withoutExpiry } = ValueMetadata
   const before = historyOf(stored)
@@ -109,7 +128,10 @@ export const afterStoredDelivery = (
   const changed = withHistory(stored, history)
   const value =
     changed.size <= limitsOf(tx).valueBytes ? changed : withHistory(stored, { ...history, error: before.error })
-  return { value: next === "dead" ? withoutExpiry(value) : value, next }
+  if (next !== "dead") return { value, next }
+  // A user of the raw store may have written any keys into a cleanup action.
+  tx.onCommit({ effect: Effect.ignoreCause(Effect.suspend(() => warnOfDeadLetter(subjectOf(work), history))) })
+  return { value: withoutExpiry(value), next }
 }
 
 /** The options of a queue or a tuple space for failed deliveries, with their defaults. */

@@ -57,11 +57,12 @@ export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, end: DeliveryEnd
   if (stored === undefined) return
   tx.delete(inFlight)
   if (delivery === undefined) return putTupleBack(tx, ready, stored, cleanup)
-  const { next, value } = afterStoredDelivery(tx, stored, end, delivery)
+  const stamp = ready.slice(-stampLength)
+  const { next, value } = afterStoredDelivery(tx, stored, end, delivery, ["Space", ready, stamp])
   if (next === 0) return putTupleBack(tx, ready, value, cleanup)
   const { dead, delayed } = asidePrefixes(delivery.meta)
   // A backoff ends when its tuple expires. Otherwise the tuple would take up capacity for longer than it lives.
   const prefix =
     next === "dead" ? dead : delayed + encodePart(Math.min(tx.nowMillis() + next, expiryOf(value) ?? Infinity))
-  setTupleAside(tx, delivery.meta, prefix + ready.slice(-stampLength), value, cleanup)
+  setTupleAside(tx, delivery.meta, prefix + stamp, value, cleanup)
 }

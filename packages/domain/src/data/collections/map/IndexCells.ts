@@ -17,7 +17,7 @@
  * flag* (`Generations.ts`).
  */
 import * as Result from "effect/Result"
-import { notUnique, schemaMismatch, undecodable } from "../../../backend/errors.ts"
+import { notUnique, schemaMismatch } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import {
@@ -33,7 +33,7 @@ import {
 } from "../../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
-import { atKey, decodePart, formatPart } from "../../../core/keys/KeyDecode.ts"
+import { decodePart, formatPart } from "../../../core/keys/KeyDecode.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../../core/values/ValueMetadata.ts"
@@ -50,7 +50,8 @@ import { decodeOnce } from "./decodeOnce.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
-import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
+import { cannotIndex, indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
+import { unlessPending } from "./todoCells.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import { isMissingSetting } from "../../schema/synchronous.ts"
@@ -339,12 +340,6 @@ export class IndexCells<K, V> {
 
   // Writes -----------------------------------------------------------------------------------------------------------
 
-  /** The range of the `todo` cells of the entries that are pending for this process. */
-  pendingRange(tx: TxView): CellRange {
-    const start = this.changedEntries
-    return { start, end: this.base.values.hasNewerSchema(tx) ? start + forNewerRelease : prefixEnd(start) }
-  }
-
   /**
    * Call this after indexing a value. If a newer release may find other keys for it, the entry becomes pending for that
    * release. It can't if the index only names fields.
@@ -355,13 +350,6 @@ export class IndexCells<K, V> {
     const todo = this.changedEntries + forNewerRelease + entrySuffix
     if (value !== undefined && this.isNewer(tx, value)) tx.set(todo, presenceMarker)
     else tx.delete(todo)
-  }
-
-  /** Leaves out the entries that have a `todo` cell after one of these markers. */
-  private unlessPending(tx: TxView, entrySuffixes: ReadonlyArray<Key>, markers: ReadonlyArray<Key>) {
-    const todosOf = (entrySuffix: Key) => markers.map((marker) => this.changedEntries + marker + entrySuffix)
-    tx.prefetch(entrySuffixes.flatMap(todosOf), [])
-    return entrySuffixes.filter((entrySuffix) => todosOf(entrySuffix).every((todo) => tx.get(todo) === undefined))
   }
 
   /**
@@ -615,7 +603,7 @@ export class IndexCells<K, V> {
       if (this.canDecode(tx, items + entrySuffix, value)) failed.push(entrySuffix)
       return []
     })
-    return this.unlessPending(tx, [...new Set([...this.lacking(tx, postings), ...failed])], ["", forNewerRelease])
+    return unlessPending(this, tx, [...new Set([...this.lacking(tx, postings), ...failed])], ["", forNewerRelease])
   }
 
   /**
@@ -787,7 +775,7 @@ export class IndexCells<K, V> {
     tx.prefetch(staleFlags, [])
     const unflagged = stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
     // An older release has written these cells, and its garbage collection takes them for current.
-    return this.unlessPending(tx, unflagged, [forNewerRelease])
+    return unlessPending(this, tx, unflagged, [forNewerRelease])
   }
 
   /**
@@ -824,13 +812,6 @@ export class IndexCells<K, V> {
     return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => staleFlagOf(entrySuffix))
   }
 }
-
-/** The error for a stored entry that has no valid index cells. */
-export const cannotIndex = (cellKey: Key, why: string): StoreError =>
-  undecodable(
-    `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
-    atKey(cellKey)
-  )
 
 /** Returns the range of the first index cells with the index key of `cell`. */
 export const holderRangeOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })

@@ -18,7 +18,7 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
-import { flagAsStale, forNewerRelease, splitIndexCell } from "../../../core/commits/Generations.ts"
+import { flagAsStale, splitIndexCell } from "../../../core/commits/Generations.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
 import { atKey } from "../../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
@@ -28,6 +28,7 @@ import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { formatEntry, holderRangeOf, type IndexCells } from "./IndexCells.ts"
 import type { IndexedEntry } from "./IndexedEntry.ts"
 import { rangeWithin, type Witness } from "./IndexRegistry.ts"
+import { entryOf, pendingRange } from "./todoCells.ts"
 
 type Index = IndexCells<any, any>
 
@@ -103,9 +104,6 @@ export const warnOnce = (tx: TxView, owner: object, topic: string, message: () =
   })
   tx.onCommit({ effect, allowsRequeue: true })
 }
-
-/** Takes the marker off the suffix of a `todo` cell. */
-const entryOf = (suffix: Key): Key => (suffix.startsWith(forNewerRelease) ? suffix.slice(1) : suffix)
 
 const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => {
   const cellKey = index.base.items + entrySuffix
@@ -257,7 +255,7 @@ const suffixesIn = (
  * conflicts only with the writers of the entries that it indexes.
  */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
-  const suffixes = suffixesIn(tx, index.pendingRange(tx), after, limit, "peek")
+  const suffixes = suffixesIn(tx, pendingRange(index, tx), after, limit, "peek")
   const entries = readEntries(index, tx, suffixes, maxIndexWrites)
   indexPendingEntries(index, tx, suffixes, entries)
   return suffixes.length === limit || entries.length < suffixes.length ? suffixes[entries.length - 1] : undefined
@@ -268,7 +266,7 @@ export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, li
  * each entry of the map.
  */
 export const firstPending = (index: Index, tx: TxView): CellRange => ({
-  ...index.pendingRange(tx),
+  ...pendingRange(index, tx),
   limit: maxIndexWrites + 1
 })
 
@@ -278,7 +276,7 @@ export const firstPending = (index: Index, tx: TxView): CellRange => ({
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
   const indexUpTo = (limit: number | undefined): void => {
-    const suffixes = suffixesIn(tx, index.pendingRange(tx), undefined, limit)
+    const suffixes = suffixesIn(tx, pendingRange(index, tx), undefined, limit)
     if (suffixes.length === 0) return
     if (suffixes.length > firstPendingItems) index.onBacklog(tx)
     // Stay well below the store's limit of writes, because the operation also has writes of its own. Otherwise a store
@@ -322,7 +320,7 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
  * Describes the flaws of the first `limit` pending entries. After a catch-up, only flawed entries are still pending.
  */
 export const flawsOfPending = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
-  flawsAmong(index, tx, suffixesIn(tx, index.pendingRange(tx), undefined, limit))
+  flawsAmong(index, tx, suffixesIn(tx, pendingRange(index, tx), undefined, limit))
 
 /**
  * Makes a *witness* of a stored entry: a hash of the index keys that this process's `of` gives it. A process with

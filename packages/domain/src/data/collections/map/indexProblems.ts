@@ -15,6 +15,7 @@ import { checkFlaws, flawsOfPending, maxBuildItems } from "./indexEntries.ts"
 import { type Declared, hasSameDeclaration, rangeWithin } from "./IndexRegistry.ts"
 import { findDifferences, type Verification } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
+import { pendingRange } from "./todoCells.ts"
 import { openCells } from "./TotalCells.ts"
 
 type Index = IndexCells<any, any>
@@ -65,7 +66,7 @@ const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declar
   return yield* map.operation((tx) => {
     const index = stored ?? openCells(base, key, registry.plan(tx, declared).generation, declared.options)
     const isReady = registry.stateOf(tx, index.id) === "ready"
-    const isComplete = isReady && tx.peek({ ...index.pendingRange(tx), limit: 1 }).length === 0
+    const isComplete = isReady && tx.peek({ ...pendingRange(index, tx), limit: 1 }).length === 0
     const hasServed = hasServedIn(map, tx, index)
     const isDoubted = isReady && registry.needsVerification(tx, index.id, declared)
     return { declared, index, isReady, hasServed, isComplete, isDoubted }

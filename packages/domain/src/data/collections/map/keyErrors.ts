@@ -1,5 +1,5 @@
 /** The error messages of `IndexCells.ts` that say why an entry can't have its keys in an index or a total. */
-import { limitExceeded } from "../../../backend/errors.ts"
+import { limitExceeded, undecodable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
@@ -24,4 +24,11 @@ export const indexKeyTooLong = (label: string, cellKey: Key, length: number, max
     `The ${label} can't take ${formatEntry(cellKey)}: ${tooLongTogether(length, max)}. Nothing was written. ` +
       "Shorten the indexed value, or declare the index with `key` and `of`, and return a hash or a prefix of that value",
     { limit: "keyBytes", max, actual: length, ...atKey(cellKey) }
+  )
+
+/** The error for a stored entry that has no valid index cells. */
+export const cannotIndex = (cellKey: Key, why: string): StoreError =>
+  undecodable(
+    `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
+    atKey(cellKey)
   )
