@@ -216,7 +216,7 @@ export const collectionRows: ReadonlyArray<Row> = [
     isRefused: { changes: (h) => h.changes(), follow: (h) => h.follow() }
   }),
   ...rowsOf("DDoc", doc, {
-    joins: { get: (h) => h.get, set: (h) => h.set(7), update: (h) => h.update(next) },
+    joins: { get: (h) => h.get, set: (h) => h.set(7), getAndSet: (h) => h.getAndSet(7), update: (h) => h.update(next) },
     isRefused: { changes: (h) => h.changes() }
   }),
   ...rowsOf("DQueue", queue, {

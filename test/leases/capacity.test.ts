@@ -2,6 +2,7 @@
 import { Array, type Duration, Effect, Logger, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { DPriorityQueue, DQueue, type Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
@@ -104,12 +105,33 @@ it("between two deep searches, an offer finds an expired item at the front at on
 })
 
 it("an expired item beyond the reach of a deep search is removed in the background", async () => {
-  const large = queueOf("dropping", 1_101)
-  const fill = Effect.all([large.offerAll(Array.range(1, 1_100)), large.offer(0, brief)])
+  const large = queueOf("dropping", 101)
+  const fill = Effect.all([large.offerAll(Array.range(1, 100)), large.offer(0, brief)])
   expect(await afterRestart(fill, Effect.all([large.offer(1), Effect.delay(large.offer(1), "1 second")]))).toEqual([
     false,
     true
   ])
+})
+
+it("a refused offer and a polled size read few items of a queue in which nothing expires", async () => {
+  const large = queueOf("dropping", 200)
+  const server = MemoryBackend.make()
+  let items = 0
+  const read: typeof server.read = (request) =>
+    Effect.tap(server.read(request), ({ ranges }) =>
+      Effect.sync(() => (items += ranges.flat().filter(({ key }) => key.startsWith(encode(["queue", true]))).length))
+    )
+  const program = Effect.gen(function* () {
+    const { run } = yield* FarStore.openProcess(FarStore.uncached({ ...server, read }), { reportInterval: 0 })
+    yield* run(large.offerAll(Array.range(1, 200)))
+    yield* run(Effect.replicateEffect(large.size, 20))
+    const bySize = items
+    expect(yield* run(large.offer(0))).toBe(false)
+    return [bySize, items - bySize]
+  })
+  const [bySize, byOffer] = await Sim.make({ idleIterations: 1 }).run(Effect.scoped(program))
+  expect(bySize).toBe(1)
+  expect(byOffer).toBeLessThan(40)
 })
 
 it("a space accepts tuples in the place of expired ones, also of one in its backoff", async () => {

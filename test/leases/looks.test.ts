@@ -244,5 +244,9 @@ describe("a process that may only read", () => {
       const look = Effect.all([queue.size, space.count([any])])
       for (let i = 0; i < 3; i++) expect(yield* Effect.tap(run(look), Effect.sleep(threeLeases))).toEqual([0, 0])
       expect([yield* callsIn(Effect.sleep("1 minute")), logs]).toEqual([0, []])
+      // A wait keeps the process on call, which must not start the watch again either.
+      yield* Effect.forkScoped(run(Tx.transact(Effect.flatMap(queue.size, (size) => Tx.check(size > 0)))))
+      yield* Effect.sleep("1 second")
+      expect(yield* callsIn(Effect.sleep("10 minutes"))).toBe(0)
     }))
 })

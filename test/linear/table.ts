@@ -335,6 +335,7 @@ const docRows = rowsOf(doc, (h, all) => h.set(Object.fromEntries(pairs(all))))("
   linear: {
     get: (h) => h.get,
     set: (h, { own }) => h.set(Object.fromEntries(pairs(own, 1))),
+    getAndSet: (h, { own }) => h.getAndSet(Object.fromEntries(pairs(own, 1))),
     update: (h, { own }) => h.update((old) => ({ ...old, ...Object.fromEntries(pairs(own, 1)) })),
     changes
   }

@@ -163,6 +163,7 @@ const doc = subject({
           h.at(field(r)).set(leaves(r)),
           h.at(field(r)).at(field(r)).set(small(r))
         ]),
+      getAndSet: (h, r) => h.at(field(r)).getAndSet(leaves(r)),
       update: (h, r) => h.at(field(r)).update((part) => ({ ...part, b: next(part?.["b"] ?? 0) }))
     }
   }

@@ -85,6 +85,15 @@ export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
       (h, part) => h.at(part).update(() => undefined),
       ({ data }, part) => void delete data[part]
     ),
+    "DDoc.getAndSet": write(
+      [name],
+      (h, part) => h.at(part).getAndSet({}),
+      ({ data }, part) => {
+        const before = data[part]
+        data[part] = {}
+        return before
+      }
+    ),
     "DDoc.update a leaf": write(
       [name, name, fieldSuffix],
       (h, part, leaf, append) => h.at(part).at(leaf).update(append),

@@ -145,6 +145,27 @@ describe("the worker of a queue", () => {
     "2 minutes"
   )
 
+  test("continues in a draining tenant while a job waits for it", function* (fleet) {
+    const steps = DQueue.make("steps", { value: Schema.Number, capacity: 1 })
+    const both: Application = (handler) =>
+      Layer.merge(
+        running(steps.worker(() => Effect.sleep("5 seconds"))),
+        running(
+          jobs.worker((time) =>
+            Effect.andThen(
+              Effect.forEach(Array(8).fill(0), (n) => steps.offer(n)),
+              handler(time)
+            )
+          )
+        )
+      )
+    const { done, use, web } = yield* start(fleet, both, { maxBusy: 1 })
+    yield* web.create("b")
+    yield* use("a", Effect.andThen(jobs.add(0), Effect.sleep(100)))
+    yield* Effect.andThen(web.use("b", jobs.add(0)), Effect.sleep("3 minutes"))
+    expect(done).toEqual(["a", "b"])
+  })
+
   test("takes no more in a tenant that drains for another", function* (fleet) {
     const both: Application = (handler) => Layer.merge(application(handler), workers.worker(handler))
     const { begun, use, web } = yield* start(fleet, both, { maxBusy: 1 })

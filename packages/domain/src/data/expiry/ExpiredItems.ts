@@ -4,20 +4,28 @@
  *
  * Items have no index by expiry time. Usually the first ones expire first, so a search reads each section up to its
  * first living item. With priorities or different times to live, expired items may be anywhere. So once a minute a search
- * is *deep*: it reads on, and also starts the collection's eviction, which searches the rest in the background.
+ * is *deep*: it reads one more page, and also starts the collection's eviction, which searches the rest in the background.
  */
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
-import { transactionOf } from "../../stm/operations/waits.ts"
+import { mayWait, transactionOf } from "../../stm/operations/waits.ts"
+import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../stm/operations/ownWrites.ts"
+import { fetchAlong } from "../../stm/reads/expectedReads.ts"
 import { nextPageLength } from "../../stm/store/scan.ts"
 import { type ExpiringCollection, scheduleEviction } from "./scheduleEviction.ts"
 
-/** A deep search leaves a section when it has passed this many living items. That takes 10 round trips. */
-const maxLivingItems = 1_000
+/**
+ * A deep search leaves a section when it has passed this many living items. Its caller waits, although most collections
+ * have no expired item at all.
+ */
+const maxLivingItems = 16
 
 const deepIntervalMillis = 60_000
+
+/** A read of the size looks at the first items at most this often, because it must fetch their values. */
+const noticeIntervalMillis = 10_000
 
 export class ExpiredItems {
   /** The first item of each section, which each search reads. */
@@ -30,6 +38,8 @@ export class ExpiredItems {
    * fetch, and a transaction that has found expired items, which runs again after a conflict.
    */
   private readonly deepSearchers = new WeakSet<object>()
+  /** When each engine has last looked at the first items for a count. */
+  private readonly noticedMillis = new WeakMap<object, number>()
 
   /** `sections` are the key prefixes of the items that can expire. */
   constructor(expiring: ExpiringCollection, sections: ReadonlyArray<Key>) {
@@ -57,9 +67,16 @@ export class ExpiredItems {
     return found
   }
 
-  /** Starts the eviction if the first item of a section has expired. */
-  noticeFirst(tx: TxView): void {
-    this.search(tx, 1, 1)
+  /** Returns the result of `count`, and starts the eviction if the first item of a section has expired. */
+  whileCounting(tx: TxView, count: () => number): number {
+    const sinceMillis = tx.nowMillis() - (this.noticedMillis.get(tx.store) ?? Number.NEGATIVE_INFINITY)
+    // A transaction that waits must know when the first item expires.
+    if (Math.abs(sinceMillis) < noticeIntervalMillis && !mayWait(tx)) return count()
+    fetchAlong(tx, this.fronts)
+    const size = count()
+    if (size > 0) this.search(tx, 1, 1)
+    this.noticedMillis.set(tx.store, tx.nowMillis())
+    return size
   }
 
   private search(tx: TxView, wanted: number, maxLiving: number): ReadonlyArray<Item> {
@@ -73,7 +90,9 @@ export class ExpiredItems {
           else living++
         }
         if (page.length < range.limit) break
-        range = { ...range, start: successor(page.at(-1)!.key), limit: nextPageLength(tx, page) }
+        const isSmall = maxLiving * page[0]!.value.size < limitsOf(tx).requestBytes / 4
+        const limit = Math.max(nextPageLength(tx, page), isSmall ? maxLiving : 0)
+        range = { ...range, start: successor(page.at(-1)!.key), limit }
       }
     }
     if (found.length > 0) this.evictSoon(tx)

@@ -354,7 +354,8 @@ export class LeasedHandlers<H extends LeasedItem> {
       end: (held, exit) => {
         if (held.state === "done") return Effect.void
         held.state = "ended"
-        const ended = trackedEnd(this.provider.base.store, held.session, unlessDropped(end(held, exit, true)))
+        const commit = unlessDropped(held.lateRemoval ?? end(held, exit, true))
+        const ended = trackedEnd(this.provider.base.store, held.session, commit, "item")
         return Effect.ignore(this.end(held, exit, () => ended))
       }
     }

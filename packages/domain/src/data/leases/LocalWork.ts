@@ -15,11 +15,12 @@ import { retry, type TxView } from "../../stm/kernel/TxView.ts"
 import type { Store } from "../../stm/store/Store.ts"
 
 /**
- * - `running`: a handler, or a commit that may start one.
+ * - `running`: the handler of a job, or a commit that may start one.
+ * - `item`: the handler of an item or a tuple, or the commit that ends its lease.
  * - `sleeping`: a part of a running handler in which it only waits for a time.
  * - `awaiting`: a wait for the result of a job or a workflow.
  */
-type Kind = "running" | "sleeping" | "awaiting"
+type Kind = "running" | "item" | "sleeping" | "awaiting"
 
 /**
  * While a tenant closes, workers take no jobs, but for at most this many milliseconds, because a finalizer may wait
@@ -36,22 +37,25 @@ export class LocalWork {
   /** Exactly one of these is open. They say whether workers may take jobs. */
   readonly takesAllowed = Latch.makeUnsafe(true)
   readonly takesStopped = Latch.makeUnsafe(false)
+  /** Open while workers may take items and tuples. */
+  readonly itemTakesAllowed = Latch.makeUnsafe(true)
   /** Set by a take that may wait for long and so can't count as running. The tenant resets it. */
   hasTaken = false
   // `draining`: the tenant takes no new job, so that it can close to make room for another tenant (`waking.ts`).
   state: "open" | "draining" | "closing" = "open"
-  private readonly counts = { running: 0, sleeping: 0, awaiting: 0 }
+  private readonly counts = { running: 0, item: 0, sleeping: 0, awaiting: 0 }
 
   /** Whether a close would interrupt something. */
   get isRunning(): boolean {
-    return this.counts.running > 0 || this.hasTaken
+    return this.counts.running + this.counts.item > 0 || this.hasTaken
   }
 
   /**
    * Whether a handler or a commit is running and not just sleeping, or the tenant has drained and is about to close.
    */
   get isBusy(): boolean {
-    return this.counts.running > this.counts.sleeping || (this.state === "draining" && this.counts.running === 0)
+    const running = this.counts.running + this.counts.item
+    return running > this.counts.sleeping || (this.state === "draining" && running === 0)
   }
 
   enter(state: LocalWork["state"]): void {
@@ -84,6 +88,9 @@ export class LocalWork {
     const [opened, closed] = isAllowed ? [takesAllowed, takesStopped] : [takesStopped, takesAllowed]
     closed.closeUnsafe()
     opened.openUnsafe()
+    // A job may have handed a step to the worker of a queue or a tuple space, and wait for it.
+    if (isAllowed || this.counts.running > 0) this.itemTakesAllowed.openUnsafe()
+    else this.itemTakesAllowed.closeUnsafe()
   }
 }
 
@@ -108,13 +115,18 @@ export const noteTake = (tx: TxView): void => {
  * Tracks the commit that ends a run. If that fails, it is retried in the background, and a close would make the job run
  * again. So the run then counts for as long as its lease may last.
  */
-export const trackedEnd = <A, E>(store: StoreKey<any>, session: Session, end: Effect.Effect<A, E, any>) =>
+export const trackedEnd = <A, E>(
+  store: StoreKey<any>,
+  session: Session,
+  end: Effect.Effect<A, E, any>,
+  kind: Kind = "running"
+) =>
   Effect.flatMap(store, ({ engine }: StoreShape) => {
     const work = localWork.get(engine)
     if (work === undefined || session.isLost()) return end
-    const stay = Effect.sync(() => engine.fork(work.track("running", Effect.sleep(session.leaseMillis))))
+    const stay = Effect.sync(() => engine.fork(work.track(kind, Effect.sleep(session.leaseMillis))))
     return work.track(
-      "running",
+      kind,
       Effect.tapError(end, () => stay)
     )
   })

@@ -15,7 +15,7 @@ import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.t
  */
 const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): SlotLeases<H, unknown> => ({
   take: (restore) =>
-    restore(work.takesAllowed.await).pipe(
+    restore(work.itemTakesAllowed.await).pipe(
       Effect.andThen(take(restore)),
       Effect.tap(() => Effect.sync(() => (work.hasTaken = true)))
     ),
@@ -37,6 +37,6 @@ export const runStoreWorker = <H extends { readonly session: Session }>(
       outages: Effect.map(storeIn(base.store), (store) => store.engine.outages),
       isClosing: Effect.sync(() => engine.isClosing)
     }
-    const run = work === undefined ? handler : (held: H) => work.track("running", handler(held))
+    const run = work === undefined ? handler : (held: H) => work.track("item", handler(held))
     return removeSeriesIfDropped(runItemWorker(source, run, worker))
   })

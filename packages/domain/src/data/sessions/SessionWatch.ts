@@ -52,6 +52,9 @@ const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
 
 const defaultLeaseMillis = timeoutsOf().leaseMillis
 
+/** After a denial, a process does not watch for this long. Each try may leave an error in the log of the database. */
+const afterDenialMillis = 3_600_000
+
 /** The number of ticks between two searches for leftovers. */
 const ticksPerLeftoverSearch = 16
 
@@ -101,6 +104,7 @@ class SessionWatch {
   private ignoredSid: string | undefined
   private last: SessionScan | undefined
   private hasSearchedLeftovers = false
+  private deniedUntilMillis = Number.NEGATIVE_INFINITY
   private readonly ticksStopped = Latch.makeUnsafe(true)
   /** For each argument of `onCall`: how many callers run it, and the one fiber that waits for all of them. */
   private readonly onCalls = new Map<Key | undefined, { count: number; readonly fiber: Fiber.Fiber<unknown> }>()
@@ -159,8 +163,14 @@ class SessionWatch {
     return this.isNeeded || this.own.size > 0
   }
 
+  /** How long the last denial still keeps this process from watching, in milliseconds. */
+  deniedMillis(): number {
+    return Math.max(0, this.deniedUntilMillis - monotonicMillis(this.engine.clock))
+  }
+
   /** Watches for as long as the store has any session. */
   whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
+    if (this.deniedMillis() > 0) return
     this.isNeeded = true
     if (this.running !== undefined) return
     const lease = leaseOf(Context.get(this.engine.context, Lease), undefined)
@@ -191,7 +201,10 @@ class SessionWatch {
     // If the wait fails, the ticks take its place.
     const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))
     const tick = Effect.sync(() => this.whileAnyExists(clock))
-    const loop = Effect.forever(Effect.all([this.ticksStopped.await, waited, tick], { discard: true }))
+    const afterDenial = Effect.suspend(() =>
+      this.deniedMillis() > 0 ? Effect.sleep(this.deniedMillis()) : Effect.void
+    )
+    const loop = Effect.forever(Effect.all([this.ticksStopped.await, afterDenial, waited, tick], { discard: true }))
     const context = Context.add(this.engine.context, Clock.Clock, clock)
     return this.engine.forkWith(context, inBackground(this.withStore(loop)))
   }
@@ -309,10 +322,14 @@ class SessionWatch {
     })
   }
 
-  /** A process that may only read can't end the session. It stops watching, because it would otherwise poll forever. */
+  /** A process that may only read can't end the session. It stops watching for a while, or it would poll forever. */
   private removeDead(sid: string, heartbeat: number): Effect.Effect<unknown, never, any> {
     return Effect.catch(remove(this.store, sid, heartbeat), (error) =>
-      Effect.sync(() => void (this.isNeeded &&= !isDenial(error)))
+      Effect.sync(() => {
+        if (!isDenial(error)) return
+        this.isNeeded = false
+        this.deniedUntilMillis = monotonicMillis(this.engine.clock) + afterDenialMillis
+      })
     )
   }
 
@@ -446,8 +463,11 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
   return watch
 }
 
-/** Whether this process watches the sessions already. */
-export const isWatching = (engine: Engine): boolean => watches.get(engine)?.isWatching === true
+/** Whether this process watches the sessions already, or has just been denied the removal of one. */
+export const needsNoWatch = (engine: Engine): boolean => {
+  const watch = watches.get(engine)
+  return watch !== undefined && (watch.isWatching || watch.deniedMillis() > 0)
+}
 
 /**
  * Starts the watch. Call this where a dead process may decide the result, as in a take that does not wait, which misses

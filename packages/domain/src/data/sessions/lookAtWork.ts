@@ -14,7 +14,7 @@ import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { duringWait, mayWait } from "../../stm/operations/waits.ts"
 import { fetchAlong } from "../../stm/reads/expectedReads.ts"
-import { firstUnder, isWatching, recoverAbandoned, watchOf } from "./SessionWatch.ts"
+import { firstUnder, needsNoWatch, recoverAbandoned, watchOf } from "./SessionWatch.ts"
 
 /** Keeps this process on call while the transaction waits. Without `inFlight`, for the work of all collections. */
 export const onCallInWait = (tx: TxView, store: StoreKey<any>, inFlight?: Key): void =>
@@ -27,7 +27,7 @@ export const onCallInWait = (tx: TxView, store: StoreKey<any>, inFlight?: Key): 
 /** Runs `read`, whose result may change when the work under the prefix `inFlight` is recovered. */
 export const lookAtWork = <A>(tx: TxView, store: StoreKey<any>, inFlight: Key, read: () => A): A => {
   if (mayWait(tx)) onCallInWait(tx, store, inFlight)
-  if (isWatching(engineIn(tx))) return read()
+  if (needsNoWatch(engineIn(tx))) return read()
   const first = firstUnder(inFlight)
   fetchAlong(tx, [first])
   const result = read()

@@ -30,3 +30,19 @@ it.each([
   expect(await new Sim({ seed: 1 }).run(Effect.provide(program, Layer.provideMerge(store, logger)))).toBe(left)
   expect(logs, "an item that is left is warned of").toHaveLength(left)
 })
+
+it("a worker does not repeat an item whose `done` was interrupted before its commit", async () => {
+  const backend = FarStore.uncached(MemoryBackend.make(), { there: Effect.sleep(100) })
+  let runs = 0
+  const program = Effect.gen(function* () {
+    yield* queue.offer(1)
+    const worker = queue.worker((_, { done }) => {
+      runs++
+      return Effect.timeout(done, 50)
+    })
+    yield* Effect.timeoutOption(worker, "5 seconds")
+  })
+  const store = Store.layer(Layer.succeed(Backend, backend))
+  await new Sim({ seed: 1 }).run(Effect.provide(program, Layer.provideMerge(store, Logger.layer([]))))
+  expect(runs).toBe(1)
+})

@@ -443,7 +443,7 @@ export class MapIndexes<K, V> {
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
     // generation any more, that cell would otherwise stay forever.
-    if (isRemoved && this.base.values.hasNewerSchema(tx)) tx.delete(todos + forNewerRelease + entrySuffix)
+    if (isRemoved) tx.delete(todos + forNewerRelease + entrySuffix)
     if (isRemoved) return tx.delete(todos + entrySuffix, presenceMarker)
     tx.set(todos + entrySuffix, presenceMarker)
     const { isUnique, name } = generation
