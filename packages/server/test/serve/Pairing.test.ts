@@ -2,6 +2,7 @@
 import { Effect, Exit, Option, Schema, SchemaGetter } from "effect"
 import { expect, it } from "vitest"
 import { JsonCodec } from "@weft/domain/internal"
+import { undecodable } from "@weft/domain/internal/errors"
 import * as Prng from "@weft/domain/testing/Prng"
 import { drawAllowedChange, drawNewLiteral, drawOtherChange } from "@weft/domain/test/schemas/changes"
 import { exactText } from "@weft/domain/test/schemas/exactText"
@@ -21,6 +22,7 @@ const send = (from: Any, to: Any, value: unknown) =>
 const pair = (server: Any, client: Any) => {
   const schemas = new ClientSchemas(described({ value: server }), described({ value: client }).signature().text)
   return {
+    schemas,
     isCertain: (value: unknown) =>
       Effect.runSync(isCertainToRead(schemas, [[["value"], value]]) as Effect.Effect<boolean>),
     /** Returns what the server stores if the client writes `value` over `stored`. */
@@ -147,6 +149,8 @@ it.each<readonly [string, server: Any, client: Any, value: unknown]>([
   ["a pattern", String, pattern, "a"],
   ["a check of its own", Int, Int.check(Schema.makeFilter(() => true)), 1],
   ["a check of a union", Three, Two.check(Schema.makeFilter(() => true)), "a"],
+  ["a costly check", Int, Int.check(Schema.isMultipleOf(1)), 1],
+  ["many checks", Int, [2, 3, 4, 5, 6].reduce((each, max) => each.check(Schema.isLessThan(max)), Int), 1],
   ["a transformation", Int, doubled(Int), 1],
   ["a transformation of a struct", tagged("a"), tagged("a").pipe(Schema.decodeTo(tagged("a"))), { _tag: "a", n: 1 }],
   ["another version of a transformation", doubled(Int).annotate({ storedAs: "2" }), doubled(Int), 2],
@@ -166,6 +170,25 @@ it.each<readonly [string, server: Any, client: Any, value: unknown]>([
 )
 
 const [Old, New] = [Struct({ n: Int }), Struct({ n: Int, x: optionalKey(String) })]
+
+it.each<readonly [string, of: (part: Any) => Any, value: unknown, isCertain: boolean]>([
+  ["the number of fields", (part) => part.check(Schema.isMinProperties(2)), { n: 1, x: "" }, false],
+  ["a union", (part) => NullOr(part).check(Schema.makeFilter(() => true)), { n: 1, x: "" }, false],
+  ["uniqueness", (part) => Array(part).check(Schema.isUnique()), [{ n: 1, x: "" }, { n: 1 }], false],
+  ["a length", (part) => Array(part).check(Schema.isMinLength(1)), [{ n: 1, x: "" }], true],
+  ["another part", (part) => Tuple([part, Old.check(Schema.isMinProperties(1))]), [{ n: 1, x: "" }, { n: 1 }], true]
+])("an equal check of %s leaves a doubt only if it may see a field that the client drops", (_, of, value, expected) => {
+  const { isCertain, schemas } = pair(of(New), of(Old))
+  expect(schemas.readsAll || isCertain(value)).toBe(expected)
+})
+
+it("an update fails if the server can't read the stored value, and a set replaces it", () => {
+  const { schemas } = pair(New, Old)
+  const write = (wasRead: boolean) =>
+    run(mergeOf("map", schemas)!(undecodable("", { key: "map" }), { n: 1 }, { wasRead }))._tag
+  expect([write(true), write(false)]).toEqual(["Failure", "Success"])
+})
+
 const WithDefault = Struct({ n: Int, x: String.pipe(Schema.withDecodingDefaultKey(Effect.succeed(""))) })
 let nonce = 0
 const encrypted = (part: Any) =>

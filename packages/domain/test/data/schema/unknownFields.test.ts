@@ -140,7 +140,34 @@ describe("a forwarded object", () => {
       yield* forwardTo(mapOf(Old))
       expect(yield* migrated.values()).toEqual([1, 0])
     }))
+
+  it("is converted by a later migration from the only Schema that the target has had", () =>
+    run(function* () {
+      const migrated = DMap.make("m", { key, value: n, migrations: [Migrations.migration(Old, (value) => value.n)] })
+      yield* Effect.andThen(mapOf(Old).set("b", { n: 0 }), forwardTo(mapOf(Old)))
+      expect(yield* migrated.values()).toEqual([1, 0])
+      yield* Migrations.migrate(migrated)
+      expect(yield* mapOf(n).values()).toEqual([1, 0])
+    }))
 })
+
+it("an update keeps the unknown fields or fails, whichever call of a decoder fails", () =>
+  run(function* () {
+    let callsLeft = 0
+    const decode = SchemaGetter.transformEffect((text: string) =>
+      Effect.andThen(Effect.yieldNow, () => (--callsLeft === 0 ? Effect.die("throttled") : Effect.succeed(text)))
+    )
+    const secret = key.pipe(Schema.decodeTo(key, { decode, encode: SchemaGetter.passthrough() }))
+    const [old, next] = [mapOf(Schema.Struct({ n, secret })), mapOf(Schema.Struct({ n, secret, x }))]
+    for (let failing = 1; failing <= 5; failing++) {
+      callsLeft = 0
+      yield* next.set("a", { n: 0, secret: "", x: "kept" })
+      callsLeft = failing
+      yield* Effect.ignore(old.update("a", (value) => ({ ...value, n: 1 })))
+      callsLeft = 0
+      expect((yield* got(next.get("a"))).x).toBe("kept")
+    }
+  }))
 
 describe("a check of the application", () => {
   const isValid = Schema.makeFilter(() => true)

@@ -19,7 +19,7 @@ import type { Described, Path } from "../../collections/Kind.ts"
 import type { Shapes, Signature } from "../../protocol/calls/signatures.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
-import { fieldsText, Pairing, type Purpose } from "./Pairing.ts"
+import { fieldsText, hasCheckOfFields, Pairing, type Purpose } from "./Pairing.ts"
 import { cachedByText, isTooLong } from "./verdicts.ts"
 
 export class ClientSchemas {
@@ -38,8 +38,8 @@ export class ClientSchemas {
     this.own = own
     this.shape = client!
     this.layouts = new Layouts(client!)
-    this.readsAll = jsonDifferences(server!, client!, "").length === 0
     this.knowsAll = fieldsText(server!) === fieldsText(client!)
+    this.readsAll = jsonDifferences(server!, client!, "").length === 0 && (this.knowsAll || !hasCheckOfFields(client!))
   }
 
   /** Returns the server's Schema at a path, rewritten for this client. Throws if either side lacks that path. */

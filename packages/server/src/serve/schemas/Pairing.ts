@@ -2,7 +2,7 @@
  * Makes a server's Schema show what a client with another Schema sees of a value. The server has only the shape of the
  * client's Schema. So it walks that shape along with its own Schema, and rewrites each node by its counterpart. Effect's
  * parser then runs the transformations, chooses the members of unions and looks into containers. So a value costs what
- * the server's own Schema costs, whatever a client has sent.
+ * the server's own Schema costs, and a few cheap tests for each of its parts.
  *
  * | purpose | the rewritten Schema |
  * | --- | --- |
@@ -46,10 +46,17 @@ const kindOfValue = (value: unknown): string | undefined =>
 
 const checksOf = (shape: Shape): ReadonlyArray<string> => ("checks" in shape && shape.checks) || []
 
+/** The server runs at most this many of a client's checks on one part of a value. */
+const maxChecks = 4
+
+/** A tiny divisor needs arithmetic with huge integers. */
+const isCostly = (check: string): boolean => check.startsWith("effect/schema/isMultipleOf")
+
 /** Returns the test of the checks that only the client has. The server runs no pattern that a client has sent. */
 const testOfChecks = (own: ReadonlyArray<string>, client: ReadonlyArray<string>): Test | undefined => {
   const checks = newChecks(own, client)
   if (checks.length === 0) return undefined
+  if (checks.length > maxChecks || checks.some(isCostly)) return inDoubt
   const restored = Result.try(() => restoreSchema({ t: "leaf", kind: "Unknown", checks }, "bounded"))
   if (Result.isFailure(restored)) return inDoubt
   const passes = Schema.is(restored.success.schema)
@@ -73,6 +80,18 @@ export const fieldsText = (shape: Shape): string =>
     if (key === "checks" && Array.isArray(part)) return undefined
     return part?.t === "union" ? part.of.filter((member: Shape) => !isPrimitive(member)) : part
   })
+
+/** Whether a check of this node may see the fields below it. The client runs it after it has dropped the unknown ones. */
+const checksFields = (shape: Shape): boolean =>
+  shape.t === "coded"
+    ? checksFields(shape.type)
+    : !isPrimitive(shape) && checksOf(shape).some((check) => !/^effect\/schema\/is\w*(Length|Size)/.test(check))
+
+export const hasCheckOfFields = (shape: Shape): boolean =>
+  checksFields(shape) || childrenOf(shape).some(hasCheckOfFields)
+
+const testOfDroppedFields = (own: Shape, client: Shape): Test | undefined =>
+  checksFields(client) && fieldsText(own) !== fieldsText(client) ? inDoubt : undefined
 
 /** The names of all fields, at any depth. */
 const namesIn = (shape: Shape): ReadonlyArray<string> => [
@@ -149,7 +168,8 @@ export class Pairing {
     const unionChecks = (shape: Shape) =>
       this.layouts.flatten(shape).flatMap((each) => (each.t === "union" ? checksOf(each) : []))
     const test = this.haveSameTypeTags(own, client) ? testOfChecks(unionChecks(own), unionChecks(client)) : inDoubt
-    return this.tested(this.member(ast, client), test)
+    const dropped = client.t === "union" ? testOfDroppedFields(own, client) : undefined
+    return this.tested(this.member(ast, client), dropped ?? test)
   }
 
   /** If the JSON of two members could look alike, one gets a type tag. The other side may not expect that. */
@@ -186,7 +206,10 @@ export class Pairing {
       .members(client)
       .filter(mayRead)
       .sort((a, b) => shared(b) - shared(a))
-    if (best !== undefined) return (other === undefined ? this : this.tentative).node(ast, own, asCoded(best), client)
+    if (best !== undefined) {
+      const paired = (other === undefined ? this : this.tentative).node(ast, own, asCoded(best), client)
+      return this.tested(paired, testOfDroppedFields(own, asCoded(best)))
+    }
     // The JSON of other types may look like that of a member of another kind.
     const isCertain = layouts.stored(own).every(({ t }) => t === "struct" || t === "array")
     return this.tested(ast, isCertain ? () => false : inDoubt)

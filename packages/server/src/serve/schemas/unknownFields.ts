@@ -66,8 +66,10 @@ const wouldLose = (
 export const mergeOf = (name: string, client: Client): Merge | undefined => {
   if (client === "equal" || (client !== "opaque" && client.knowsAll) || name === permissionsMap) return undefined
   return Effect.fnUntraced(function* (read: Effect.Effect<Option.Option<unknown>, any, any>, value: any, place: Place) {
-    // A write also replaces a value that the server can't read.
-    const stored = yield* Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
+    // A `set` also replaces a value that the server can't read.
+    const stored = yield* place.wasRead === true
+      ? read
+      : Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
     if (Option.isNone(stored) || value === undefined) return value
     if (client === "opaque") return yield* outdated(name, "the server can't tell which fields the client knows")
     const result = yield* Effect.mapError(
