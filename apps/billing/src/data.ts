@@ -9,8 +9,8 @@ export const customers = DMap.indexed("customers", {
   indexes: { email: { key: Schema.String, of: ({ email }) => [email.toLowerCase()], unique: true } }
 })
 
-/** Invoices as they were stored before there were reminders. */
-const InvoiceV1 = Invoice.mapFields(Struct.omit(["remindAt"]))
+/** Invoices as they were stored before there were reminders. It lists its fields, so that later ones don't change it. */
+const InvoiceV1 = Invoice.mapFields(Struct.pick(["customerId", "cents", "dueAt", "status"]))
 
 export const invoices = DMap.indexed("invoices", {
   key: Schema.Int,

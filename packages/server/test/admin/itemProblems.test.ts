@@ -62,6 +62,26 @@ describe("a hung handler in a client is overdue after a minute, if earlier ones 
   )
 })
 
+describe("work that always fails is a problem, although other work succeeds", () => {
+  const [queue, space] = [DQueue.make("queue", { value }), StoreTupleSpace.make("space", { tuple })]
+  const handle = (n: number) => (n === 0 ? Effect.fail("malformed") : Effect.void)
+
+  it.each<readonly [string, worker: Any, add: (n: number) => Any]>([
+    ["item", queue.worker(handle), (n) => queue.offer(n)],
+    ["tuple", space.worker([any], ([n]) => handle(n)), (n) => space.out([n])]
+  ])("with one %s", (noun, worker, add) =>
+    simulate(
+      Effect.gen(function* () {
+        const traffic = Effect.forever(Effect.delay(add(1), "1 second"))
+        yield* Effect.forkScoped(runThenWait(Effect.all([add(0), worker, traffic], { concurrency: "unbounded" })))
+        expect(yield* Effect.delay(lines, "100 seconds")).toEqual([
+          expect.stringMatching(new RegExp(`malformed.*1 ${noun} keeps failing, 7 times so far`))
+        ])
+      })
+    )
+  )
+})
+
 describe("dead letters", () => {
   const queueOf = (strategy: "suspend" | "dropping" | "sliding", capacity = 2) =>
     DQueue.make("queue", { value, capacity, strategy, maxDeliveries: 1 })

@@ -13,7 +13,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
-import { failureOf } from "../../core/values/ValueMetadata.ts"
+import { historyOf } from "../../core/values/ValueMetadata.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
@@ -26,6 +26,7 @@ export interface Found {
   /** Only of a delayed item. */
   readonly dueMillis?: number | undefined
   readonly failure?: string | undefined
+  readonly deliveries?: number | undefined
 }
 
 /** An item that a consumer has taken, and has not acknowledged yet. */
@@ -38,15 +39,16 @@ export interface Lease {
 
 export interface Items {
   readonly waiting: ReadonlyArray<Found>
+  readonly delayed: ReadonlyArray<Found>
   readonly inFlight: ReadonlyArray<Lease>
   readonly dead: ReadonlyArray<Found>
 }
 
-export const none: Items = { waiting: [], inFlight: [], dead: [] }
+export const none: Items = { waiting: [], delayed: [], inFlight: [], dead: [] }
 
 type Read = Effect.Effect<Items, StoreError, Store>
 
-/** The maximum number of dead letters, and of items in flight, that are read. */
+/** The maximum number of dead letters, of delayed items and of items in flight that are read. */
 export const maxItems = 50
 
 const firstCellsUnder = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })
@@ -54,7 +56,10 @@ const firstCellsUnder = (start: Key, limit: number) => ({ start, end: prefixEnd(
 // The cast is right, because the stamp is the only object in the key of an item.
 const stampOf = (key: Key) => decodeFrom(key, 0).findLast((part) => typeof part === "object") as Stamp
 
-const summarizeItem = ({ key, value }: Item): Found => ({ version: stampOf(key).version, failure: failureOf(value) })
+const summarizeItem = ({ key, value }: Item): Found => {
+  const { deliveries, error } = historyOf(value)
+  return { version: stampOf(key).version, failure: error, deliveries }
+}
 
 const leasesOf = (tx: TxView, range: Range): ReadonlyArray<Lease> => {
   const keys = tx.peek(range).map(({ key }) => key)
@@ -74,18 +79,20 @@ const delayedIn = (tx: TxView, range: Range): ReadonlyArray<Found> =>
   }))
 
 /**
- * Returns the first ready and delayed item of a queue, its first items in flight, and its first dead letters. The
+ * Returns the first items in each section of a queue. `waiting` has the first ready and the first delayed one. The
  * layout of the keys is that of `QueueCells`.
  */
 export const ofQueue = (name: string): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.items", (tx) => {
       const section = (part: string, maxCells = 1) => firstCellsUnder(encode([name, false, part]), maxCells)
-      const [ready, delayed] = [firstCellsUnder(encode([name, true]), 1), section("delayed")]
+      const [ready, delayed] = [firstCellsUnder(encode([name, true]), 1), section("delayed", limit)]
       const [inFlight, dead] = [section("inFlight", limit), section("dead", limit)]
       tx.prefetch([], [ready, delayed, inFlight, dead])
+      const later = delayedIn(tx, delayed)
       return {
-        waiting: [...unexpired(tx, tx.peek(ready)).map(summarizeItem), ...delayedIn(tx, delayed)],
+        waiting: [...unexpired(tx, tx.peek(ready)).map(summarizeItem), ...later.slice(0, 1)],
+        delayed: later,
         inFlight: leasesOf(tx, inFlight),
         dead: tx.peek(dead).map(summarizeItem)
       }
@@ -101,10 +108,12 @@ export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" 
         firstCellsUnder(keys.inFlight, limit),
         firstCellsUnder(keys.dead, limit)
       ]
-      const delayed = firstCellsUnder(keys.delayed, 1)
+      const delayed = firstCellsUnder(keys.delayed, limit)
       tx.prefetch([], [oldest, delayed, inFlight, dead])
+      const later = delayedIn(tx, delayed)
       return {
-        waiting: [...tx.peek(oldest).map(summarizeItem), ...delayedIn(tx, delayed)],
+        waiting: [...tx.peek(oldest).map(summarizeItem), ...later.slice(0, 1)],
+        delayed: later,
         inFlight: leasesOf(tx, inFlight),
         dead: tx.peek(dead).map(summarizeItem)
       }

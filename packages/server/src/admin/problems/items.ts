@@ -17,6 +17,7 @@ import {
   checkHanging,
   isLate,
   isLong,
+  keepFailing,
   lastFault,
   overdue,
   checkRecurring,
@@ -107,6 +108,15 @@ const isStillFull = Effect.fnUntraced(function* ({ past }: CheckContext, collect
   return (yield* InspectItems.count(collection)) > Number(detail)
 })
 
+/** Finds items that fail each time. The reports of handlers don't show them while other items succeed. */
+const checkRedeliveries = ({ delayed }: InspectItems.Items, noun: string): Finding | undefined => {
+  const failing = delayed.filter(({ failure }) => failure !== undefined)
+  const [worst] = failing.toSorted((a, b) => b.deliveries! - a.deliveries!)
+  const subject = () => `${delayed.length === InspectItems.maxItems ? "at least " : ""}${plural(failing.length, noun)}`
+  const finding = worst && keepFailing(failing.length, worst.deliveries!, subject)
+  return finding && { ...finding, ...causeOf(worst!.failure) }
+}
+
 /**
  * Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long.
  * `hasBacklog` says that work waits whose end will free capacity.
@@ -134,7 +144,8 @@ const checkHandlers = Effect.fnUntraced(function* (
         message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${blocking}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
       } satisfies Finding),
-    items.waiting.length + inFlight.length > 0 && checkFailing(track, tolerances.item, nowMillis),
+    items.waiting.length + inFlight.length > 0 &&
+      (checkFailing(track, tolerances.item, nowMillis) ?? checkRedeliveries(items, noun)),
     unreadable(context, collection, noun),
     inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
     yield* heldTooLong(context, collection, inFlight, noun)

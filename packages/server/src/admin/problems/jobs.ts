@@ -18,6 +18,7 @@ import {
   isLong,
   checkStopped,
   isOngoing,
+  keepFailing,
   overdue,
   checkRecurring,
   tolerances,
@@ -31,15 +32,6 @@ export interface JobFacts extends CheckContext {
   readonly queue: Queue
   readonly sample: InspectJobs.Sample
 }
-
-/**
- * One failure is not a problem. Jobs "keep failing" if one job has failed `failures` times, or if `jobs` jobs are
- * waiting for a retry at the same time.
- */
-const keepsFailing = { failures: 3, jobs: 10 }
-
-/** Once one job has failed this many times, the problem is an error instead of a warning. */
-const manyFailures = 5
 
 /** This many recent crashes of workers are a problem. Fewer are normal, because a deploy may kill a worker or two. */
 const manyCrashes = 3
@@ -84,14 +76,11 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
       ...(yield* whyFailed(queue.name, dead[0]!))
     })
   }
-  const times = failing[0]?.metadata.logged ?? 0
-  if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
-    const jobs = formatCount(failing, sample.failing, queue.failing, "job")
-    const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
-    const message = `${jobs} ${times === 1 ? "have failed and are waiting for a retry" : often}`
-    const level = times >= manyFailures ? "error" : "warning"
-    findings.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
-  }
+  const repeated = keepFailing(failing.length, failing[0]?.metadata.logged ?? 0, () =>
+    formatCount(failing, sample.failing, queue.failing, "job")
+  )
+  if (repeated !== undefined)
+    findings.push({ ...repeated, list: "failing", ...(yield* whyFailed(queue.name, failing[0]!)) })
   // The sample may lack the dead jobs with this name, if there are many with other names. In that case, judge the
   // reports by the stricter tolerance.
   const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job

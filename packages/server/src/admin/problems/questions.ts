@@ -75,6 +75,20 @@ export const tolerances = {
   job: { ...retriedTolerance, lastStreak: 3 }
 } satisfies Record<string, Tolerance>
 
+/** One failure is not a problem. It takes `failures` of one job or item, or `waiting` that wait for a retry together. */
+const repeatedFailure = { failures: 3, waiting: 10 }
+
+/** Once one job or item has failed this many times, the problem is an error instead of a warning. */
+const manyFailures = 5
+
+/** Judges the `count` jobs or items that wait for a retry. The worst has failed `times` times. */
+export const keepFailing = (count: number, times: number, subject: () => string): Finding | undefined => {
+  if (times < repeatedFailure.failures && count < repeatedFailure.waiting) return undefined
+  const often = `${count === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
+  const message = `${subject()} ${times === 1 ? "have failed and are waiting for a retry" : often}`
+  return { kind: "failing", level: times >= manyFailures ? "error" : "warning", message }
+}
+
 /** Says why and where the latest call has failed. */
 export const lastFault = ({ total }: Track, nowMillis: number): Pick<Problem, "cause" | "detail"> => {
   const fault = total.course?.fault
