@@ -48,5 +48,10 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     file: "test/recovery/law.simulation.test.ts",
     env: { WEFT_SEED: seed, WEFT_HISTORIES: "1" },
     testName: "replay"
-  }))
+  })),
+  // The fields of a recursive struct were stored in another order than its shape gives, so a merge was refused.
+  {
+    file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+    env: { WEFT_SEED: "280686267", WEFT_HISTORIES: "1" }
+  }
 ]

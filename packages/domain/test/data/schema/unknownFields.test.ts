@@ -151,6 +151,19 @@ describe("a forwarded object", () => {
     }))
 })
 
+it("an update keeps a new field whose tagged struct contains itself", () =>
+  run(function* () {
+    const Link: Schema.Codec<unknown> = Schema.TaggedStruct("Link", {
+      z: n,
+      next: Schema.NullOr(Schema.suspend(() => Link))
+    })
+    const next = mapOf(Schema.Struct({ n, chain: Schema.optionalKey(Link) }))
+    const chain = { _tag: "Link", z: 1, next: { _tag: "Link", z: 2, next: null } }
+    yield* Effect.all([mapOf(Old).set("a", { n: 0 }), next.set("a", { n: 0, chain })])
+    yield* mapOf(Old).update("a", () => ({ n: 1 }))
+    expect(yield* next.values()).toEqual([{ n: 1, chain }])
+  }))
+
 it("an update keeps the unknown fields or fails, whichever call of a decoder fails", () =>
   run(function* () {
     let callsLeft = 0
