@@ -34,7 +34,15 @@ const main = (random: Prng, steps: number) =>
         if (Option.isSome(yield* space.takeIfPresent(["job", any]))) counts.taken++
       } else if ((yield* space.count(["job", any])) > maxTuples / 2) {
         // Requeued at the end of the scope, perhaps into a space that is full again.
-        yield* Effect.scoped(Effect.andThen(space.takeLeased(["job", any]), Effect.yieldNow))
+        const failing = Effect.andThen(
+          space.takeLeased(["job", any]),
+          Effect.andThen(Effect.yieldNow, Effect.fail("no"))
+        )
+        yield* Effect.catchIf(
+          Effect.scoped(failing),
+          (error) => error === "no",
+          () => Effect.void
+        )
         counts.dropped++
       }
     })
