@@ -59,11 +59,13 @@ export const cheap = {
 export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
- * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. `test/swarm` checks the
- * results of the same operations, with the same kinds of Schema.
+ * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. For most of them,
+ * `test/swarm` checks the results of the same operations, with the same kinds of Schema.
  */
 export const leftToAll = [
   "packages/domain/test/data/collections/schemaKinds.test.ts",
+  "packages/raft/test/replicated/releases.simulation.test.ts",
+  "packages/server/test/cli/query.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",
   "test/engine/lostUpdates.integration.test.ts",
   "test/linear/law.simulation.test.ts",
