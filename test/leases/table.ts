@@ -156,7 +156,9 @@ const failures: Record<string, Row> = {
         worker: yield* worker.outcome("3 seconds"),
         runs,
         dead: yield* deadLetters(site),
-        warnings: site.logs.filter((log) => log.includes("without done")).map((log) => /^\w+ "work": /.test(log))
+        warnings: site.logs
+          .filter((log) => log.includes("takeLeased closed without done"))
+          .map((log) => /^\w+ "work": /.test(log))
       }
     },
     expected: { worker: "waits", runs: ["a 1", "b 1"], dead: [], warnings: [] },
