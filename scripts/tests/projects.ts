@@ -63,7 +63,9 @@ export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
  * `test/swarm` checks the results of the same operations, with the same kinds of Schema.
  */
 export const leftToAll = [
+  "packages/domain/test/data/collections/models.test.ts",
   "packages/domain/test/data/collections/schemaKinds.test.ts",
+  "packages/domain/test/stm/verify/interleavings.simulation.test.ts",
   "packages/raft/test/replicated/releases.simulation.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",
