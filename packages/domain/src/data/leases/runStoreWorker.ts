@@ -14,9 +14,9 @@ import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.t
  * that it does not close between two items of a backlog.
  */
 const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): SlotLeases<H, unknown> => ({
-  take: (restore) =>
+  take: (restore, previous) =>
     restore(work.itemTakesAllowed.await).pipe(
-      Effect.andThen(take(restore)),
+      Effect.andThen(take(restore, previous)),
       Effect.tap(() => Effect.sync(() => (work.hasTaken = true)))
     ),
   end

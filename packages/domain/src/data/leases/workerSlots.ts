@@ -26,10 +26,12 @@ interface Held {
 export interface SlotLeases<H, B> {
   /**
    * Waits for one piece of work. It runs uninterruptibly, and wraps its waits in `restore`. If it fails or is
-   * interrupted, it has taken nothing.
+   * interrupted, it has taken nothing. `previous` is the slot's last work, whose `end` has begun in this turn of the
+   * event loop. So both can share a transaction.
    */
   readonly take: (
-    restore: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+    restore: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
+    previous: H | undefined
   ) => Effect.Effect<H, StoreError, any>
   /**
    * Acknowledges or requeues the work, unless its handler has called `done`. An interruption means that the worker has
@@ -58,9 +60,10 @@ export const handleNext = <H extends Held, B>(
   }
   // The grace period may have ended since the take. Nothing would interrupt this handler then.
   const start = (held: H) => (running.isGraceOver ? Effect.interrupt : run(held))
+  let previous: H | undefined
   return Effect.uninterruptibleMask(
     Effect.fnUntraced(function* (restore) {
-      const held = yield* take(restore)
+      const held = (previous = yield* take(restore, previous))
       const ran = yield* Effect.exit(runWhileLeased(held, start, track))
       const exit = yield* failIfInterruptedByItself(held, ran, restore)
       if (exit !== ran && exit._tag === "Failure") yield* logFailure(held, exit.cause)
@@ -70,6 +73,10 @@ export const handleNext = <H extends Held, B>(
     })
   )
 }
+
+/** Repeats `handleNext`. After a yield, the next take would miss the transaction of the last end. */
+export const repeatSlot = <E, R>(turn: Effect.Effect<void, E, R>): Effect.Effect<never, E, R> =>
+  Effect.forever(turn, { disableYield: true })
 
 /** What the `worker` of a queue or a tuple space gives to `runItemWorker`, wherever its items are. */
 export interface ItemWorker<H> extends Pick<Lifecycle, "options"> {
@@ -109,7 +116,9 @@ export const runItemWorker = <H extends Held>(
   return runUntilStopped({ ...source, options }, (length, running) =>
     Effect.flatMap(source.outages, (outages) =>
       // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.
-      running.repeat(Array.from({ length }, () => outages.retry(handleNext(source, slot, running), isOutage)))
+      running.repeat(
+        Array.from({ length }, () => repeatSlot(outages.retry(handleNext(source, slot, running), isOutage)))
+      )
     )
   )
 }
