@@ -84,6 +84,10 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
     this.templates = templates
   }
 
+  isContended(compiled: Compiled): boolean {
+    return this.contended.size > 0 && this.contended.has(keyOfPlainTemplate(compiled) ?? "")
+  }
+
   /** Takes without waiting, in two phases if other processes take, too. The caller must not be interruptible. */
   take<A>(request: TakeRequest<T, A>): TakeEffect<A> {
     const { base } = this.cells

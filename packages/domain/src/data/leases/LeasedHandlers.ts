@@ -47,6 +47,7 @@ import {
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 import { trackedEnd } from "./LocalWork.ts"
 import { runStoreWorker } from "./runStoreWorker.ts"
+import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
 import type { ItemWorker, SlotLeases } from "./workerSlots.ts"
 
 /** An item that was taken and must be acknowledged. */
@@ -122,7 +123,7 @@ export interface ItemProvider<H extends LeasedItem> {
 /** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
 
-type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /**
  * Takes one item under the session of this process, and waits for one. It runs uninterruptibly, and wraps its waits in
@@ -144,6 +145,7 @@ export interface Leasing<H> {
    * that action is gone, because the item may then belong to another handler.
    */
   readonly remove: (tx: TxView, held: H) => boolean
+  readonly batch: BatchSteps<H>
 }
 
 type Done = Effect.Effect<void, StoreError>
@@ -345,21 +347,36 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /** Implements `worker`. */
   worker(
-    { end, remove, take }: Leasing<H>,
+    { batch, end, remove, take }: Leasing<H>,
     handler: (held: H, done: Done) => Effect.Effect<unknown, unknown, any>,
     worker: ItemWorker<H>
   ): Effect.Effect<never, StoreError, any> {
-    const leases: SlotLeases<H, unknown> = {
-      take: (restore) => this.take(take, restore),
-      end: (held, exit) => {
-        if (held.state === "done") return Effect.void
-        held.state = "ended"
-        const commit = unlessDropped(held.lateRemoval ?? end(held, exit, true))
-        const ended = trackedEnd(this.provider.base.store, held.session, commit, "item")
-        return Effect.ignore(this.end(held, exit, () => ended))
-      }
-    }
-    return runStoreWorker(this.provider, leases, this.counted(handler, remove), worker)
+    const leasesOf = (batches: SlotBatches<H>): SlotLeases<H, unknown> => ({
+      take: (restore, previous) =>
+        Effect.flatMap(
+          Effect.suspend(() => batches.take(restore, previous)),
+          (next) => {
+            const alone = this.take(take, restore)
+            if (next === undefined) return alone
+            if (!isHeld(next)) return Effect.andThen(this.handleMissing(next), alone)
+            return next.session.isLost() ? alone : Effect.succeed(next)
+          }
+        ),
+      end: (held, exit) =>
+        Effect.withFiber((fiber) => {
+          const alone = held.lateRemoval ?? end(held, exit, true)
+          const commit =
+            Exit.isSuccess(exit) && held.lateRemoval === undefined ? batches.join(fiber, held, alone) : alone
+          if (held.state === "done") return Effect.void
+          held.state = "ended"
+          const ended = trackedEnd(this.provider.base.store, held.session, unlessDropped(commit), "item")
+          return Effect.ignore(this.end(held, exit, () => ended))
+        })
+    })
+    const run = this.counted(handler, remove)
+    return Effect.suspend(() =>
+      runStoreWorker(this.provider, leasesOf(new SlotBatches(this.provider.base, batch)), run, worker)
+    )
   }
 
   /** Implements `process`. */

@@ -107,7 +107,7 @@ export class QueueTwoPhaseTakes {
     })
   }
 
-  private usesTwoPhases(engine: Engine): boolean {
+  usesTwoPhases(engine: Engine): boolean {
     return (this.twoPhaseTakesLeft.get(engine) ?? 0) > 0
   }
 
