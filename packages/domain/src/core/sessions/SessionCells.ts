@@ -196,6 +196,8 @@ export interface RequeueItem {
    * Without `millis`, the default backoffs apply.
    */
   readonly backoff: { readonly delayed: Key; readonly tail: Key; readonly millis?: number | undefined }
+  /** If a client of a server has leased the item: when, by the store's clock. */
+  readonly since?: number | undefined
 }
 
 /** Undoes a `Take`: moves the cells whose keys begin with `from` back to the prefix `to`. */
@@ -211,8 +213,6 @@ export interface Remove {
   readonly keys: ReadonlyArray<Key>
   /** A name that the caller has given its request, by which it finds this action if it never learns the stamp. */
   readonly nonce?: string | undefined
-  /** If the action stands for a client's lease: when the client got its item, by the store's clock. */
-  readonly since?: number | undefined
 }
 
 /** A request for tree locks. Deletes its tickets, whose stamp is that of the action's key. */
@@ -279,6 +279,8 @@ export interface Jobs {
   readonly name: string
   /** Name of the process, for the failures of its jobs. The `exists` cell is gone when the action runs. */
   readonly worker?: string | undefined
+  /** In the session of a server's client: the start time of its last take. */
+  readonly started?: number | undefined
 }
 
 export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | RequeueTuple | Jobs

@@ -82,6 +82,14 @@ export interface Prepared {
   readonly isPrepared: true
 }
 
+/** Says that a server takes for a client. */
+export interface ClientTake {
+  /** The take skips the items that clients with this Schema digest can't decode (`readers.ts`). */
+  readonly reader: number | undefined
+  /** Returns which of the available items to take. */
+  readonly select: <T>(found: ReadonlyArray<T>, bytesOf: (item: T) => number) => ReadonlyArray<T>
+}
+
 /** How a collection takes items and returns them. Each function is a step of a transaction. */
 export interface ItemProvider<H extends LeasedItem> {
   readonly base: Collection<any>
@@ -89,15 +97,12 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly label: string
   /** Cells that every take reads. They are fetched together with the session. */
   readonly keys?: ReadonlyArray<Key>
-  /**
-   * Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. Skips those that clients
-   * with the Schema digest `reader` can't decode (`readers.ts`).
-   */
+  /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (
     tx: TxView,
     count: number,
     session: Sessions.Session,
-    reader?: number
+    client?: ClientTake
   ) => ReadonlyArray<H | Unreadable | Prepared>
   /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
   readonly awaitItem: (tx: TxView, sid: string, reader?: number) => void

@@ -57,7 +57,8 @@ const kinds: Kinds = {
       dead: StoredKey,
       maxDeliveries: Schema.Finite,
       taken: StoredKey,
-      backoff: Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.optional(Schema.Finite) })
+      backoff: Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.optional(Schema.Finite) }),
+      since: Schema.optional(Schema.Finite)
     }),
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
     run: (tx, action, key, _, suspects) => requeue(tx, action, deliveryEndFor(tx, key, suspects))
@@ -72,8 +73,7 @@ const kinds: Kinds = {
     schema: Schema.Struct({
       kind: Schema.Literal("remove"),
       keys: Keys,
-      nonce: Schema.optional(Schema.String),
-      since: Schema.optional(Schema.Finite)
+      nonce: Schema.optional(Schema.String)
     }),
     prefixes: ({ keys }) => keys,
     run: (tx, { keys }) => keys.forEach((key) => tx.delete(key))
@@ -129,7 +129,8 @@ const kinds: Kinds = {
     schema: Schema.Struct({
       kind: Schema.Literal("jobs"),
       name: Schema.String,
-      worker: Schema.optional(Schema.String.check(Schema.isMaxLength(Cells.maxNameLength)))
+      worker: Schema.optional(Schema.String.check(Schema.isMaxLength(Cells.maxNameLength))),
+      started: Schema.optional(Schema.Finite)
     }),
     // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
     // changes only if a cell in its own queue names the job (`flows.ts`).

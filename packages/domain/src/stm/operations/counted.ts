@@ -65,12 +65,12 @@ export const countHandlerOfClient = (
   tx: TxView,
   name: string,
   exit: Exit.Exit<unknown, unknown>,
-  sinceMillis: number | undefined
+  sinceMillis: number
 ): void => {
   const tally = reporterOf(tx)?.tally("handler", name)
   if (tally === undefined) return
-  const millis = sinceMillis === undefined ? undefined : Math.max(0, tx.nowMillis() - sinceMillis)
-  tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit) && millis !== undefined && tally.time(millis)) })
+  const millis = Math.max(0, tx.nowMillis() - sinceMillis)
+  tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit) && tally.time(millis)) })
 }
 
 /**

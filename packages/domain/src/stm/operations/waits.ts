@@ -6,7 +6,7 @@ import type * as Effect from "effect/Effect"
 import { fencesOf } from "../fences/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
-import type { TxView } from "../kernel/TxView.ts"
+import { retry, type TxView } from "../kernel/TxView.ts"
 import { QueuedWait } from "../waiting/WaitQueues.ts"
 
 /** Identifies a transaction over all its attempts. */
@@ -38,4 +38,28 @@ export const joinWaitQueue = (tx: TxView, waitsFor: object): void => {
   const mayQueue = transaction.isOneOperation && fencesOf(transaction.context, engine).length === 0
   if (mayQueue && transaction.find(QueuedWait.is) === undefined)
     transaction.join(new QueuedWait(engine.waitQueues, waitsFor))
+}
+
+/** Returns the number of transactions in the wait queue of this one, including itself. */
+export const countWaiters = (tx: TxView): number => {
+  const queued = asAttempt(tx).transaction.find(QueuedWait.is)
+  return 1 + (queued === undefined ? 0 : engineIn(tx).waitQueues.countBehind(queued.waitsFor))
+}
+
+/**
+ * Returns a step for one transaction that gives `undefined` where `step` would wait. Its operation then starts over
+ * without `step`, so that the reads of `step` cause no conflict.
+ */
+export const unlessWaiting = <A>(step: (tx: TxView) => A): ((tx: TxView) => A | undefined) => {
+  let wouldWait = false
+  return (tx) => {
+    if (wouldWait) return undefined
+    try {
+      return step(tx)
+    } catch (thrown) {
+      if (thrown !== retry) throw thrown
+      wouldWait = true
+      return tx.startOver()
+    }
+  }
 }

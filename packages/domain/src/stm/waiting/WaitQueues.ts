@@ -35,6 +35,11 @@ export class WaitQueues {
     return this.queues.size
   }
 
+  /** Returns how many transactions wait behind the first one. */
+  countBehind(waitsFor: object): number {
+    return this.queues.get(waitsFor)?.others.length ?? 0
+  }
+
   /**
    * Adds a transaction to its wait queue. Returns `undefined` if the transaction is the first, or has no wait queue. It
    * must then wait for a change of the store. Otherwise returns an effect that ends when the transaction has become the

@@ -41,6 +41,8 @@ export interface Call {
   readonly remoteParentSpan?: ExternalSpan | undefined
   /** Set if the call must commit in the order in which its client sent it (`PipelinedCall.ts`). */
   readonly pipelined?: PipelinedCall | undefined
+  /** Set for a keep-alive call that runs although the server is refusing other calls for their load. */
+  readonly isOverloaded?: boolean | undefined
 }
 
 /** Describes the operation that a guard wraps. */
@@ -224,7 +226,8 @@ export const guards = (limits: WorkLimits): Guards => {
           const findBreaker = target?.circuitBreakerOf?.(payload)
           const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
             isUnderLoad = callLane.isBusy
-            const body = handler(payload, call, authorizerOf(caller, target))
+            const request = lane === "keepAlive" && workload.isOverloaded(work) ? { ...call, isOverloaded: true } : call
+            const body = handler(payload, request, authorizerOf(caller, target))
             const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
             return target?.kind === "function" ? asFunction(run, call, callLane, permit, fiber) : run
           })

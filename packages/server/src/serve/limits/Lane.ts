@@ -104,6 +104,11 @@ export class Lane {
     return this.running >= spareCalls
   }
 
+  /** Whether its queue keeps growing. */
+  get isOverloaded(): boolean {
+    return this.queued > 0 && this.backlog.maxWaitMillis === this.backlog.maxQueueMillis
+  }
+
   /**
    * Returns whether the call may run immediately. If not, call `wait`. In both cases, call `leave` when it has ended.
    */

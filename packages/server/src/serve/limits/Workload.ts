@@ -187,6 +187,18 @@ export class Workload {
     })
   }
 
+  /** Whether the connection of a running call has reached `maxCalls`, or a lane of its user is overloaded. */
+  isOverloaded(work: Work): boolean {
+    const lanes = Object.values(this.lanesByUser.get(work.user)!.byStore.get(work.store)!)
+    return this.hasMaxCalls({ ...work, lane: "wait" }) || lanes.some((lane) => lane.isOverloaded)
+  }
+
+  private hasMaxCalls(work: Work): boolean {
+    const { connection, store } = work
+    const calls = shareOf(competingCalls(work, connection.of(store)), competingCalls(work, connection.all))
+    return calls >= this.limits.maxCalls
+  }
+
   /** Counts a stream until it ends. */
   stream<A, R>(work: Work, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const counted = Effect.withFiber((fiber) => {
@@ -240,8 +252,7 @@ export class Workload {
     const [own, { all }] = [connection.of(work.store), connection]
     const held = shareOf(own.bytes[work.lane], all.bytes[work.lane])
     const ofUser = shareOf(lane.bytes, this.lanesByUser.get(work.user)!.bytes[work.lane])
-    if (shareOf(competingCalls(work, own), competingCalls(work, all)) >= maxCalls)
-      return tooManyCalls(name, "maxCalls", maxCalls, "server")
+    if (this.hasMaxCalls(work)) return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
     // All visitors without a login are one user, so one visitor could use up the limit of all visitors. They are exempt

@@ -9,7 +9,12 @@ import type { JobCells } from "../stored/JobCells.ts"
  * has the name of the process, which is in the session's cell. Each caller has read that cell already, so this costs no
  * further read.
  */
-export const addCleanup = (tx: TxView, session: SessionRef, { lists, name }: JobCells): void => {
+export const addCleanup = (tx: TxView, session: SessionRef, { lists, name }: JobCells, started?: number): void => {
   const exists = tx.get(session.existsKey)
-  Sessions.addCleanup(tx, session, lists.active, { kind: "jobs", name, worker: exists && existsOf(exists)?.name })
+  Sessions.addCleanup(tx, session, lists.active, {
+    kind: "jobs",
+    name,
+    worker: exists && existsOf(exists)?.name,
+    started
+  })
 }
