@@ -1,0 +1,112 @@
+/** A local worker whose slots share transactions (`SlotBatches.ts`) must do what one does whose slots don't. */
+import { Array, Effect, Fiber, Logger, Schema } from "effect"
+import { describe, expect, it, vi } from "vitest"
+import { Migrations } from "@weft/domain"
+import { CommitUnknown } from "@weft/domain/StoreError"
+import { storeError, unavailable } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import * as FarStore from "@weft/domain/test/FarStore"
+import { Sim } from "@weft/domain/testing/Sim"
+import { SlotBatches } from "../../packages/domain/src/data/leases/SlotBatches.ts"
+import { type Handler, items, type Kind, tuples } from "./kinds.ts"
+
+const noReply = storeError(new CommitUnknown({ message: "Lost", client: "", sequence: 0 }))
+
+interface Scenario {
+  readonly slots?: number
+  readonly count?: number
+  readonly padding?: number
+  readonly unreadable?: string
+  readonly handler?: Handler
+  /** Happens at the first commit after the eighth handler. An outage of two seconds follows a loss. */
+  readonly event?: "lostRequest" | "lostResponse" | "stop" | "migration" | "rival"
+}
+
+const play = (kind: Kind, { count = 24, event, handler, padding = 0, slots = 4, unreadable }: Scenario) => {
+  const [runs, log] = [Array.empty<string>(), new Set<string>()]
+  const program = Effect.gen(function* () {
+    const without = (refused?: string) => Schema.String.check(Schema.makeFilter((text) => text !== refused))
+    const value = without()
+    const own = kind.make({ value: without(unreadable), maxDeliveries: 2 })
+    let work = kind.make({ value, maxDeliveries: 2 })
+    const server = MemoryBackend.make({ limits: { requestBytes: 40_000 } })
+    const near = yield* FarStore.openProcess(server)
+    for (let i = 0; i < count; i++) yield* near.run(kind.put(work, String(i).padEnd(padding)))
+    let [pending, isDown, calls] = [event, false, 0]
+    const note: Handler = ({ number, value }) => Effect.sync(() => runs.push(`${value.trim()} #${number}`))
+    const commit: any = Effect.fnUntraced(function* (requests: Parameters<typeof server.commit>[0]) {
+      const now = runs.length >= 8 ? pending : undefined
+      if (now !== undefined) pending = undefined
+      if (now === "stop") worker.interruptUnsafe()
+      if (now === "rival") yield* near.run(kind.ways.process!(work, note))
+      if (now === "migration") {
+        work = kind.make({ value: Schema.Literal("migrated"), migratesFrom: value })
+        yield* near.run(Effect.ignore(Migrations.migrate(work)))
+      }
+      if (now !== "lostRequest" && now !== "lostResponse") return yield* server.commit(requests)
+      if (now === "lostResponse") yield* server.commit(requests)
+      isDown = true
+      return yield* noReply
+    })
+    const there = Effect.suspend(() => (calls++, isDown ? Effect.fail(unavailable("Down")) : Effect.sleep(1)))
+    const far = yield* FarStore.openProcess(FarStore.uncached({ ...server, commit }, { there }), { reportInterval: 0 })
+    const handle: Handler = (each) => Effect.andThen(note(each), handler?.(each) ?? Effect.void)
+    const from = server.sync!.version
+    const worker: Fiber.Fiber<unknown, unknown> = yield* Effect.forkChild(
+      far.run(kind.worker(own, handle, { concurrency: slots }))
+    )
+    yield* Effect.sleep("2 seconds")
+    const costs = { calls, commits: server.sync!.version - from }
+    isDown = false
+    yield* Effect.sleep("5 seconds")
+    const [hasEnded, handled] = [worker.pollUnsafe() !== undefined, runs.length]
+    yield* Fiber.interrupt(worker)
+    // Another worker gets what is left.
+    yield* Effect.forkChild(near.run(kind.worker(work, note)))
+    yield* Effect.sleep("1 second")
+    const dead = yield* near.run(kind.deadLetters(work))
+    const cells = yield* server.read({ keys: [], ranges: [{ start: "", end: "\xff" }] })
+    const inFlight = cells.ranges[0]!.filter(({ key }) => key.includes("inFlight")).length
+    return { ...costs, handled, seen: { runs: slots === 1 ? runs : runs.toSorted(), dead, hasEnded, inFlight, log } }
+  })
+  const logger = Logger.make(({ message }) => {
+    // Which call meets an outage first is a matter of timing.
+    if (!String(message).startsWith("Calls to the store")) log.add(String(message).replaceAll(/[\d.]+/g, ""))
+  })
+  // The cast is right, because each step has got its store.
+  const provided = Effect.provide(Effect.scoped(program), Logger.layer([logger]))
+  return new Sim().run(provided as Effect.Effect<Effect.Success<typeof program>>)
+}
+
+const scenarios: Record<string, Scenario> = {
+  "handlers of different lengths": { handler: ({ value }) => Effect.sleep((Number(value) * 7) % 11) },
+  "failures, and `done`": { handler: ({ done, value }) => [Effect.void, Effect.fail("no"), done][Number(value) % 3]! },
+  "an unreadable item": { unreadable: "13" },
+  "items that are too large together": { padding: 15_000 },
+  "a lost request": { event: "lostRequest", slots: 1 },
+  "a lost response": { event: "lostResponse", slots: 1 },
+  "a lost response for many slots": { event: "lostResponse" },
+  "a stop during a commit": { event: "stop" },
+  "a migration": { event: "migration", slots: 1 },
+  "a conflict with another process": { event: "rival" }
+}
+
+describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
+  it.each(Object.entries(scenarios))("%s", async (_, scenario) => {
+    const { seen } = await play(kind, scenario)
+    const join = vi.spyOn(SlotBatches.prototype, "join").mockImplementation((_fiber, _held, alone) => alone)
+    const alone = await play(kind, scenario).finally(() => join.mockRestore())
+    expect(seen).toEqual(alone.seen)
+    expect(seen.inFlight).toBe(0)
+  })
+
+  it("after a conflict with another process, slots work alone for a while", async () => {
+    expect((await play(kind, { count: 48, event: "rival" })).commits).toBeGreaterThan(40)
+  })
+
+  it("16 slots need one commit and a few reads for 16 items", async () => {
+    const [few, many] = [await play(kind, { slots: 16, count: 96 }), await play(kind, { slots: 16, count: 192 })]
+    expect([many.handled, many.commits - few.commits]).toEqual([192, 6])
+    expect(many.calls - few.calls).toBeLessThanOrEqual(6 * 6)
+  })
+})
