@@ -185,10 +185,13 @@ describe.each(ways)("each wait and stream, %s", (way) => {
         )
         yield* Effect.all([start(), handlers.close, produce(1)])
         yield* outage(Effect.andThen(handlers.open, Effect.sleep("2 seconds")))
+        // Long enough for the takers of a client to park. That is slow to simulate, so one fault has it.
+        const parks = isRemote && fault.read === unavailableError
+        if (parks) yield* Effect.sleep("28 seconds")
         yield* outage(produce(2))
         yield* produce(3)
         expect(unlike(/^123 waits$/)).toEqual({})
-        if (isRemote) return expect(untestedWaits(stage.sent)).toEqual([])
+        if (parks) expect(untestedWaits(stage.sent)).toEqual([])
         // The server has a log, too.
         if (way !== "locally") return
         // A workflow that stalls logs the failure of its job.

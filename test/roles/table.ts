@@ -42,7 +42,7 @@ const typed: Rows = {
   queue: {
     read: "offerReady offerAllReady takeBetweenReady peek values size isEmpty isFull delayed deadLetters changes",
     write: `offer offerIfRoom offerAll takeBetween pollUpTo clear retryDeadLetters removeDeadLetters lease end
-      acknowledge requeue`
+      park acknowledge requeue`
   },
   ref: { read: "get getVersioned changes", write: "set getAndSet compareAndSet replace reset" },
   counter: { read: "get changes", write: "add addAndGet set reset" },
@@ -54,7 +54,7 @@ const typed: Rows = {
   jobs: {
     read: `controls groupCounts check checkpoint untilContested schedules awaitResult get list failures events
       oldestAgeMillis counts childrenOf`,
-    write: `pause resume hold setLimits lease end acknowledge complete progress postpone recheck saveCheckpoint
+    write: `pause resume hold setLimits lease park end acknowledge complete progress postpone recheck saveCheckpoint
       cancellations schedule rest add addMany change repeat declare bulk cancel remove retry`
   },
   topic: { read: "messages next subscriptions values", write: "publishAll subscribe done seek unsubscribe trim" },

@@ -14,6 +14,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Iterable from "effect/Iterable"
 import {
   fitIntoExchange,
   type Restore,
@@ -31,7 +32,15 @@ import { beginWait } from "../client/retryingInOutages.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { payloadBytes } from "../protocol/calls/payloadBytes.ts"
 import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
-import { encodeEnd, encodeExit, type End, type LeaseSchemas, maxExchangeItems, type Response } from "./exchanges.ts"
+import {
+  encodeEnd,
+  encodeExit,
+  type End,
+  type LeaseSchemas,
+  maxExchangeItems,
+  maxRunningLeases,
+  type Response
+} from "./exchanges.ts"
 import type { Reader } from "./Reader.ts"
 
 /**
@@ -52,6 +61,8 @@ export interface ExchangeCalls<A, B> {
   readonly send: (rpc: Rpc, payload: any) => Effect.Effect<Response, StoreError, Remote>
   /** For a tuple space: the fields of the payload that say what to take. */
   readonly tuples?: { readonly template: string; readonly holder: string } | undefined
+  /** Whether the server prefers the waiting clients that hold few leases. */
+  readonly isBalanced?: boolean
   /** If set, a take skips the items that this client can't decode. Otherwise the take fails at such an item. */
   readonly reader?: Reader | undefined
 }
@@ -154,7 +165,8 @@ export class Exchanger<A, B> {
   private readonly unsent: Record<"acknowledge" | "end", Array<Ending<B>>> = { acknowledge: [], end: [] }
   /** The calls in flight. Those of callers that can't share are counted apart, and delay no others. */
   private readonly inFlight = { acknowledge: 0, end: 0, lease: 0, alone: 0 }
-  private leases = 0
+  /** The names of the leases that have not ended, oldest first. */
+  private readonly leases = new Set<string>()
   /** Whether the last take has found too few items. One wait is enough then. */
   private isDrained = true
   /** The most items that a call asks for. A server reads as many, so this shrinks if they are large. */
@@ -259,7 +271,7 @@ export class Exchanger<A, B> {
 
   private noteIfIdle(): void {
     const { acknowledge, alone, end, lease } = this.inFlight
-    if (this.leases + this.takers.size + acknowledge + alone + end + lease === 0) this.onIdle?.()
+    if (this.leases.size + this.takers.size + acknowledge + alone + end + lease === 0) this.onIdle?.()
   }
 
   /** Removes and returns the first takers that may join a call with these ends. */
@@ -337,12 +349,12 @@ export class Exchanger<A, B> {
       const isRefusal = (error: unknown) => StoreError.is(error) && !isStoreFailure(error)
       return Effect.suspend(() => Fiber.join(session.settle(this.send("end", id, ends, fields), isRefusal)))
     }
-    // Locks don't fence an `end`, so it must not take for their holder.
-    const sent = this.send(ends.length > 0 && caller === undefined ? "end" : "lease", id, ends, fields)
     const asCaller = <C, E>(self: Effect.Effect<C, E>) => (caller ? Effect.provideContext(self, caller) : self)
-    if (ends.length > 0) return asCaller(session.run(sent))
+    // Locks don't fence an `end`, so it must not take for their holder.
+    if (ends.length > 0) return asCaller(session.run(this.send(caller ? "lease" : "end", id, ends, fields)))
+    const running = calls.isBalanced === true ? Array.from(Iterable.take(this.leases, maxRunningLeases)) : []
     const all: Array<Effect.Effect<Response | "park" | "stop", StoreError>> = [
-      pinnedTo(remote, beginWait(calls.connection, sent)),
+      pinnedTo(remote, beginWait(calls.connection, this.send("lease", id, [], { ...fields, running }))),
       Deferred.await(stop)
     ]
     if (takers.some(({ mayPark }) => mayPark))
@@ -404,13 +416,11 @@ export class Exchanger<A, B> {
   }
 
   private grantOf(taken: Response["taken"][number]): Grant {
-    let unpin: (() => void) | undefined = this.session.pin()
-    this.leases++
+    const unpin = this.session.pin()
+    this.leases.add(taken.lease)
     const release = () => {
-      if (unpin === undefined) return
+      if (!this.leases.delete(taken.lease)) return
       unpin()
-      unpin = undefined
-      this.leases--
       this.noteIfIdle()
     }
     return { ...taken, release }

@@ -26,6 +26,9 @@ import { RequestId } from "./locks/fields.ts"
 /** The maximum number of ends, and of takes, in one exchange. */
 export const maxExchangeItems = 128
 
+/** The maximum number of leases by which a waiting client shows how busy it is. */
+export const maxRunningLeases = 8
+
 /** The options of a call that waits for a worker. It needs no stored result. */
 export const leasing = { runs: "standalone", permission: "write" } as const
 
@@ -126,7 +129,7 @@ export const decodeItem = <A>(name: string, { item }: LeaseSchemas<A, any>, json
     (why) => unreadableValue(name, why)
   )
 
-export interface Request<B> extends Pick<Exchange<B>, "id" | "keep" | "reader" | "want"> {
+export interface Request<B> extends Pick<Exchange<B>, "id" | "keep" | "reader" | "running" | "want"> {
   readonly ends: ReadonlyArray<{ readonly lease: string; readonly end: End<B> }>
 }
 
@@ -177,13 +180,16 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
     ends: ends.check(Schema.isMaxLength(maxExchangeItems)),
     want: count,
     keep: omittable(count),
+    running: omittable(Schema.Array(Schema.String).check(Schema.isMaxLength(maxRunningLeases))),
     ...readerField,
     ...fields
   }
   const run = (p: Request<B> & Schema.Struct.Type<F>, server: ServerCall, overrides: Partial<Exchange<B>>) => {
-    const exits = p.ends.map(({ end, lease }) => {
-      return { lease, exit: decodeExit(end), reader: end._tag === "Cancelled" ? end.reader : undefined }
-    })
+    const exits = p.ends.map(({ end, lease }) => ({
+      lease,
+      exit: decodeExit(end),
+      reader: end._tag === "Cancelled" ? end.reader : undefined
+    }))
     const request: Exchange<B> = { ...(p as Request<B>), ends: exits, ...overrides }
     const exchanged = exchange({ ...(p as Schema.Struct.Type<F>), ...request }, server)
     return Effect.flatMap(exchanged, (response) => responseOf(server.name, schemas, response))

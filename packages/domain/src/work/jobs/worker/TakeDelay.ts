@@ -11,6 +11,8 @@
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { isTestClock, monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import type { ExchangeSource } from "../../../data/leases/LeaseExchange.ts"
+import type { JobTaker } from "./JobTaker.ts"
 
 /** The delay approaches this many milliseconds. The first jobs add the most, because they matter most. */
 const maxDelayMillis = 48
@@ -50,5 +52,29 @@ export class TakeDelay {
   wait(jobs: number): Effect.Effect<void> {
     if (jobs === 0 || monotonicMillis(this.clock) < this.skipsUntilMillis || isTestClock(this.clock)) return Effect.void
     return Effect.sleep((maxDelayMillis * jobs) / (jobs + 2))
+  }
+}
+
+/**
+ * Returns the delay for one wait of a server's client. Without it, a busy client would get each job before a parked one
+ * has woken. It applies only to a new job after a long wait. Frequent jobs go to the waiting clients in turn.
+ */
+export const delayOfClient = (
+  taker: JobTaker<any>,
+  reader: number | undefined
+): NonNullable<ExchangeSource<never>["delayOf"]> => {
+  let sinceMillis: number | undefined
+  return (tx, session, countRunning) => {
+    const nowMillis = tx.nowMillis()
+    if (nowMillis - (sinceMillis ??= nowMillis) < skipMillis) return undefined
+    const [job] = taker.find(tx, 1, session.id, reader)
+    // The search has only moved jobs, and must commit before it continues.
+    if (job === undefined) return Effect.void
+    const jobs = nowMillis - job.metadata.ready < skipMillis ? countRunning() : 0
+    if (jobs === 0) return undefined
+    return Effect.clockWith((clock) => {
+      sinceMillis = undefined
+      return new TakeDelay(clock).wait(jobs)
+    })
   }
 }
