@@ -43,6 +43,7 @@ const given = {
   read: [encode(["a"])],
   write: [],
   modes: ["a"],
+  ends: [{ lease: "a", end: { _tag: "Succeeded", result: undefined } }],
   stamp: "0".repeat(11)
 }
 
@@ -51,7 +52,7 @@ const typedPayloadOf = (fields: Schema.Struct.Fields, series: string) => {
   const id = { series, sequence: 1 }
   const objects = [[], {}, id, ["a", 1], { key: "a" }, { field: "a" }, new Uint8Array(1), new Stamp(1, 0), { last: 0 }]
   const words = ["start", "first", "handler", "lock", "waiting", "cancel", "cancelAll"]
-  const values = ["a", 1, true, ...objects, { _tag: "Succeeded", result: undefined }, ...words, null, undefined]
+  const values = ["a", 1, true, ...objects, ...words, null, undefined]
   return payloadOf(fields, { ...given, id, series }, values)
 }
 
