@@ -33,6 +33,8 @@ export interface Options {
   readonly faultRate: number | undefined
   /** Whether each server reads a store over the network from a replica, which can `lag`. */
   readonly hasReplicas?: boolean
+  /** Makes the server that `start` starts. Default: that of the bank. */
+  readonly serve?: (options: StoreServer.Options) => Layer.Layer<never, unknown, Store | Backend>
 }
 
 /** The store never loses a change here, because the checker could then not reject a gap. */
@@ -82,12 +84,13 @@ export class Cluster {
     return this.options.faultRate !== undefined
   }
 
-  /** Starts a server of the bank. */
+  /** Starts a server that knows the users. */
   start(name: string): void {
     const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
     const options = { token: Redacted.make("administrator"), users: this.tokens(), updates: Stream.fromQueue(updates) }
     this.updates.set(name, updates)
-    this.launch(name, Layer.provide(StoreServer.layerWith(bank, options), Store.layer()))
+    const served = this.options.serve?.(options) ?? StoreServer.layerWith(bank, options)
+    this.launch(name, Layer.provide(served, Store.layer()))
   }
 
   /** Starts any server. */

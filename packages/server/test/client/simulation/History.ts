@@ -2,25 +2,18 @@
  * One history: three users work while faults come and go. Then all faults heal, and the users must make progress.
  * Finally their tokens are revoked, and their streams must end. The seed decides all of it.
  */
-import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import * as Headers from "effect/http/Headers"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
-import * as Metric from "effect/Metric"
 import * as Option from "effect/Option"
 import type { RequestEncoded } from "effect/rpc/RpcMessage"
 import * as Stream from "effect/Stream"
 import { DCounter, type Store } from "@weft/domain"
 import type { Change } from "@weft/domain/Changes"
 import * as Sessions from "@weft/domain/Sessions"
-import * as FarStore from "@weft/domain/test/FarStore"
-import { Prng } from "@weft/domain/testing/Prng"
-import { Sim } from "@weft/domain/testing/Sim"
 import { permissions } from "../../../src/auth/Permissions.ts"
-import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import * as Collections from "../../../src/Collections.ts"
 import { batchTag } from "../../../src/collections/batches.ts"
 import { type CallId, fromHeaders } from "../../../src/protocol/calls/callId.ts"
@@ -32,8 +25,9 @@ import { type FaultContext, injectFault } from "./faults.ts"
 import type { Host } from "./Host.ts"
 import { type Cell, type Hold, Ledger } from "./Ledger.ts"
 import { Network } from "./Network.ts"
+import { playHistory } from "./play.ts"
 import { type Activity, leaseMillis, User } from "./User.ts"
-import { World } from "./World.ts"
+import type { World } from "./World.ts"
 
 /** Faults begin within this time, in milliseconds. */
 const stormMillis = 1500
@@ -294,35 +288,4 @@ class History implements FaultContext {
   readonly forgetChanges = Effect.suspend(() => commitUnrelated(this.recentCommits === shortLog ? shortLog + 1 : 0))
 }
 
-/** Plays the history of a seed. The result has its log, its counts and its violations. */
-export const play = (seed: number): Promise<World> => {
-  const prng = new Prng(seed)
-  // With a seed, tasks that are ready run in any order. Without one, they run as Effect's own scheduler has them.
-  const sim = new Sim({ seed: prng.chance(0.5) ? seed : undefined, idleIterations: 1 })
-  const played = Effect.gen(function* () {
-    const world = new World(sim, prng, yield* Effect.context<never>())
-    const history = new History(world)
-    const { cluster, network } = history
-    const direct = Effect.gen(function* () {
-      const { run } = yield* FarStore.openProcess(cluster.store)
-      const exit = yield* Effect.exit(run(history.play))
-      if (exit._tag === "Success") return
-      const found = Cause.squash(exit.cause)
-      for (const violation of Array.isArray(found) ? found : [Cause.pretty(exit.cause)]) world.violate(violation)
-    })
-    yield* Fiber.await(world.addHost("director").start(Effect.scoped(direct)))
-    for (const host of world.hosts) host.pause()
-    network.close()
-    if (cluster.faults.total > 0) world.counts.set("fault: call to the store", cluster.faults.total)
-    return world
-  })
-  const names = new Prng(seed)
-  const nextName = () => Array.from({ length: 16 }, () => names.below(36).toString(36)).join("")
-  return sim.run(
-    played.pipe(
-      Effect.provideService(RandomNames, nextName),
-      Effect.provide(Logger.layer([])),
-      Effect.provideService(Metric.MetricRegistry, new Map())
-    )
-  )
-}
+export const play = (seed: number): Promise<World> => playHistory(seed, (world) => new History(world))

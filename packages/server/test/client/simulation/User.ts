@@ -30,7 +30,7 @@ export type Activity = "note" | "pay" | "lock" | "queue"
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
 
 /** Returns the name of a call's outcome: the most informative of its reasons. */
-const outcomeOf = (exit: Exit.Exit<unknown, unknown>): string => {
+export const outcomeOf = (exit: Exit.Exit<unknown, unknown>): string => {
   if (Exit.isSuccess(exit)) return "ok"
   if (Cause.hasDies(exit.cause)) return `defect ${Cause.pretty(exit.cause)}`
   if (Cause.hasInterruptsOnly(exit.cause)) return "interrupted"

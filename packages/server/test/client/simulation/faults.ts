@@ -25,15 +25,18 @@ export interface FaultContext {
   readonly forgetChanges: Effect.Effect<void, unknown, Store>
 }
 
-interface Target {
-  readonly user: User
+interface Target<U> {
+  readonly user: U
   /** The server to which the user has last sent something. */
   readonly server: string
   /** Waits as long as the fault lasts. */
   readonly lasts: Effect.Effect<void, unknown, Store>
 }
 
-type Fault = (stage: FaultContext, target: Target) => Effect.Effect<unknown, unknown, Store>
+type Fault<U = Pick<User, "host">> = (
+  stage: Pick<FaultContext, "cluster" | "network" | "world">,
+  target: Target<U>
+) => Effect.Effect<unknown, unknown, Store>
 
 /** Runs `begin`, and after `lasts` the function that it has returned. */
 export const during = (lasts: Effect.Effect<unknown, unknown, Store>, begin: () => () => void) =>
@@ -79,7 +82,7 @@ const ofServers: Record<string, Fault> = {
   }
 }
 
-const ofUsers: Record<string, Fault> = {
+const ofClients: Record<string, Fault> = {
   "client partitioned": ({ network }, { lasts, user }) =>
     during(lasts, () => network.partition(isolate(user.host.name))),
   "client hears nothing": ({ network }, { lasts, user }) =>
@@ -88,7 +91,14 @@ const ofUsers: Record<string, Fault> = {
     during(lasts, () => {
       host.pause()
       return () => host.wake()
-    }),
+    })
+}
+
+/** The faults that need only the host of a client. */
+export const faultsOfHosts = { ...ofServers, ...ofClients }
+
+const ofUsers: Record<string, Fault<User>> = {
+  ...ofClients,
   "client sleeps for hours": ({ network, world }, { lasts, user: { host } }) => {
     const night = Effect.all([lasts, hoursPass(world), Effect.sleep(50)])
     return during(night, () => {
@@ -117,7 +127,7 @@ const ofUsers: Record<string, Fault> = {
   })
 }
 
-const faults = { ...ofServers, ...ofUsers }
+const faults: Record<string, Fault<User>> = { ...ofServers, ...ofUsers }
 
 export const faultNames = Object.keys(faults)
 

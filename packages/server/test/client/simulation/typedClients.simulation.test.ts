@@ -4,20 +4,9 @@
  * of fault and of outcome has occurred. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
  */
 import { expect, it } from "vitest"
-import { chooseSeed } from "@weft/domain/testing/Prng"
-import { isFullScale } from "@weft/domain/testing/scale"
 import { faultNames } from "./faults.ts"
 import { play } from "./History.ts"
-
-const givenCount = process.env["WEFT_HISTORIES"]
-const count = Number(givenCount ?? (isFullScale ? 20_000 : 20))
-/** Each event of `mustOccur` must occur within this many histories. */
-const coveringCount = 300
-const first = chooseSeed()
-/** A run continues after a violation, until this many histories have had one. */
-const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 3)
-
-const kindsOf = (prefix: string, names: ReadonlyArray<string>) => names.map((name) => `${prefix}: ${name}`)
+import { count, expectNoViolations, first, kindsOf, timeout } from "./play.ts"
 
 /** Histories without one of these would prove less than they seem to. */
 const mustOccur = [
@@ -35,26 +24,10 @@ const mustOccur = [
 
 it(
   `calls take effect in order and as reported, stale holders can't commit, streams are exact, in ${count} histories`,
-  { timeout: Math.max(count, coveringCount) * 5000 },
+  { timeout },
   async () => {
-    const totals = new Map<string, number>()
-    const before = process.cpuUsage()
-    let [seed, faulty] = [first, 0]
-    const missing = () => mustOccur.filter((kind) => !totals.has(kind))
-    const continues = () => givenCount === undefined && seed < first + coveringCount && missing().length > 0
-    for (; (seed < first + count || continues()) && faulty < maxFaulty; seed++) {
-      const { counts, log, violations } = await play(seed)
-      for (const [kind, n] of counts) totals.set(kind, (totals.get(kind) ?? 0) + n)
-      if (violations.length > 0) faulty++
-      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run client/simulation`
-      expect.soft(violations, `${log.join("\n")}\nreplay: ${replay}`).toEqual([])
-      if ((seed - first) % 500 === 499) console.log(`${seed - first + 1} of ${count} histories`)
-    }
-    const { system, user } = process.cpuUsage(before)
-    const lines = [...totals].map(([kind, n]) => `${kind.padEnd(40)}${String(n).padStart(9)}`).sort()
-    console.log(`seeds ${first} to ${seed - 1}, ${Math.round((system + user) / 1e6)} s of CPU\n${lines.join("\n")}`)
-    if (seed - first >= 20) expect(totals.get("batch: history with one")).toBeGreaterThan((seed - first) / 2)
-    if (seed - first >= coveringCount) expect(missing()).toEqual([])
+    const { played, totals } = await expectNoViolations("typedClients.simulation", play, mustOccur)
+    if (played >= 20) expect(totals.get("batch: history with one")).toBeGreaterThan(played / 2)
   }
 )
 

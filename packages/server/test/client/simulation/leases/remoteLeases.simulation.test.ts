@@ -1,0 +1,27 @@
+/**
+ * Random histories of clients that lease jobs, items and tuples through two servers. They use only public handles, and
+ * know nothing of payloads or cells. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
+ */
+import { expect, it } from "vitest"
+import { count, expectNoViolations, first, kindsOf, timeout } from "../play.ts"
+import { kinds } from "./api.ts"
+import { ways } from "./Consumer.ts"
+import { play } from "./History.ts"
+
+/** Histories without one of these would prove less than they seem to. */
+const mustOccur = [
+  ...kinds.flatMap((kind) => ways[kind].map((way) => `delivery: ${kind}.${way}`)),
+  ...["cut", "doubled"].flatMap((fault) => kindsOf(fault, ["lease", "end", "acknowledge", "finish"])),
+  ...["done", "complete", "progress", "finish"].flatMap((call) => [`${call}: ok`, `stale: ${call}`]),
+  ...kindsOf("fault", ["client killed", "client paused", "server killed", "server shut down"]),
+  ...kindsOf("handler", ["succeeded", "failed", "interrupted"]),
+  "delivery: after a lost session"
+]
+
+it(`no lease is lost or doubled, and no stale call takes effect, in ${count} histories`, { timeout }, async () => {
+  await expectNoViolations("remoteLeases.simulation", play, mustOccur)
+})
+
+it("the same seed always gives the same history", async () => {
+  expect((await play(first)).log, `seed ${first}`).toEqual((await play(first)).log)
+})
