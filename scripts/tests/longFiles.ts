@@ -125,6 +125,7 @@ const takingLong = [
   "test/copies/sameVersion.test.ts",
   "test/effect/activities.test.ts",
   "test/joins/law.test.ts",
+  "test/leases/slotBatches.test.ts",
   "test/newFields/matrix.test.ts",
   "test/roles/dashboard.test.ts",
   "test/roles/server.test.ts",

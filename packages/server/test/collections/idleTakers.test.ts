@@ -1,5 +1,5 @@
 /** An item wakes one of the clients that wait in a plain take (`ClientWakeUps.ts`). In simulated time. */
-import { Array, Effect, Fiber, Schema, Stream } from "effect"
+import { Array, Effect, Fiber, Layer, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { DPriorityQueue, DQueue, Store } from "@weft/domain"
@@ -15,14 +15,9 @@ const { mails, pair, urgent } = Collections.remote(api)
 const offer = (count: number) => api.mails.offerAll(Array.range(1, count))
 
 /** The wait of a client that never sends its take. */
-const deadTaker = () => (api.mails as any).wakeUps.untilReady(1) as Effect.Effect<void, unknown, Store.Store>
+const deadTaker = () => (api.mails as any).wakeUps.untilReady(1) as Effect.Effect<void, unknown, Store>
 
-type Row = [
-  string,
-  Effect.Effect<unknown, unknown, Collections.Remote>,
-  Effect.Effect<unknown, unknown, Store.Store>,
-  number
-]
+type Row = [string, Effect.Effect<unknown, unknown, Collections.Remote>, Effect.Effect<unknown, unknown, Store>, number]
 
 it.each<Row>([
   ["take", mails.take, offer(1), 1],
@@ -52,16 +47,17 @@ it.each<Row>([
 
 it("dead takers delay an item only once, however many they are", () =>
   withApi(api, function* ({ connect, local, serve }) {
-    const onServer = Effect.provideService(Store.Store, yield* serve("a", 1))
+    const onServer = Effect.provideService(Store, yield* serve("a", 1))
     for (let i = 0; i < 5; i++) yield* Effect.forkChild(onServer(deadTaker()))
     const taker = yield* Effect.delay((yield* connect("a")).start(mails.take), 100)
     yield* Effect.delay(local(offer(1)), "1 second")
-    expect(yield* Effect.timeout(Fiber.join(taker), 300)).toBe(1)
+    yield* Effect.sleep(200)
+    expect(taker.pollUnsafe()).toBeUndefined()
+    expect(yield* Effect.timeout(Fiber.join(taker), 100)).toBe(1)
   }))
 
 it("under a TestClock, a dead taker delays no other", () =>
   Effect.all([offer(1), deadTaker(), deadTaker()]).pipe(
-    Effect.provide(Store.layerMemory),
-    Effect.provide(TestClock.layer()),
+    Effect.provide(Layer.provideMerge(Store.layerMemory, TestClock.layer())),
     Effect.runPromise
   ))

@@ -68,6 +68,7 @@ export class SlotBatches<H extends LeasedItem> {
     const batched = Effect.flatMap(Deferred.await(ended), (was) =>
       was === undefined ? acknowledge : Exit.succeed(was)
     )
+    // An end runs again after a failure, and its batch is over by then.
     let tries = 0
     return Effect.suspend(() => (tries++ === 0 ? batched : acknowledge))
   }
