@@ -1,28 +1,31 @@
 /** A local worker whose slots share transactions (`SlotBatches.ts`) must do what one does whose slots don't. */
-import { Array, Effect, Fiber, Logger, Schema } from "effect"
-import { describe, expect, it, vi } from "vitest"
-import { Migrations } from "@weft/domain"
+import { Array, Clock, Effect, Fiber, Logger, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { Migrations, Sessions } from "@weft/domain"
 import { CommitUnknown } from "@weft/domain/StoreError"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Sim } from "@weft/domain/testing/Sim"
-import { SlotBatches } from "../../packages/domain/src/data/leases/SlotBatches.ts"
 import { type Handler, items, type Kind, tuples } from "./kinds.ts"
 
 const noReply = storeError(new CommitUnknown({ message: "Lost", client: "", sequence: 0 }))
 
 interface Scenario {
+  /** Gives the worker another clock than its store has, so that its slots share nothing. */
+  readonly isAlone?: boolean
+  readonly leaseMillis?: number
   readonly slots?: number
   readonly count?: number
   readonly padding?: number
   readonly unreadable?: string
   readonly handler?: Handler
-  /** Happens at the first commit after the eighth handler. An outage of two seconds follows a loss. */
+  /** Happens at the first take after the eighth handler. An outage of a minute follows a loss. */
   readonly event?: "lostRequest" | "lostResponse" | "stop" | "migration" | "rival"
 }
 
-const play = (kind: Kind, { count = 24, event, handler, padding = 0, slots = 4, unreadable }: Scenario) => {
+const play = (kind: Kind, scenario: Scenario) => {
+  const { count = 24, event, handler, isAlone, leaseMillis = 600_000, padding = 0, slots = 4, unreadable } = scenario
   const [runs, log] = [Array.empty<string>(), new Set<string>()]
   const program = Effect.gen(function* () {
     const without = (refused?: string) => Schema.String.check(Schema.makeFilter((text) => text !== refused))
@@ -35,7 +38,10 @@ const play = (kind: Kind, { count = 24, event, handler, padding = 0, slots = 4, 
     let [pending, isDown, calls] = [event, false, 0]
     const note: Handler = ({ number, value }) => Effect.sync(() => runs.push(`${value.trim()} #${number}`))
     const commit: any = Effect.fnUntraced(function* (requests: Parameters<typeof server.commit>[0]) {
-      const now = runs.length >= 8 ? pending : undefined
+      const takes = requests.some(({ writes }) =>
+        writes.some((each) => each._tag === "Set" && each.key.includes("inFlight"))
+      )
+      const now = takes && runs.length >= 8 ? pending : undefined
       if (now !== undefined) pending = undefined
       if (now === "stop") worker.interruptUnsafe()
       if (now === "rival") yield* near.run(kind.ways.process!(work, note))
@@ -48,17 +54,25 @@ const play = (kind: Kind, { count = 24, event, handler, padding = 0, slots = 4, 
       isDown = true
       return yield* noReply
     })
-    const there = Effect.suspend(() => (calls++, isDown ? Effect.fail(unavailable("Down")) : Effect.sleep(1)))
+    const there = Effect.suspend(() => {
+      calls++
+      return isDown ? Effect.fail(unavailable("Down")) : Effect.sleep(1)
+    })
     const far = yield* FarStore.openProcess(FarStore.uncached({ ...server, commit }, { there }), { reportInterval: 0 })
     const handle: Handler = (each) => Effect.andThen(note(each), handler?.(each) ?? Effect.void)
     const from = server.sync!.version
     const worker: Fiber.Fiber<unknown, unknown> = yield* Effect.forkChild(
-      far.run(kind.worker(own, handle, { concurrency: slots }))
+      far.run(kind.worker(own, handle, { concurrency: slots })).pipe(
+        Effect.provideService(Sessions.Lease, leaseMillis),
+        Effect.updateService(Clock.Clock, (clock) => (isAlone === true ? Object.create(clock) : clock))
+      )
     )
     yield* Effect.sleep("2 seconds")
     const costs = { calls, commits: server.sync!.version - from }
+    if (isDown) yield* Effect.sleep("1 minute")
+    expect(pending).toBeUndefined()
     isDown = false
-    yield* Effect.sleep("5 seconds")
+    yield* Effect.sleep("30 seconds")
     const [hasEnded, handled] = [worker.pollUnsafe() !== undefined, runs.length]
     yield* Fiber.interrupt(worker)
     // Another worker gets what is left.
@@ -86,6 +100,7 @@ const scenarios: Record<string, Scenario> = {
   "a lost request": { event: "lostRequest", slots: 1 },
   "a lost response": { event: "lostResponse", slots: 1 },
   "a lost response for many slots": { event: "lostResponse" },
+  "a lost response, and then a lost lease": { event: "lostResponse", slots: 1, leaseMillis: 10_000 },
   "a stop during a commit": { event: "stop" },
   "a migration": { event: "migration", slots: 1 },
   "a conflict with another process": { event: "rival" }
@@ -94,8 +109,7 @@ const scenarios: Record<string, Scenario> = {
 describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
   it.each(Object.entries(scenarios))("%s", async (_, scenario) => {
     const { seen } = await play(kind, scenario)
-    const join = vi.spyOn(SlotBatches.prototype, "join").mockImplementation((_fiber, _held, alone) => alone)
-    const alone = await play(kind, scenario).finally(() => join.mockRestore())
+    const alone = await play(kind, { ...scenario, isAlone: true })
     expect(seen).toEqual(alone.seen)
     expect(seen.inFlight).toBe(0)
   })
@@ -107,6 +121,7 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
   it("16 slots need one commit and a few reads for 16 items", async () => {
     const [few, many] = [await play(kind, { slots: 16, count: 96 }), await play(kind, { slots: 16, count: 192 })]
     expect([many.handled, many.commits - few.commits]).toEqual([192, 6])
+    expect((await play(kind, { isAlone: true })).commits).toBeGreaterThan(2 * 24)
     expect(many.calls - few.calls).toBeLessThanOrEqual(6 * 6)
   })
 })

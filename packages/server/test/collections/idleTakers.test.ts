@@ -56,6 +56,12 @@ it("dead takers delay an item only once, however many they are", () =>
     expect(yield* Effect.timeout(Fiber.join(taker), 100)).toBe(1)
   }))
 
+it("a wait that runs again does not skip its own item", () =>
+  withApi(api, function* ({ local }) {
+    const wait = deadTaker()
+    yield* Effect.timeout(local(Effect.all([offer(1), wait, wait])), 100)
+  }))
+
 it("under a TestClock, a dead taker delays no other", () =>
   Effect.all([offer(1), deadTaker(), deadTaker()]).pipe(
     Effect.provide(Layer.provideMerge(Store.layerMemory, TestClock.layer())),

@@ -46,6 +46,7 @@ import {
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 import { trackedEnd } from "./LocalWork.ts"
+import type { Unreadable } from "./readers.ts"
 import { runStoreWorker } from "./runStoreWorker.ts"
 import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
 import type { ItemWorker, SlotLeases } from "./workerSlots.ts"
@@ -64,15 +65,6 @@ export interface LeasedItem {
    * at the end of the handler or scope. It returns `false` if the lease was lost.
    */
   lateRemoval?: Effect.Effect<boolean, StoreError, any>
-}
-
-/**
- * The result of a take that has met an item that this process can't decode, and has left it for another process.
- * `unreadable` is the item's label.
- */
-export interface Unreadable {
-  readonly unreadable: string
-  readonly why: string
 }
 
 /**
@@ -128,7 +120,7 @@ export interface ItemProvider<H extends LeasedItem> {
 /** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
 
-export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /**
  * Takes one item under the session of this process, and waits for one. It runs uninterruptibly, and wraps its waits in

@@ -17,7 +17,7 @@ import { releaseInBackground, wasCommitted } from "../../stm/run/eventually.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { shapeOf } from "../collections/queue/GroupTake.ts"
 import * as Sessions from "../sessions/Sessions.ts"
-import type { LeasedItem, Restore, Unreadable } from "./LeasedHandlers.ts"
+import type { Unreadable } from "./readers.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 
@@ -44,7 +44,7 @@ interface Slot<H> {
 /** A failure or a conflict with another process is likely to recur. So the worker then ends this many items alone. */
 const unbatchedItems = 256
 
-export class SlotBatches<H extends LeasedItem> {
+export class SlotBatches<H extends { readonly session: Sessions.Session; readonly state?: string }> {
   private readonly base: Collection<any>
   private readonly steps: BatchSteps<H>
   /** The slots of the next batch, by the items that they have handled. */
@@ -74,7 +74,10 @@ export class SlotBatches<H extends LeasedItem> {
   }
 
   /** Returns what the batch of `previous` has taken for the same slot, if anything. */
-  take(restore: Restore, previous: H | undefined): StoreEffect<H | Unreadable | undefined> {
+  take(
+    restore: <A>(wait: Effect.Effect<A>) => Effect.Effect<A>,
+    previous: H | undefined
+  ): StoreEffect<H | Unreadable | undefined> {
     const slot = previous && this.ready.get(previous)
     if (slot === undefined) return Effect.undefined
     const next = Deferred.await((slot.next = Deferred.makeUnsafe()))

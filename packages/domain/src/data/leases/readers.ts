@@ -44,3 +44,12 @@ export const forReader = (owner: object, reader: number | undefined): object => 
   }
   return all.get(reader)!
 }
+
+/**
+ * The result of a take that has met an item that this process can't decode, and has left it for another process.
+ * `unreadable` is the item's label.
+ */
+export interface Unreadable {
+  readonly unreadable: string
+  readonly why: string
+}
