@@ -186,6 +186,17 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
       expect(stage.started).toEqual(["3 1"])
     }))
 
+  it("a retry that waits behind another taker gets the item that its first copy has taken", () =>
+    onStage(function* (stage) {
+      const send = yield* byHand(stage)
+      const copy = Effect.delay(Effect.forkChild(send("lease", 1, { want: 1 })), 100)
+      const first = yield* copy
+      yield* Effect.delay(stage.start(process(stage.remote.work, stage.noting())), 100)
+      const second = yield* copy
+      yield* Effect.delay(stage.put(["0"]), 100)
+      expect(yield* Effect.timeout(Fiber.join(second), 2_000)).toEqual(yield* Fiber.join(first))
+    }))
+
   it("refuses repeated and overlong names, and ignores those of another session", () =>
     onStage(function* (stage, { connect }) {
       yield* stage.put(["0"])
