@@ -44,13 +44,10 @@ const maxRunMillis = 600_000
 /** How long an undisturbed call may take. It is less than any lease or poll, which could hide a lost wake-up. */
 const promptMillis = 4_000
 
-/** What each earlier request adds to the wait for a lock: its hold, and the lag of the stream that shows its release. */
-const handOverMillis = 50
-
 const user = "the administrator"
 
 /** How long a call may take if it has nothing to wait for. */
-const allowedMillis = (plan: Plan, { call, start }: RunningCall, all: ReadonlyArray<RunningCall>): number => {
+const allowedMillis = (plan: Plan, { call }: RunningCall): number => {
   if (plan.faults.length > 0 && operationsOf(call.steps).some((each) => rowOf(each).retriesInOutages)) return Infinity
   const outages = plan.events.filter(({ is }) => ["pause", "kill", "killServer", "move", "drop"].includes(is))
   const outageMillis = outages.reduce(
@@ -58,12 +55,7 @@ const allowedMillis = (plan: Plan, { call, start }: RunningCall, all: ReadonlyAr
     0
   )
   const mayAwaitTimeout = (needsLock(call) && isDisturbed(plan)) || (hasServer(plan) && plan.faults.length > 0)
-  const ahead = all.filter((other) => other.start.tick < start.tick && other.observation!.end.tick > start.tick)
-  return (
-    outageMillis +
-    (needsLock(call) ? ahead.length * handOverMillis : 0) +
-    (mayAwaitTimeout ? recoveryMillis : promptMillis)
-  )
+  return outageMillis + (mayAwaitTimeout ? recoveryMillis : promptMillis)
 }
 
 const tracer = Tracer.make({ span: (options) => new Tracer.NativeSpan(options) })
@@ -186,11 +178,10 @@ const direct = Effect.fnUntraced(function* (plan: Plan, history: History, world:
   const director = new Director(plan, history, yield* makeStage(plan, history, world, network))
   yield* director.run()
   if (!isDisturbed(plan) && !history.situations.has("a call still waits at the end")) yield* expectNoSession(history)
-  const { calls } = director
-  for (const running of calls) {
+  for (const running of director.calls) {
     const { call, observation, start, who } = running
     const millis = observation!.end.millis - start.millis
-    if (millis > allowedMillis(plan, running, calls) && !mayWait(call.steps))
+    if (millis > allowedMillis(plan, running) && !mayWait(call.steps))
       history.fail("stall", `${who} at ${start.millis.toFixed(1)} ms has taken ${Math.round(millis)} ms`)
   }
 })

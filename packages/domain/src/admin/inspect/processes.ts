@@ -8,7 +8,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as modeOps from "../../data/coordination/internal/modeOps.ts"
 import { type Key, type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { treePrefix } from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import * as lockOps from "../../data/locks/internal/lockOps.ts"
 import { checkAction } from "../../data/sessions/cleanup.ts"
@@ -98,9 +97,7 @@ export const lockRequests: Effect.Effect<ReadonlyArray<LockRequest>, StoreError,
   Store,
   "inspect.locks",
   (tx) => [
-    ...lockOps
-      .names(tx)
-      .flatMap((tree) => lockOps.list(tx, treePrefix(tree)).map((request) => ({ ...request, isTree: true, tree }))),
+    ...lockOps.listAll(tx).map((request) => ({ ...request, isTree: true })),
     ...modeOps.listAll(tx).map(({ granted, kind, mode, name, owner, sid, since, stamp, weight }): LockRequest => ({
       isTree: false,
       tree: kind,

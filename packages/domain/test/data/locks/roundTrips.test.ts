@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
+import { lockRequests } from "../../../src/admin/inspect/processes.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { DMap, Lock, Store } from "../../../src/index.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
@@ -108,3 +109,21 @@ it("a request waits for a holder whose tickets are older than the request's base
       expect(yield* one(balances.get(1))).toEqual(Option.some(1))
     })
   ))
+
+it.each([2, 200])("the status of %i locks takes two round trips, and that of all trees and semaphores three", (count) =>
+  simulated(
+    Effect.gen(function* () {
+      const open = farStore()
+      const [service, operator] = [yield* open(), yield* open()]
+      for (let id = 0; id < count; id++)
+        for (const lock of [lockOf(id), Lock.make(`tree ${id % 20}`).read("/")]) yield* service.run(lock.scoped)
+      yield* Effect.forkScoped(service.run(accounts.read("/accounts").withLock(Effect.void)))
+      yield* Effect.sleep(100)
+      const status = yield* operator.run(accounts.status)
+      expect(status.filter(({ state }) => state === "holds")).toHaveLength(3 * count)
+      expect(status.filter(({ state }) => state === "waits").map(({ mode }) => mode)).toEqual(["IS", "S"])
+      expect(yield* operator.run(roundTripsOf(accounts.status))).toBe(2)
+      expect(yield* operator.run(roundTripsOf(lockRequests))).toBe(3)
+    })
+  )
+)

@@ -230,16 +230,17 @@ export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>)
   tx.prefetch([], ranges)
   for (const range of ranges) {
     const tickets = tx.range(range).filter(({ value }) => isReadable(tx, value))
-    tx.prefetch(
-      tickets.map(({ key, value }) => actionKeyOf(tree, key, value)),
-      []
-    )
+    tx.prefetch(tickets.map(actionKeyOf), [])
     for (const { key, value } of tickets) yield requestOf(tx, tree, key, value)
   }
 }
 
-const actionKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
-  Cells.actionPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
+interface Ticket {
+  readonly key: Key
+  readonly value: Value
+}
+
+const actionKeyOf = ({ key, value }: Ticket): Key => Cells.actionPrefix(sidOfTicket(value)) + Cells.stampOf(key)
 
 /**
  * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
@@ -314,21 +315,43 @@ const blocksUpgrade = (
   return stamp < base || latestBlocker(tx, cleanup.tree, cleanup.nodes, stamp) === undefined
 }
 
-/** Returns all tickets of a tree, for `status`. */
-export const list = (tx: TxView, tree: Key) => {
-  // Caches the state of each request by its stamp. A request may have thousands of tickets, and computing its state
-  // reads all of them.
+/** Returns all tickets of a tree, for `status`. Costs two round trips. */
+export const list = (tx: TxView, tree: Key) => statusOf(tx, tree, fetchRequests(tx, tree))
+
+/** As `list`, for all trees. */
+export const listAll = (tx: TxView) =>
+  [...Map.groupBy(fetchRequests(tx, Cells.root), treeNameOf)].flatMap(([tree, tickets]) =>
+    statusOf(tx, Cells.treePrefix(tree), tickets).map((status) => ({ ...status, tree }))
+  )
+
+const treeNameOf = ({ key }: Ticket): string => String(KeyDecode.decodePart(key, Cells.root.length).part)
+
+/** Returns the tickets below a prefix, and fetches all their cleanup actions at once. */
+const fetchRequests = (tx: TxView, start: Key): ReadonlyArray<Ticket> => {
+  const tickets = tx.range({ start, end: prefixEnd(start) })
+  tx.prefetch([...new Set(tickets.map(actionKeyOf))], [])
+  return tickets
+}
+
+/** `all` has every ticket of the tree, so it shows who blocks whom without further reads. */
+const statusOf = (tx: TxView, tree: Key, all: ReadonlyArray<Ticket>) => {
+  const tickets = all.map(({ key, value }) => ({ key, value, ...Cells.ticketOf(key, tree) }))
+  // The tickets of one node and mode are in the order of their stamps.
+  const earliest = new Map(tickets.toReversed().map(({ mode, node, stamp }) => [mode + node, stamp]))
+  const isBlocked = ({ cleanup, stamp }: StoredRequest) =>
+    cleanup.nodes.some(({ mode, node }) =>
+      Rules.conflictingModes[mode]!.some((other) => (earliest.get(other + node) ?? stamp) < stamp)
+    )
+  // Caches the state of each request by its stamp, because a request may have thousands of tickets.
   const known = new Map<Key, { owner: string; session: string; since: number | undefined; state: "holds" | "waits" }>()
-  return tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
-    const { mode, node, stamp } = Cells.ticketOf(key, tree)
+  return tickets.map(({ key, mode, node, stamp, value }) => {
     if (!known.has(stamp)) {
       const request = requestOf(tx, tree, key, value)
-      const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
       known.set(stamp, {
         owner: request?.cleanup.owner ?? "a session that has ended",
         session: sidOfTicket(value),
         since: request?.cleanup.since,
-        state: holds ? "holds" : "waits"
+        state: request === undefined || isBlocked(request) ? "waits" : "holds"
       })
     }
     const version = Cells.versionOf(stamp)
@@ -343,7 +366,7 @@ export const names = (tx: TxView): ReadonlyArray<string> => {
   for (;;) {
     const [first] = tx.range({ start, end: prefixEnd(Cells.root), limit: 1 })
     if (first === undefined) return found
-    const name = String(KeyDecode.decodePart(first.key, Cells.root.length).part)
+    const name = treeNameOf(first)
     found.push(name)
     start = prefixEnd(Cells.treePrefix(name))
   }
