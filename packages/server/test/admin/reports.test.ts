@@ -279,6 +279,17 @@ it.effect("the problem of a contended lock names a holder that really blocks the
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
+it.effect("the problem of a request that only a waiter blocks names its tree", () =>
+  Effect.gen(function* () {
+    const files = Lock.make("files")
+    yield* files.read("/a").scoped
+    for (const lock of [files.write("/"), files.read("/b")])
+      yield* Effect.andThen(Effect.forkScoped(lock.withLock(Effect.void)), afterReport)
+    yield* TestClock.adjust("1 minute")
+    assert.match((yield* problems).join(), /lock "b": [^,]* in the tree "files"/)
+  }).pipe(Effect.scoped, Effect.provide(onMemory()))
+)
+
 it.live("a process whose clock is off is a problem", () =>
   Effect.gen(function* () {
     const [backend, clock] = [yield* Backend, yield* StoreClock.make("the store")]

@@ -132,5 +132,9 @@ it.each<[string, Any, Scenario?]>([
 
 it("a lock that is held for minutes is reported, although its waiters have timed out", async () => {
   const { problems } = await runScenario(takeLock, { other: holdBoth, delay: "5 minutes" })
-  expect(problems).toEqual([expect.stringMatching(/^lock "export": has been held for \dm, and others skip their work/)])
+  expect(problems).toEqual([
+    expect.stringMatching(
+      /^lock "export": has been held for \dm, and others skip their work.*`weft lock free \/export --tree default --yes`/
+    )
+  ])
 })

@@ -7,7 +7,7 @@ import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { lockName } from "@weft/domain/core/reports/Stats"
 import type { InspectProcesses } from "@weft/domain/internal"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
-import { minutes, plural } from "../words.ts"
+import { lockArguments, lockPath, minutes, plural } from "../words.ts"
 import type { CheckContext } from "./CheckContext.ts"
 import { usualRun } from "./Past.ts"
 import { problemsAbout, isLate, isLong, overdue, describeUsualRun } from "./questions.ts"
@@ -21,6 +21,10 @@ const overlap = (a: Request, b: Request): boolean =>
   a.tree === b.tree && a.path.every((step, i) => i >= b.path.length || step === b.path[i])
 
 const subjectOf = ({ path, tree }: Request) => ({ subject: "lock", name: path.map(String).join("/") || tree }) as const
+
+/** Names the holder's own path, which may lie above or below that of a waiter. */
+const howToFree = ({ path, tree }: Request): string =>
+  `\`weft lock free ${lockArguments(lockPath(path), tree)} --yes\` ends the sessions of its holders, with all their locks`
 
 /** Returns the oldest request for each lock, the oldest first. */
 const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {
@@ -53,7 +57,11 @@ export const lockProblems = (
     const holder = overlappingHolders.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
     const count = waiters.filter((each) => overlap(each, first)).length
     const message = `has kept ${plural(count, "request")} waiting for up to ${minutes(ageOf(first))}`
-    return problemsAbout(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
+    const detail =
+      holder === undefined
+        ? `It waits behind other requests in the tree ${JSON.stringify(first.tree)}. See \`weft lock list\``
+        : `${holder.owner} holds it. ${howToFree(holder)}`
+    return problemsAbout(subjectOf(first), overdue(message, { detail }))
   })
   // A *skip* is a request that found the lock taken or gave up its wait, so that its caller's work did not run.
   const causesSkips = (holder: Request) => {
@@ -70,7 +78,9 @@ export const lockProblems = (
       const message = `has been held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
       return problemsAbout(
         subjectOf(holder),
-        overdue(message, { detail: `${holder.owner} holds it. ${describeUsualRun(usualMillisOf(holder))}` })
+        overdue(message, {
+          detail: `${holder.owner} holds it. ${describeUsualRun(usualMillisOf(holder))}. ${howToFree(holder)}`
+        })
       )
     }
   )

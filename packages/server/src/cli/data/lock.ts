@@ -1,5 +1,6 @@
 /** The command `weft lock`. It runs a program while it holds a lock of the store, shows who holds locks, and frees stuck ones. */
 import { constants, hostname } from "node:os"
+import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Runtime from "effect/Runtime"
@@ -9,16 +10,20 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as ChildProcess from "effect/process/ChildProcess"
 import { ChildProcessSpawner, type ExitStatus } from "effect/process/ChildProcessSpawner"
+import { claimOf } from "@weft/domain/core/locks/LockRules"
+import { pathSteps } from "@weft/domain/core/locks/pathSteps"
+import { InspectProcesses } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
+import { Store } from "@weft/domain/Store"
 import { dateOf } from "../../admin/columns.ts"
 import { endSession, lockRequests } from "../../admin/processes.ts"
 import { administrator } from "../../admin/Viewer.ts"
+import { lockArguments, lockPath } from "../../admin/words.ts"
+import { defaultTree } from "../../auth/needs.ts"
 import type { LockRequest } from "../../protocol/operators/AdminResponses.ts"
 import { NothingThere, onlyInNamedLocation, onStore, refuse, showStoreError, target } from "../common.ts"
 import { duration, optional, toggle } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
-
-const tree = Lock.make("default")
 
 /** The program has failed. `weft` ends with the same exit code. */
 export class ProgramFailed extends Schema.TaggedError<ProgramFailed>()("ProgramFailed", { exitCode: Schema.Int }) {
@@ -33,24 +38,55 @@ const codeOf = (status: ExitStatus): number =>
 /** The numbers of the signals that this system has. */
 const signals: Readonly<Partial<Record<string, number>>> = constants.signals
 
+/** A path as a JSON array. It can name a number, or a part with a slash, which a string can't. */
+const partsFromJson = Schema.decodeUnknownOption(
+  Schema.fromJsonString(Schema.Array(Schema.Union([Schema.String, Schema.Finite, Schema.Boolean, Schema.Null])))
+)
+
+const isPlainName = (part: unknown): boolean => typeof part === "string" && /^[^/]+$/.test(part)
+
+/** Says that the default tree is used. Refuses if the path is in use in another tree, which the user may have meant. */
+const confirmDefaultTree = Effect.fnUntraced(function* (given: string, path: Lock.Path) {
+  const own = lockPath([...(typeof path === "string" ? pathSteps(path) : path), ""])
+  // Only an administrator may list the locks of a server.
+  const requests = (yield* Store).engine.user === undefined ? yield* InspectProcesses.lockRequests : []
+  const other = requests.find(({ isTree, mode, path, tree }) => {
+    if (!isTree || tree === defaultTree || claimOf(mode) === undefined) return false
+    const theirs = lockPath([...path, ""])
+    return own.startsWith(theirs) || theirs.startsWith(own)
+  })
+  if (other === undefined) return yield* Console.error(`Using the lock tree "${defaultTree}". --tree selects another.`)
+  const advice = other.path.every(isPlainName)
+    ? `use \`weft lock run ${lockArguments(given, other.tree)} -- PROGRAM\``
+    : `pass that tree in --tree, and write the path as a JSON array, because not all of its parts are plain names`
+  return yield* refuse(
+    `${lockPath(other.path)} is in use in the lock tree ${JSON.stringify(other.tree)}, which a lock in the tree "${defaultTree}" does not exclude. The program was not started. To wait for that lock, ${advice}. Otherwise add --tree ${defaultTree}.`
+  )
+})
+
 const run = Command.make(
   "run",
   {
     ...target,
-    path: Argument.String("path").pipe(Argument.withDescription("The lock, such as /reports/2026")),
+    path: Argument.String("path").pipe(Argument.withDescription(`The lock, such as /reports/2026 or '["accounts",7]'`)),
     program: Argument.String("program").pipe(
       Argument.withDescription("The program and its arguments. Write -- before it"),
       Argument.atLeast(1)
     ),
+    tree: optional(
+      Flag.String("tree"),
+      "The lock's tree, as named in `Lock.make`. Default: `default`, that of `Lock.write`"
+    ),
     shared: toggle("shared", "Others may hold the lock at the same time, if they also pass --shared"),
     timeout: duration("timeout", "How long to wait for the lock, such as `5 minutes`. Default: until it is free")
   },
-  Effect.fnUntraced(function* ({ path, program, shared, timeout, ...options }) {
+  Effect.fnUntraced(function* ({ path: given, program, shared, timeout, tree, ...options }) {
+    const path = Option.getOrElse(partsFromJson(given), () => given)
     const [file, ...args] = program
     // Others can read the owner, and the arguments may contain a password. So may `file`, if it is by mistake a quoted
     // command line or the assignment of a variable.
     const [name] = file!.split(/[\s=]/, 1)
-    const lock = tree.request(
+    const lock = Lock.make(Option.getOrElse(tree, () => defaultTree)).request(
       { [shared ? "read" : "write"]: [path] },
       { timeout: Option.getOrUndefined(timeout), owner: `${name} (${process.pid} on ${hostname()})` }
     )
@@ -60,7 +96,10 @@ const run = Command.make(
     const exitCode = yield* onStore(
       // Only one process can open a Raft log, so a lock in a newly created log would exclude no other process.
       { ...options, create: !options.store.startsWith("raft:") },
-      lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
+      Effect.andThen(
+        Option.isSome(tree) ? Effect.void : confirmDefaultTree(given, path),
+        lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
+      )
     ).pipe(
       Effect.catchTags({
         LockError: ({ message }) => refuse(message),
@@ -77,11 +116,9 @@ const run = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Runs a program while holding a lock. If the lock is lost, the program is stopped"))
 
-const pathOf = ({ path }: LockRequest): string => `/${path.join("/")}`
-
 const rowOf = (request: LockRequest): Row => {
   const { mode, owner, sinceMillis, state, tree } = request
-  return { tree, path: pathOf(request), state, mode, owner, since: sinceMillis && dateOf(sinceMillis) }
+  return { tree, path: lockPath(request.path), state, mode, owner, since: sinceMillis && dateOf(sinceMillis) }
 }
 
 const list = Command.make(
@@ -104,7 +141,7 @@ const free = Command.make(
     const endHolders = Effect.gen(function* () {
       yield* onlyInNamedLocation
       const isNamed = (each: LockRequest) =>
-        pathOf(each) === path && each.tree === Option.getOrElse(tree, () => each.tree)
+        lockPath(each.path) === path && each.tree === Option.getOrElse(tree, () => each.tree)
       const holders = (yield* lockRequests(administrator)).filter((each) => isNamed(each) && each.state === "holds")
       const trees = [...new Set(holders.map((each) => each.tree))]
       if (trees.length > 1)

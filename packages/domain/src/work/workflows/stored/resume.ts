@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { shellWord } from "../../../core/shellWord.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
@@ -16,8 +17,6 @@ import { Journal } from "./Journal.ts"
 
 /** The name of a workflow on the command line. */
 export const nameOf = (engine: string, tag: string): string => (engine === "workflow" ? tag : `${engine}/${tag}`)
-
-const shellWord = (text: string): string => (/^[\w./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`)
 
 /** Returns a command that a person can paste into a shell. */
 export const commandOf = ({ name }: Executions, verb: "resume" | "remove", [tag, id]: Ref, ...flags: Array<string>) =>
