@@ -5,10 +5,11 @@
  * ```ts
  * const { objects } = yield* Replicated.make({ ...nodeOptions, objects: { locks: Locks.table } })
  * const locks = yield* Locks.make(objects.locks, { lease: "10 seconds" })
- * if (Option.isSome(yield* locks.tryAcquire("report"))) {
- *   yield* writeReport
- *   yield* locks.release("report")
- * }
+ * yield* Effect.acquireUseRelease(
+ *   locks.tryAcquire("report"),
+ *   (token) => (Option.isSome(token) ? writeReport : Effect.void),
+ *   (token) => (Option.isSome(token) ? Effect.ignore(locks.release("report")) : Effect.void)
+ * )
  * ```
  *
  * A lease is the time for which a holder may rely on its locks without renewing them. Each process renews its own locks

@@ -55,6 +55,19 @@ describe("locks", () => {
     })
   )
 
+  it.effect("are released by the guide's recipe if the work fails", () =>
+    Effect.gen(function* () {
+      const [a, b] = (yield* start("1 hour")).holders
+      const report = Effect.acquireUseRelease(
+        a!.tryAcquire("x"),
+        (token) => (Option.isSome(token) ? Effect.fail("disk full") : Effect.void),
+        (token) => (Option.isSome(token) ? Effect.ignore(a!.release("x")) : Effect.void)
+      )
+      assert.strictEqual(yield* Effect.flip(report), "disk full")
+      assert.isTrue(Option.isSome(yield* b!.tryAcquire("x")))
+    })
+  )
+
   it.effect("are released when their holder's scope closes", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")

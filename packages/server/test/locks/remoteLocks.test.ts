@@ -259,10 +259,16 @@ it("a late duplicate of a lock request or of a downgrade has no effect", () =>
       )
       yield* downgrade
       expect((yield* locks.desk.status).map(({ mode }) => mode)).toEqual(["IX", "X"])
+      const tooDeep = { id: { series: "d", sequence: 1 }, stamp, read: [a.repeat(364)], write: [], holding: [] }
+      expect(yield* reasonOf(calls["desk.upgrade"](tooDeep, { headers }))).toBe("LimitExceeded")
       yield* release(2)
       expect(yield* reasonOf(acquire(2, a))).toBe("LockLost")
       expect(yield* reasonOf(acquire(3, "\xff\xff"))).toBe("InvalidInput")
       expect(yield* reasonOf(acquire(3, encode(Array.from({ length: 2500 }, () => true))))).toBe("LimitExceeded")
+      const tooMany = { ...tooDeep, read: Array.from({ length: 8 }, () => a.repeat(363)) }
+      expect(yield* Effect.flip(calls["desk.upgrade"](tooMany, { headers }))).toMatchObject({
+        reason: { limit: "maxTicketBytes" }
+      })
       expect(yield* locks.desk.status).toEqual([])
     })
   ))

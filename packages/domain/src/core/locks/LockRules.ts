@@ -165,10 +165,10 @@ export const uncovered = (base: ReadonlyArray<NodeMode>, target: ReadonlyArray<N
   target.filter(({ mode, node }) => {
     let granted: Mode | undefined
     for (const held of base) {
-      // The key of a node begins with the keys of its ancestors.
-      if (!node.startsWith(held.node)) continue
       const allowed = held.node === node ? held.mode : modeBelow[held.mode]
-      if (allowed !== undefined) granted = granted === undefined ? allowed : combine(granted, allowed)
+      // The key of a node begins with the keys of its ancestors. Comparing them is slow for a deep path, so it comes last.
+      if (allowed === undefined || !node.startsWith(held.node)) continue
+      granted = granted === undefined ? allowed : combine(granted, allowed)
     }
     return granted === undefined || !covers(granted, mode)
   })

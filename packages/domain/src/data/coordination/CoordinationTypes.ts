@@ -222,7 +222,7 @@ export interface Election<out R = never> {
   /**
    * Waits to become the leader, runs the work, then resigns. Candidates lead in the order in which they asked.
    * Transactions of the work check that it still leads, as under any lock. If it loses leadership, it is interrupted
-   * with `LockLost`. `owner` is the leader's name.
+   * with `LockLost`. Retry the call to stay a candidate. `owner` is the leader's name.
    *
    * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: waits for the leader and all earlier candidates.

@@ -124,7 +124,7 @@ class LocalTree<P> implements Lock.Tree<P> {
       }
       return nodes
     } catch (cause) {
-      if (!(KeyError.is(cause) || cause instanceof Error)) throw cause
+      if (StoreError.is(cause) || !(KeyError.is(cause) || cause instanceof Error)) throw cause
       const message = `A path for the lock tree "${this.name}" is invalid: ${cause.message}. Nothing was locked`
       throw invalidInput(message)
     }

@@ -11,6 +11,7 @@ import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { limitExceeded } from "../../backend/errors.ts"
 import type { NoPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { KeyError, type Part } from "../../core/keys/Key.ts"
@@ -148,9 +149,10 @@ export interface AnyLock<out R = never> {
    * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
    * Returns the result of the work.
    *
-   * Transactions of the lock's own `Store` can't commit once the lock is lost. For a client's lock, that holds for
-   * calls over its connection. A write through another `Store` or client can still commit, even on the same data.
-   * Protect it with the `token` of `scoped`.
+   * The lock fences the effects that inherit the work's context: their transactions in the lock's own `Store` can't
+   * commit once the lock is lost. For a client's lock, that holds for calls over its connection. `runtime.runPromise`
+   * starts with another context, so use `Effect.runPromiseWith` in async code. A write through another `Store` or client
+   * can still commit, even on the same data. Protect it with the `token` of `scoped`.
    *
    * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
@@ -206,7 +208,7 @@ export interface AnyLock<out R = never> {
 /**
  * A lock on paths.
  *
- * - Errors: those of `AnyLock`.
+ * - Errors: those of `AnyLock`. `LimitExceeded` for a path beyond `maxPathBytes`.
  */
 export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
   /**
@@ -260,7 +262,7 @@ export interface Tree<in P = Path, out R = never> {
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none with the locks, which it only reads.
-   * - Cost: reads every request of the tree.
+   * - Cost: reads every request of the tree, in 2 round trips.
    */
   readonly status: Effect.Effect<ReadonlyArray<LockStatus>, StoreError, R>
 }
@@ -284,13 +286,44 @@ const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
   throw new KeyError("BadPart", why)
 }
 
-/** Returns the node keys from the root down to the path. Throws `KeyError` for an invalid part. */
+/**
+ * The maximum size of a path, in a store and in one process. A ticket's key contains the path, so this is a little
+ * below the default of `keyBytes`.
+ */
+const maxPathBytes = 4000
+
+/**
+ * What a part counts in addition to its encoding. Each ancestor has a ticket with its own path, so the work for a path
+ * grows with the square of its depth. This bounds the depth at 500, which keeps any path within a server's
+ * `maxTicketBytes`.
+ */
+const bytesPerPart = 5
+
+const pathTooLong = (steps: ReadonlyArray<Part>, actual: number): StoreError => {
+  const start = JSON.stringify(`/${steps.join("/")}`.slice(0, 40))
+  return limitExceeded(
+    `The lock path that begins with ${start} is too long or too deep: it counts as at least ${actual} bytes (maxPathBytes is ${maxPathBytes}). Nothing was locked. Lock an ancestor, or a hash of the path`,
+    { limit: "maxPathBytes", max: maxPathBytes, actual }
+  )
+}
+
+/**
+ * Returns the node keys from the root down to the path. Throws `KeyError` for an invalid part, and `LimitExceeded`
+ * beyond `maxPathBytes`.
+ */
 export const chain = (path: string | ReadonlyArray<Part>): NodePath => {
   const steps = parts(path)
   const nodes = new Array<string>(steps.length + 1)
   let key = ""
+  let bytes = 0
   nodes[0] = key
-  for (let i = 0; i < steps.length; i++) nodes[i + 1] = key += KeyCodec.encodePart(steps[i]!)
+  for (let i = 0; i < steps.length; i++) {
+    const part = KeyCodec.encodePart(steps[i]!)
+    // The key of a ticket encodes its node a second time (`LockCells.ts`).
+    bytes += KeyCodec.encodePart(part).length + bytesPerPart
+    if (bytes > maxPathBytes) throw pathTooLong(steps.slice(0, i + 1), bytes)
+    nodes[i + 1] = key += part
+  }
   return nodes
 }
 

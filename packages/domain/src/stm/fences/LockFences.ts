@@ -5,6 +5,8 @@
  * commit.
  */
 import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../backend/copies.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { TxView } from "../kernel/TxView.ts"
@@ -24,15 +26,36 @@ export const Fences = Context.Reference<ReadonlyArray<Fence>>("@weft/domain/Fenc
 
 const none: ReadonlyArray<Fence> = []
 
-/** Returns those of the current fiber's locks that are in one store. */
+/** Returns those of the current fiber's locks that are in one store, for a transaction in it. */
 export const fencesOf = (context: Context.Context<never>, engine: Engine): ReadonlyArray<Fence> => {
   const fences = fencesIn(context)
-  return fences.length === 0 ? none : fences.filter(isOf(engine))
+  return fences.length === 0 ? none : ownFences(fences, context, engine)
 }
 
 const fencesIn = Context.get(Fences)
 
-const isOf = (engine: Engine) => (fence: Fence) => fence.engine === engine
+const ownFences = (fences: ReadonlyArray<Fence>, context: Context.Context<never>, engine: Engine) => {
+  for (const fence of fences) if (fence.engine !== engine) warnIfSameLocation(fence, context, engine)
+  return fences.filter((fence) => fence.engine === engine)
+}
+
+/** By location, because a program may build its Stores again for each request. */
+const warnedLocations = sharedByCopies("secondStoreWarnings", () => new Set<string>())
+
+/**
+ * A lock can't fence a second Store on the same data. That Store's snapshot may be older than the grant, and a copy of a
+ * database has the same location, but not the lock. In both cases, a held lock would look lost. So this only warns.
+ */
+const warnIfSameLocation = (fence: Fence, context: Context.Context<never>, engine: Engine): void => {
+  const name = engine.backend.location?.().name
+  if (!name || name !== fence.engine.backend.location?.().name || warnedLocations.has(name)) return
+  warnedLocations.add(name)
+  Effect.runForkWith(context)(
+    Effect.logWarning(
+      "A transaction runs under a lock that was taken through a second Store on the same database, or on a copy of it. The lock does not fence this transaction, so it can commit after the lock is lost. Share one Layer of the store, or check the lock's token in the transaction"
+    )
+  )
+}
 
 /**
  * Returns the first lock whose cleanup action is gone, if any. Adds the cells that it reads to the read set. This is

@@ -121,3 +121,9 @@ const copyOfSyncLane = (sync: SyncLane): SyncLane => ({
   commitOne: (request) => sync.commitOne(request),
   watch: (listener) => sync.watch(listener)
 })
+
+it.effect("the longest paths within maxPathBytes fit in a key", () =>
+  Effect.forEach(["a".repeat(3990), "é".repeat(997)], (path) =>
+    StoreLock.make("t".repeat(64)).write(path).withLock(Effect.void)
+  ).pipe(Effect.provide(Store.layerMemory))
+)

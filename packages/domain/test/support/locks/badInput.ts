@@ -5,6 +5,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { assert, describe } from "vitest"
 import type * as Lock from "../../../src/data/locks/LockTree.ts"
+import { until } from "../until.ts"
 import type { Helpers, Options } from "./testHelpers.ts"
 
 const reasonOf = (error: { readonly _tag: string; readonly reason?: { readonly _tag: string } }): string | undefined =>
@@ -41,6 +42,39 @@ export const badInputTests = (
         assert.strictEqual((yield* tree.status).length, 2)
         yield* holder.end
       }))
+
+    test("a path beyond maxPathBytes gets LimitExceeded, in a request and in a change of a held lock", (tree) =>
+      Effect.gen(function* () {
+        const held = yield* tree.write("/a").scoped
+        for (const path of ["/a".repeat(364), "/a".repeat(10_000), "a".repeat(3991), "é".repeat(998)]) {
+          const claims = { write: [path] }
+          for (const call of [tree.write(path).withLock(Effect.void), held.upgrade(claims), held.downgrade(claims)])
+            assert.deepInclude((yield* Effect.flip(call)).reason, {
+              _tag: "LimitExceeded",
+              limit: "maxPathBytes",
+              max: 4000
+            })
+        }
+        assert.strictEqual((yield* tree.status).length, 2)
+      }).pipe(Effect.scoped))
+
+    test("the deepest paths within maxPathBytes can be locked", (tree) =>
+      Effect.forEach(
+        ["/a".repeat(363), Array.from({ length: 500 }, () => true)],
+        (path) => tree.write(path).withLock(Effect.void),
+        { discard: true }
+      ))
+
+    test("a nested read lock gets Deadlock if a writer waits, and the message says why", (tree) =>
+      Effect.gen(function* () {
+        const { guard } = yield* tree.read("/a").scoped
+        const nested = (path: string) => guard(tree.read(path).withLock(Effect.void))
+        yield* nested("/a/b")
+        yield* requestLock(tree.write("/a/b"))
+        yield* until(tree.status, (all) => all.some(({ mode }) => mode === "X"))
+        for (const path of ["/a", "/a/b"])
+          assert.match((yield* Effect.flip(nested(path))).message, /^Deadlock.*nest read locks/)
+      }).pipe(Effect.scoped))
 
     test("all spellings of a path are one lock", (tree) =>
       Effect.gen(function* () {

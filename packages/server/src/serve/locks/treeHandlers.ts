@@ -8,7 +8,7 @@ import { type Key, KeyError, maxKeyBytes, type Part } from "@weft/domain/core/ke
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
-import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
+import { chain, mapClaims, type TreeDescription } from "@weft/domain/internal/client"
 import { denied, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
@@ -20,7 +20,7 @@ import { grantOf } from "./requestHandlers.ts"
 
 /**
  * The maximum total size of a request's tickets. Each ancestor of a path gets a ticket with its own path, so a short
- * request can write many bytes: the path's depth times its length.
+ * request can write many bytes: the path's depth times its length. A single path within `maxPathBytes` always fits.
  */
 const maxTicketBytes = 2 ** 22
 
@@ -39,7 +39,7 @@ const partsOf = (key: Key): ReadonlyArray<Part> => {
     throw limitExceeded(message, { limit: "keyBytes", max: maxKeyBytes, actual: key.length })
   }
   const path = decode(key)
-  if (encode(path) !== key) throw new KeyError("BadPart", "it is not a key")
+  if (chain(path).at(-1) !== key) throw new KeyError("BadPart", "it is not a key")
   return path
 }
 

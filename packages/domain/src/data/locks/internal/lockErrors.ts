@@ -29,7 +29,7 @@ const describePaths = (what: string, nodes: ReadonlyArray<Key>): string =>
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${nodes.length === 0 ? what : `lock on ${describePaths(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${nodes.length === 0 ? what : `lock on ${describePaths(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Effects that inherit its context have committed nothing since then through its Store or client. Other writes, such as those of runtime.runPromise, may have committed. Take it again`
     })
   })
 
@@ -45,7 +45,7 @@ export const notCovered = (what: string, node: Key): StoreError =>
 
 export const deadlock = (what: string, owners: ReadonlyArray<string>): Lock.LockError => {
   const waits = [...owners, owners[0]].join(" waits for ")
-  const message = `Deadlock in the ${what}: ${waits}. Nothing was taken, and what this caller holds stays held. Take locks in the same order everywhere`
+  const message = `Deadlock in the ${what}: ${waits}. Nothing was taken, and what this caller holds stays held. Take locks in the same order everywhere, and don't nest read locks on overlapping paths: the inner one queues behind a writer that waits for the outer one`
   return new Lock.LockError({ reason: new Lock.Deadlock({ message, cycle: owners }) })
 }
 

@@ -1,0 +1,96 @@
+/** Which effects a lock fences, and the guide's recipes for a lost lock. */
+import { expect, it } from "@effect/vitest"
+import { Effect, Layer, Logger, Schedule } from "effect"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as Sessions from "../../../src/data/sessions/Sessions.ts"
+import { Coordination, DCounter, Lock, Store, Tx } from "../../../src/index.ts"
+import { endSession } from "../../../src/internal.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { openProcess, remote } from "../../support/FarStore.ts"
+
+const paid = DCounter.make("paid")
+const lock = Lock.write("/bonus")
+const storeOn = (backend: Backend["Service"]) => Store.layer(Layer.succeed(Backend, backend))
+
+/** Runs `write` twice under a lock in `locked`: in a new Store on `written` each time, or else in the lock's own. */
+const warningsOf = Effect.fnUntraced(function* (
+  write: Effect.Effect<unknown, unknown, Store>,
+  locked: Backend["Service"],
+  written?: Backend["Service"]
+) {
+  const warnings: Array<string> = []
+  const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Warn" && warnings.push(String(message))))
+  const once = lock.withLock(written === undefined ? write : Effect.provide(write, storeOn(written)))
+  yield* Effect.provide(Effect.andThen(once, once), [storeOn(locked), Logger.layer([logger])])
+  return warnings
+})
+
+it.live("a transaction under the lock of a second Store with the same location commits, and warns once", () =>
+  Effect.gen(function* () {
+    for (const write of [paid.add(1), Tx.transact(paid.add(1))])
+      for (const backend of [MemoryBackend.make(), remote(MemoryBackend.make())]) {
+        expect(yield* warningsOf(write, backend, backend)).toEqual([expect.stringMatching(/a copy.*one Layer.*token/)])
+        expect(yield* Effect.provide(paid.get, storeOn(backend))).toBe(2)
+      }
+  })
+)
+
+it.live("there is no warning for the lock's own Store, another location, or unknown locations", () =>
+  Effect.gen(function* () {
+    const nameless = () => ({ ...MemoryBackend.make(), location: undefined })
+    expect(yield* warningsOf(paid.add(1), MemoryBackend.make())).toEqual([])
+    expect(yield* warningsOf(paid.add(1), MemoryBackend.make(), MemoryBackend.make())).toEqual([])
+    expect(yield* warningsOf(paid.add(1), nameless(), nameless())).toEqual([])
+  })
+)
+
+it.live("a lost lock fences async code that runs with its context, but not with another", () =>
+  Effect.gen(function* () {
+    const backend = MemoryBackend.make()
+    const [holder, other] = [yield* openProcess(backend), yield* openProcess(backend)]
+    const runOutside = Effect.runPromiseWith(yield* holder.run(Effect.context<Store>()))
+    let run = runOutside
+    const work = Effect.gen(function* () {
+      run = Effect.runPromiseWith(yield* Effect.context<Store>())
+      const { id } = yield* Sessions.current(Store)
+      yield* Effect.promise(async () => {
+        await run(paid.add(1))
+        await Effect.runPromise(other.run(endSession(Store, id)))
+        await runOutside(paid.add(10))
+        await run(paid.add(100)).catch(() => {})
+      })
+    })
+    const error = yield* Effect.flip(holder.run(lock.withLock(Effect.uninterruptible(work))))
+    expect(error.message).toMatch(/^LockLost.*inherit its context.*runPromise/)
+    yield* Effect.promise(() => expect(run(paid.add(1000))).rejects.toThrow())
+    expect(yield* other.run(paid.get)).toBe(11)
+  }).pipe(Effect.provide(Logger.layer([])))
+)
+
+it.each([
+  { retries: true, leader: "Some" },
+  { retries: false, leader: "None" }
+])("after two leaders have lost their leases, the leader is $leader (retries: $retries)", ({ leader, retries }) =>
+  new Sim().run(
+    Effect.gen(function* () {
+      const backend = MemoryBackend.make()
+      const election = Coordination.election("scheduler")
+      let session = ""
+      const lead = election.lead(
+        Effect.fnUntraced(function* () {
+          session = (yield* Sessions.current(Store)).id
+          return yield* Effect.never
+        })
+      )
+      const candidate = retries ? Effect.retry(lead, Schedule.spaced("1 second")) : lead
+      for (let i = 0; i < 2; i++) yield* Effect.forkScoped((yield* openProcess(backend)).run(candidate))
+      const { run } = yield* openProcess(backend)
+      for (let i = 0; i < 2; i++) {
+        yield* Effect.sleep("10 seconds")
+        yield* run(endSession(Store, session))
+      }
+      expect((yield* Effect.delay(run(election.leader), "10 seconds"))._tag).toBe(leader)
+    }).pipe(Effect.scoped, Effect.provide(Logger.layer([])))
+  )
+)
