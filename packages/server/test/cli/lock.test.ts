@@ -133,7 +133,7 @@ it("runs without --tree for a user who may not list locks", () =>
     { token: Redacted.make("the administrator's token"), users: { ada: Redacted.make("the token of the user ada") } }
   ))
 
-it.each(["locks", "-ada's $files"])("a problem in the tree %s has a command that frees the held path", (name) =>
+it.each(["-locks", "ada's $files"])("a problem in the tree %s has a command that frees the held path", (name) =>
   besideWeft(
     Effect.fnUntraced(function* (weft) {
       const path = ["may; 'june'", 7]

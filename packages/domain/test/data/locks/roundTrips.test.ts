@@ -117,11 +117,19 @@ it.each([2, 200])("the status of %i locks takes two round trips, and that of all
       const [service, operator] = [yield* open(), yield* open()]
       for (let id = 0; id < count; id++)
         for (const lock of [lockOf(id), Lock.make(`tree ${id % 20}`).read("/")]) yield* service.run(lock.scoped)
-      yield* Effect.forkScoped(service.run(accounts.read("/accounts").withLock(Effect.void)))
-      yield* Effect.sleep(100)
+      for (const waiter of [accounts.read("/accounts"), lockOf(count)]) {
+        yield* Effect.forkScoped(service.run(waiter.withLock(Effect.void)))
+        yield* Effect.sleep(100)
+      }
       const status = yield* operator.run(accounts.status)
       expect(status.filter(({ state }) => state === "holds")).toHaveLength(3 * count)
-      expect(status.filter(({ state }) => state === "waits").map(({ mode }) => mode)).toEqual(["IS", "S"])
+      expect(status.filter(({ state }) => state === "waits").map(({ mode }) => mode)).toEqual([
+        "IS",
+        "IX",
+        "S",
+        "IX",
+        "X"
+      ])
       expect(yield* operator.run(roundTripsOf(accounts.status))).toBe(2)
       expect(yield* operator.run(roundTripsOf(lockRequests))).toBe(3)
     })
