@@ -32,6 +32,7 @@ const play = (kind: Kind, scenario: Scenario) => {
     const value = without()
     const own = kind.make({ value: without(unreadable), maxDeliveries: 2 })
     let work = kind.make({ value, maxDeliveries: 2 })
+    const inFlightPrefix: string = (own.cells.keys ?? own.cells).inFlight
     const server = MemoryBackend.make({ limits: { requestBytes: 40_000 } })
     const near = yield* FarStore.openProcess(server)
     for (let i = 0; i < count; i++) yield* near.run(kind.put(work, String(i).padEnd(padding)))
@@ -39,7 +40,7 @@ const play = (kind: Kind, scenario: Scenario) => {
     const note: Handler = ({ number, value }) => Effect.sync(() => runs.push(`${value.trim()} #${number}`))
     const commit: any = Effect.fnUntraced(function* (requests: Parameters<typeof server.commit>[0]) {
       const takes = requests.some(({ writes }) =>
-        writes.some((each) => each._tag === "Set" && each.key.includes("inFlight"))
+        writes.some((each) => each._tag === "Set" && each.key.startsWith(inFlightPrefix))
       )
       const now = takes && runs.length >= 8 ? pending : undefined
       if (now !== undefined) pending = undefined
@@ -80,7 +81,7 @@ const play = (kind: Kind, scenario: Scenario) => {
     yield* Effect.sleep("1 second")
     const dead = yield* near.run(kind.deadLetters(work))
     const cells = yield* server.read({ keys: [], ranges: [{ start: "", end: "\xff" }] })
-    const inFlight = cells.ranges[0]!.filter(({ key }) => key.includes("inFlight")).length
+    const inFlight = cells.ranges[0]!.filter(({ key }) => key.startsWith(inFlightPrefix)).length
     return { ...costs, handled, seen: { runs: slots === 1 ? runs : runs.toSorted(), dead, hasEnded, inFlight, log } }
   })
   const logger = Logger.make(({ message }) => {
@@ -100,7 +101,6 @@ const scenarios: Record<string, Scenario> = {
   "a lost request": { event: "lostRequest", slots: 1 },
   "a lost response": { event: "lostResponse", slots: 1 },
   "a lost response for many slots": { event: "lostResponse" },
-  "a lost response, and then a lost lease": { event: "lostResponse", slots: 1, leaseMillis: 10_000 },
   "a stop during a commit": { event: "stop" },
   "a migration": { event: "migration", slots: 1 },
   "a conflict with another process": { event: "rival" }
@@ -112,6 +112,11 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
     const alone = await play(kind, { ...scenario, isAlone: true })
     expect(seen).toEqual(alone.seen)
     expect(seen.inFlight).toBe(0)
+  })
+
+  it("an item whose take is confirmed only after the end of the lease loses no delivery", async () => {
+    const { seen } = await play(kind, { event: "lostResponse", slots: 1, leaseMillis: 10_000 })
+    expect(seen.runs).toEqual(Array.makeBy(24, (i) => `${i} #1`))
   })
 
   it("after a conflict with another process, slots work alone for a while", async () => {

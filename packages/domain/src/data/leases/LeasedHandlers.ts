@@ -356,7 +356,9 @@ export class LeasedHandlers<H extends LeasedItem> {
             const alone = this.take(take, restore)
             if (next === undefined) return alone
             if (!isHeld(next)) return Effect.andThen(this.handleMissing(next), alone)
-            return next.session.isLost() ? alone : Effect.succeed(next)
+            if (!next.session.isLost()) return Effect.succeed(next)
+            // The cleanup of that session would count a delivery.
+            return Effect.andThen(releaseInBackground(this.provider.base.store, batches.cancel([next])), alone)
           }
         ),
       end: (held, exit) =>

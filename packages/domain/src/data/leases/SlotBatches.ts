@@ -89,7 +89,7 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
     )
   }
 
-  private cancel(taken: ReadonlyArray<H | Unreadable | undefined>): StoreEffect<void> {
+  cancel(taken: ReadonlyArray<H | Unreadable | undefined>): StoreEffect<void> {
     return this.base.operation("process.cancel", (tx) => {
       for (const held of taken) if (held !== undefined && "session" in held) this.steps.cancel(tx, held)
     })
