@@ -6,7 +6,8 @@
  *   tuple waits alone, because it needs a ticket.
  * - **A shared call is tried once.** After an error it is sealed, and each of its callers gets a call of its own. So
  *   only a lone call is ever retried or refused, and no caller gets the error of another.
- * - **If a taker leaves**, its call is sealed too. That undoes the takes for which no taker is left.
+ * - **If a taker leaves**, its call is sealed too. That undoes the takes for which no taker is left. The other takers
+ *   of its wait continue alone, or callers with a timeout could keep them from ever getting an item.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -25,6 +26,7 @@ import {
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { encodedPayload } from "../client/calls/fixedPayload.ts"
+import { steadyMillis } from "../client/callTimeouts.ts"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
 import { type OwnConnection, pinnedTo } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
@@ -49,6 +51,12 @@ import type { Reader } from "./Reader.ts"
  */
 const maxInFlight = 2
 const maxDelayMillis = 5
+
+/**
+ * After a wait has got an item, the next one needs a round trip to reach the server. So a distant client keeps one more
+ * wait open for each this many milliseconds of a round trip.
+ */
+const millisPerWait = 20
 
 /** A taker parks after it has waited this many lease durations. */
 const maxWaitLeases = 3
@@ -122,6 +130,8 @@ interface Call<B> {
 
 const isPresent = ({ resume }: Taker): boolean => resume !== undefined
 
+const isFree = ({ after }: Taker): boolean => after === undefined || Deferred.isDoneUnsafe(after.outcome)
+
 const wake = (taker: Taker, result: Effect.Effect<Grant | Advice, StoreError>): void => {
   const { resume } = taker
   taker.resume = undefined
@@ -167,8 +177,9 @@ export class Exchanger<A, B> {
   private readonly inFlight = { acknowledge: 0, end: 0, lease: 0, alone: 0 }
   /** The names of the leases that have not ended, oldest first. */
   private readonly leases = new Set<string>()
-  /** Whether the last take has found too few items. One wait is enough then. */
+  /** Whether the last take has found too few items. `maxWaits` calls of `lease` are enough then. */
   private isDrained = true
+  private maxWaits = 1
   /** The most items that a call asks for. A server reads as many, so this shrinks if they are large. */
   private maxTakes = maxExchangeItems
   private isFlushScheduled = false
@@ -214,7 +225,9 @@ export class Exchanger<A, B> {
     const json = encodeEnd(this.calls.schemas, end)
     const ending = { grant, end, json, worker, outcome: Deferred.makeUnsafe<Outcome, StoreError>() }
     if (this.session.isLost()) resolve(ending, "lost")
-    else if (json === undefined || isAlone === true) this.start("alone", [ending], [], rpc, context)
+    // A failure runs the application's retry Schedule, which may be slow. And its slot would take the same item again.
+    else if (json === undefined || isAlone === true || end._tag === "Failed")
+      this.start("alone", [ending], [], rpc, context)
     else {
       this.unsent[rpc].push(ending)
       this.flushSoon()
@@ -243,14 +256,18 @@ export class Exchanger<A, B> {
     const { inFlight, unsent } = this
     while (unsent.acknowledge.length > 0 && inFlight.acknowledge < limit)
       this.start("acknowledge", nextEnds(unsent.acknowledge, maxExchangeItems), [], "acknowledge")
+    const needsTickets = this.calls.tuples !== undefined
+    const willWait = this.isDrained && !needsTickets
     while (unsent.end.length > 0 && inFlight.end < limit) {
       const ends = nextEnds(unsent.end, this.maxTakes)
-      this.start("end", ends, this.nextTakers(ends))
+      // A call with ends can't wait. So at an empty collection, it takes only for the slots of these ends.
+      const mayJoin = (taker: Taker) => (isFree(taker) ? !willWait : ends.some((each) => each === taker.after))
+      this.start("end", ends, this.nextTakers(mayJoin, this.maxTakes))
     }
-    const needsTickets = this.calls.tuples !== undefined
-    const hasWait = () => this.isDrained && !needsTickets && inFlight.lease > 0
+    const hasWait = () => willWait && inFlight.lease >= this.maxWaits
     while (!hasWait() && inFlight.lease < limit) {
-      const takers = this.nextTakers([])
+      const share = Math.ceil(this.takers.size / (willWait ? this.maxWaits - inFlight.lease : 1))
+      const takers = this.nextTakers(isFree, Math.min(share, this.maxTakes))
       if (takers.length === 0) break
       this.start(needsTickets && takers.length === 1 ? "alone" : "lease", [], takers)
     }
@@ -274,14 +291,13 @@ export class Exchanger<A, B> {
     if (this.leases.size + this.takers.size + acknowledge + alone + end + lease === 0) this.onIdle?.()
   }
 
-  /** Removes and returns the first takers that may join a call with these ends. */
-  private nextTakers(ends: ReadonlyArray<Ending<unknown>>): ReadonlyArray<Taker> {
+  /** Removes and returns the first takers that may join a call. */
+  private nextTakers(mayJoin: (taker: Taker) => boolean, max: number): ReadonlyArray<Taker> {
     const next: Array<Taker> = []
     for (const taker of this.takers) {
-      const { after } = taker
-      if (after !== undefined && !Deferred.isDoneUnsafe(after.outcome) && !ends.includes(after)) continue
+      if (!mayJoin(taker)) continue
       this.takers.delete(taker)
-      if (next.push(taker) === this.maxTakes) break
+      if (next.push(taker) === max) break
     }
     return next
   }
@@ -316,8 +332,15 @@ export class Exchanger<A, B> {
     return pinnedTo(this.remote, this.calls.send(rpc, isEncoded ? encodedPayload(payload) : payload))
   }
 
+  private noteRoundTrip(sentMillis: number): void {
+    const { clock, grace } = this.session.connection
+    grace.noteResponse()
+    this.maxWaits = 1 + Math.floor((steadyMillis(clock) - sentMillis) / millisPerWait)
+  }
+
   /** Its callers fail with `CommitUnknown` if a copy may have taken effect, and no server can tell that any more. */
   private acknowledge({ ends, id }: Call<B>, context: Context.Context<never> | undefined): Effect.Effect<void> {
+    const sentMillis = steadyMillis(this.session.connection.clock)
     let commitUnknown: StoreError | undefined
     // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt the
     // call. Only its response tells whether the items were acknowledged or have gone back.
@@ -328,7 +351,10 @@ export class Exchanger<A, B> {
     const maySplit = () => ends.length > 1 && commitUnknown === undefined
     const retried = this.remote.outages.retry(noted, (error) => isOutage(error) && !maySplit())
     return Effect.matchCause(context === undefined ? retried : Effect.provideContext(retried, context), {
-      onSuccess: ({ ended }) => resolveAll(ends, ended),
+      onSuccess: ({ ended }) => {
+        this.noteRoundTrip(sentMillis)
+        resolveAll(ends, ended)
+      },
       onFailure: (cause) => {
         const error = Cause.squash(cause)
         for (const each of ends) {
@@ -378,6 +404,7 @@ export class Exchanger<A, B> {
       const request = Effect.exit<Response | "park" | "stop", StoreError | SessionLost, never>(
         this.request(call, calls.reader && (yield* calls.reader.current))
       )
+      const sentMillis = steadyMillis(session.connection.clock)
       let exit = yield* request
       // If the machine has slept while the response was waiting, the leases may be over. A second copy tells.
       if (Exit.isSuccess(exit) && typeof exit.value === "object" && takers.length > 0 && session.mayBeOver())
@@ -385,9 +412,10 @@ export class Exchanger<A, B> {
       if (Exit.isFailure(exit)) return yield* this.recover(call, exit.cause)
       const present = takers.filter(isPresent).length
       const response = typeof exit.value === "object" ? exit.value : yield* this.seal(id, present, present)
-      if (ends.length > 0) session.connection.grace.noteResponse()
+      if (ends.length > 0) this.noteRoundTrip(sentMillis)
       resolveAll(ends, response.ended)
-      const granted = this.distribute(call, response)
+      const waitsAlone = calls.tuples === undefined ? ends.length === 0 && present < takers.length : !response.isFull
+      const granted = this.distribute(call, response, waitsAlone)
       if (granted < response.taken.length) yield* this.seal(id, granted, 0)
       if (exit.value !== "park") return
       for (const taker of this.takers)
@@ -396,18 +424,18 @@ export class Exchanger<A, B> {
   }
 
   /** Gives the leases of a response to the takers of its call, in order. Returns how many have found a taker. */
-  private distribute({ takers }: Call<B>, { isFull, taken }: Response): number {
+  private distribute({ takers }: Call<B>, { isFull, taken }: Response, waitsAlone: boolean): number {
     if (takers.length > 0) this.isDrained = taken.length < takers.length && !isFull
-    if (isFull) this.maxTakes = taken.length
+    if (isFull) this.maxTakes = Math.max(1, taken.length)
     else if (taken.length >= this.maxTakes) this.maxTakes = Math.min(maxExchangeItems, 2 * this.maxTakes)
     let granted = 0
     for (const taker of takers) {
       // A taker runs as soon as it is woken, and may interrupt the next one.
       if (!isPresent(taker)) continue
       if (granted < taken.length) wake(taker, Effect.succeed((taker.grant = this.grantOf(taken[granted++]!))))
-      else if (this.calls.tuples !== undefined && !isFull) this.start("alone", [], [taker])
+      else if (waitsAlone) this.start("alone", [], [taker])
     }
-    if (this.calls.tuples === undefined || isFull) this.requeue(takers)
+    if (!waitsAlone) this.requeue(takers)
     return granted
   }
 

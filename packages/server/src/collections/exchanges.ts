@@ -119,15 +119,25 @@ export const encodeEnd = <B>(schemas: LeaseSchemas<any, B>, end: End<B>): unknow
   return Exit.isExit(encoded) && Exit.isSuccess(encoded) ? copyOf(encoded.value) : undefined
 }
 
-/** A codec that throws counts as one that fails. */
+/** A codec that throws counts as one that fails. The result is an `Exit` if the codec has succeeded without an effect. */
 const convert = <A>(run: () => Effect.Effect<A, unknown>, errorOf: (why: unknown) => StoreError) =>
-  Effect.mapError(catchDecoderDefect(Effect.suspend(run), Effect.fail), errorOf)
+  Effect.mapErrorEager(catchDecoderDefect(Result.getOrElse(Result.try(run), Effect.fail), Effect.fail), errorOf)
 
-export const decodeItem = <A>(name: string, { item }: LeaseSchemas<A, any>, json: Schema.Json) =>
-  convert<A>(
+/** As for any response, the Schema gets the services of the caller, and else those of the client's Layer. */
+export const decodeItem = <A>(
+  name: string,
+  { item }: LeaseSchemas<A, any>,
+  json: Schema.Json,
+  ofLayer: Context.Context<never>
+): Effect.Effect<A, StoreError> => {
+  const decoded = convert<A>(
     () => codecOf(item).decode(json),
     (why) => unreadableValue(name, why)
   )
+  return Exit.isExit(decoded as unknown)
+    ? decoded
+    : Effect.updateContext(decoded, (own: Context.Context<never>) => Context.merge(ofLayer, own))
+}
 
 export interface Request<B> extends Pick<Exchange<B>, "id" | "keep" | "reader" | "running" | "want"> {
   readonly ends: ReadonlyArray<{ readonly lease: string; readonly end: End<B> }>
@@ -151,14 +161,15 @@ const responseOf = <A>(name: string, schemas: LeaseSchemas<A, any>, { ended, isF
   // The reason may show stored data or a secret of the server, so the client does not get it.
   const unreadable = () => undecodable(`The server can't read or send an item of "${name}"`, { key: name })
   const encode = (value: A) => convert(() => codecOf(schemas.item).encode(value), unreadable)
-  const encoded = Effect.forEach(taken, ({ item, lease }): Effect.Effect<Response["taken"][number]> => {
+  const encoded = taken.map(({ item, lease }): Effect.Effect<Response["taken"][number]> => {
     if (item === undefined) return Effect.succeed({ lease })
-    return Effect.match(Result.isSuccess(item) ? encode(item.success) : Effect.failSync(unreadable), {
+    return Effect.matchEager(Result.isSuccess(item) ? encode(item.success) : Effect.failSync(unreadable), {
       onFailure: (error) => ({ lease, error }),
       onSuccess: (json) => ({ lease, item: json })
     })
   })
-  return Effect.map(encoded, (all): Response => ({ ended, isFull, taken: all }))
+  const concurrency = encoded.every(Exit.isExit) ? 1 : "unbounded"
+  return Effect.map(Effect.all(encoded, { concurrency }), (all): Response => ({ ended, isFull, taken: all }))
 }
 
 const isRequeue = ({ end }: Request<unknown>["ends"][number]) => end._tag === "Cancelled" || end._tag === "Interrupted"

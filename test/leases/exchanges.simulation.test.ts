@@ -1,5 +1,5 @@
 /** A client's ends and takes share calls. That must change nothing but their cost. */
-import { Context, Effect, Fiber, identity, Redacted, Schedule, Schema } from "effect"
+import { Context, Effect, Fiber, identity, Redacted, Schedule, Schema, SchemaGetter } from "effect"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import { describe, expect, it } from "vitest"
@@ -145,6 +145,65 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
       expect(client.sent.filter((tag) => tag === "work.lease").length).toBeLessThan(kindName === "tuples" ? 40 : 5)
     })
   )
+
+  it("takers that keep timing out don't starve a worker", () =>
+    onStage(function* ({ noting, put, remote, start, started }) {
+      yield* start(kind.worker(remote.work, noting(), { concurrency: 4 }))
+      const poll = Effect.forever(
+        Effect.timeoutOption(
+          process(remote.work, () => Effect.never),
+          2
+        )
+      )
+      yield* Effect.delay(Effect.replicateEffect(Effect.delay(start(poll), 1), 3), 100)
+      for (const value of numbers(3)) yield* Effect.andThen(put([value]), Effect.sleep(40))
+      expect(started).toHaveLength(3)
+    }))
+
+  it("a distant worker with free slots gets each item of a trickle without a further round trip", () =>
+    onStage(function* ({ client, noting, put, remote, start, started }, { network }) {
+      network.latencies.set(client.host.name, 25)
+      yield* start(
+        kind.worker(
+          remote.work,
+          noting(() => Effect.void),
+          { concurrency: 16 }
+        )
+      )
+      const isLate = yield* Effect.forEach(numbers(40), (value) =>
+        Effect.map(Effect.andThen(put([value]), Effect.sleep(38)), () => !started.includes(`${value} 1`))
+      )
+      expect(isLate.slice(20)).not.toContain(true)
+    }))
+
+  it("a value is decoded with the services of the client's Layer", () => {
+    const Suffix = Context.Reference("Suffix", { defaultValue: () => "" })
+    const decode = SchemaGetter.transformEffect((text: string) => Effect.map(Suffix, (suffix) => text + suffix))
+    const value = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode, encode: SchemaGetter.passthrough() }))
+    const ofClient = { work: kind.make({ value }) }
+    return onStage(function* ({ noting, put, started }, { connect }) {
+      const { use } = yield* Effect.provideService(connect("one", {}, ofClient), Suffix, "!")
+      yield* Effect.andThen(put(["0"]), use(process(Collections.remote<any>(ofClient)["work"], noting())))
+      expect(started).toEqual(["0! 1"])
+    })
+  })
+
+  it("a worker continues after a full response in which the server could read nothing", () =>
+    withApi(older, function* (site) {
+      const { noting, put, remote, start, started } = yield* setUp(site, kind, api, older)
+      yield* put(["0", "1", "new".padEnd(1_100_000), "2".padEnd(1_100_000), "3", "4"])
+      yield* start(kind.worker(remote.work, noting(), { concurrency: 2 }))
+      yield* Effect.sleep(3_000)
+      expect(started).toEqual(numbers(5).map((n) => `${n} 1`))
+    }))
+
+  it("a failure is sent alone, because the server may take long over it", () =>
+    onStage(function* ({ client, put, remote, start }) {
+      yield* put(numbers(4))
+      const handler: Handler = ({ value }) => Effect.fromNullishOr(value === "1" ? null : 0)
+      yield* Effect.andThen(start(kind.worker(remote.work, handler, { concurrency: 4 })), Effect.sleep(90))
+      expect(client.requests.filter(({ tag }) => tag === "work.end").map(wantOf)).toEqual([0, 3])
+    }))
 
   it("a worker under a lock names that lock in each call that takes, and needs one call for an item", () =>
     onStage(function* ({ exchanges, noting, put, remote, start, started }) {
