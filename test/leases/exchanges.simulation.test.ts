@@ -3,7 +3,7 @@ import { Context, Effect, Fiber, identity, Redacted, Schedule, Schema, SchemaGet
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import { describe, expect, it } from "vitest"
-import { DJobs, Lock, Store, Tx } from "@weft/domain"
+import { DJobs, Lock, Migrations, Store, Tx } from "@weft/domain"
 import { ClientSessions } from "@weft/domain/internal"
 import { Collections } from "@weft/server"
 import * as Permissions from "@weft/server/Permissions"
@@ -271,6 +271,20 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
       expect((yield* send("end", 2, { ends })).ended).toEqual([true, false])
     }))
 
+  it("a server that a migration has fenced off ends leases, and begins none", () =>
+    onStage(function* (stage) {
+      yield* stage.put(numbers(2))
+      const send = yield* byHand(stage)
+      const { taken } = yield* send("lease", 1, { want: 1 })
+      const newer = kind.make({ value: Schema.Literal("migrated"), migratesFrom: Schema.String })
+      yield* stage.local(Migrations.migrate(newer))
+      expect(yield* send("end", 2, { ends: taken.map(succeeded), want: 1 })).toMatchObject({ ended: [true], taken: [] })
+      // A take would have set the job aside as unreadable.
+      if (kindName === "jobs") expect(yield* stage.local(newer.counts)).toMatchObject({ waiting: 1 })
+      yield* Effect.timeout(stage.local(process(newer, stage.noting())), 500)
+      expect(stage.started).toEqual(["migrated 1"])
+    }))
+
   it("a server at its limit of calls ends leases, and begins none", () =>
     onStage(
       function* (stage) {
@@ -371,7 +385,9 @@ describe("exchanges of jobs with results", () => {
           const { local, noting, put, remote, start, started } = yield* setUp(site, jobs, api)
           const ids: Array<string> = yield* put(numbers(12))
           const handler = noting(({ value }) => Effect.as(Effect.sleep(100), results[value] ?? value))
-          const loop = Effect.forever(Effect.ignore(jobs.ways.process!(remote.work, handler)))
+          const outcomes = new Set<unknown>()
+          const processed = Effect.exit(jobs.ways.process!(remote.work, handler))
+          const loop = Effect.forever(Effect.map(processed, (exit) => outcomes.add(outcomeOf(exit))))
           if (way === "worker") yield* start(wrap(jobs.worker(remote.work, handler, { concurrency: 6 })))
           else yield* Effect.replicateEffect(start(wrap(loop)), 6)
           let mostActive = 0
@@ -380,7 +396,7 @@ describe("exchanges of jobs with results", () => {
             mostActive = Math.max(mostActive, (yield* Effect.delay(local(work.counts), 1)).active)
           }
           const ends = yield* Effect.forEach(ids, (id) => Effect.exit(local(work.awaitResult(id))))
-          return { ends: ends.map(outcomeOf), mostActive, started }
+          return { ends: ends.map(outcomeOf), mostActive, outcomes, started }
         },
         { limits: { valueBytes: 200_000 } }
       )
