@@ -36,7 +36,10 @@ export interface Part {
   readonly part: string
 }
 
-/** A bound on a count that the speed of the machine does not decide: `attempts`, `ratioLimit`, or a name from `details`. */
+/**
+ * A bound on a count that the speed of the machine does not decide: `attempts`, `ratioLimit`, a name from `details`, or
+ * `ours` for a rate in simulated time.
+ */
 export interface Bound {
   readonly of: string
   readonly max?: number

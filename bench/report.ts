@@ -91,6 +91,7 @@ const verdictsOf = (workload: Workload, result: Omit<Result, "verdicts">): Reado
   const bounds = (workload.bounds ?? []).map((bound): Verdict => {
     const figures: Readonly<Record<string, Figure | null>> = {
       ...result.details,
+      ours: result.ours,
       attempts: result.attempts,
       ratioLimit: result.ratioLimit
     }

@@ -1,16 +1,18 @@
 /**
- * Orders and jobs in simulated time, with 1 to 16 processes. The server is 1 ms away and needs no time, and clients
- * have no read cache. So only round trips, conflicts and waits count, and the figures don't depend on the machine.
+ * Orders and jobs in simulated time, with 1 to 16 processes. The server is 1 ms away and needs no time. So only
+ * round trips, conflicts and waits count, and the figures don't depend on the machine.
  */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Random from "effect/Random"
 import * as Schema from "effect/Schema"
+import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 import { Backend } from "@weft/domain/Backend"
 import * as DJobs from "@weft/domain/DJobs"
+import { withTurns } from "@weft/domain/internal"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as Tx from "@weft/domain/Tx"
 import * as FarStore from "@weft/domain/test/FarStore"
@@ -26,29 +28,58 @@ const oneWay = Effect.sleep(1)
 interface World {
   /** A store for each process. */
   readonly stores: ReadonlyArray<OpenStore>
+  /** Runs `work` in a further process, so that the caches of `stores` stay cold. */
+  readonly load: (work: (store: OpenStore) => Promise<unknown>) => Promise<unknown>
   /** Simulated milliseconds. */
   readonly now: () => number
   /** Numbers from 0 to below 1, the same in each run. */
   readonly random: () => number
 }
 
-const inWorld = async (processes: number, use: (world: World) => Promise<Measure>): Promise<Measure> => {
+/**
+ * A `direct` store has a read cache and grants turns, as PostgreSQL, Redis and a server do. A `pooled` one grants no
+ * turns, like PostgreSQL behind a pooler. An `uncached` one has no read cache either.
+ */
+type Connection = "direct" | "pooled" | "uncached"
+
+const grantingTurns = (store: Backend["Service"]) =>
+  Effect.map(withTurns(store), (calls) =>
+    Backend.of({
+      ...store,
+      ...calls,
+      sync: store.sync,
+      capabilities: { ...store.capabilities, hasKeyTurns: true, maxTurns: 4 }
+    })
+  )
+
+const inWorld = async (
+  connection: Connection,
+  processes: number,
+  use: (world: World) => Promise<Measure>
+): Promise<Measure> => {
   const sim = new Sim({ taskDuration: 0.001 })
-  const server = InprocBackend.make()
-  const backend = Layer.succeed(Backend, {
-    ...FarStore.uncached(server, { there: oneWay, back: oneWay }),
+  const memory = InprocBackend.make()
+  const server =
+    connection === "direct" ? await sim.run(Scope.provide(grantingTurns(memory), Scope.makeUnsafe())) : memory
+  const connect = connection === "uncached" ? FarStore.uncached : FarStore.remote
+  const backend = Layer.sync(Backend, () => ({
+    ...connect(server, { there: oneWay, back: oneWay }),
     changes: (request) =>
       server.changes(request).pipe(
         Stream.chunks,
         Stream.tap(() => oneWay),
         Stream.flattenIterable
       )
-  })
+  }))
   const services = Layer.succeedContext(await sim.run(Effect.context<never>()))
   const stores = await Promise.all(Array.from({ length: processes }, () => openStore(backend, services)))
   const numbers = Effect.runSync(Random.withSeed(Effect.service(Random.Random), "inputs"))
+  const load: World["load"] = async (work) => {
+    const loader = await openStore(Layer.succeed(Backend, memory), services)
+    return work(loader).finally(loader.close)
+  }
   try {
-    return await use({ stores, now: () => sim.elapsedMillis, random: () => numbers.nextDoubleUnsafe() })
+    return await use({ stores, load, now: () => sim.elapsedMillis, random: () => numbers.nextDoubleUnsafe() })
   } finally {
     await Promise.all(stores.map(({ close }) => close()))
   }
@@ -59,13 +90,21 @@ const plural = (count: number, one: string, many: string) => `${count} ${count =
 
 const TRANSACTIONS = 1000
 
+interface Setup {
+  readonly connection: Connection
+  readonly style: Style
+  /** A warm process begins with the data in its read cache. */
+  readonly cache: "cold" | "warm"
+}
+
 /** The same 16 terminals, spread over a number of processes. */
-const orders = (style: Style, processes: number): Subject => ({
+const orders = ({ cache, connection, style }: Setup, processes: number): Subject => ({
   name: plural(processes, "process", "processes"),
   run: (_seconds, scale) =>
-    inWorld(processes, async ({ now, random, stores }) => {
+    inWorld(connection, processes, async ({ load, now, random, stores }) => {
       const shops = stores.map((store) => weftShop(store, style))
-      await shops[0]!.load()
+      await load((store) => weftShop(store, style).load())
+      if (cache === "warm") for (const shop of shops) await shop.readAhead!()
       const { acknowledged, transact } = makeTerminals(random)
       const total = Math.ceil(TRANSACTIONS * scale)
       const millis: Array<number> = []
@@ -88,16 +127,40 @@ const orders = (style: Style, processes: number): Subject => ({
     })
 })
 
-export const orderWorkloads: ReadonlyArray<Workload> = (["plain", "tuned"] as const).flatMap((style) =>
-  [2, 4, 8, 16].map((processes) => ({
-    name: `${style}, ${processes} processes against one`,
-    unit: "perSecond",
-    ours: orders(style, processes),
-    peer: orders(style, 1),
-    // With 16 processes, no two terminals share one, so nothing is batched.
-    floor: processes <= 8 ? 1 : undefined
+const ordersOf = (setup: Setup, processes: number): Workload => ({
+  name: `${setup.connection}, ${setup.style}, ${setup.cache}, ${plural(processes, "process", "processes")}`,
+  unit: "perSecond",
+  ours: orders(setup, processes)
+})
+
+/** A cold process mostly waits for fetches, so more processes are faster. */
+const againstOne = (connection: Connection, floor: number): ReadonlyArray<Workload> => {
+  const setup: Setup = { connection, style: "plain", cache: "cold" }
+  const peer = orders(setup, 1)
+  return [2, 4, 8, 16].map((processes) => {
+    const workload = ordersOf(setup, processes)
+    return { ...workload, name: `${workload.name} against one`, peer, floor }
+  })
+}
+
+/**
+ * A single warm or tuned process commits all terminals in one batch, which several processes can't match. So these
+ * floors are orders per second for each number of processes, about a tenth below the results.
+ */
+const atLeast = (setup: Setup, floors: Readonly<Record<number, number>>): ReadonlyArray<Workload> =>
+  Object.entries(floors).map(([processes, min]) => ({
+    ...ordersOf(setup, Number(processes)),
+    bounds: [{ of: "ours", min }]
   }))
-)
+
+export const orderWorkloads: ReadonlyArray<Workload> = [
+  ...againstOne("direct", 1.4),
+  ...againstOne("pooled", 1.25),
+  ...atLeast({ connection: "direct", style: "plain", cache: "warm" }, { 1: 6000, 8: 840 }),
+  ...atLeast({ connection: "pooled", style: "plain", cache: "warm" }, { 8: 520 }),
+  ...atLeast({ connection: "direct", style: "tuned", cache: "cold" }, { 1: 3200, 8: 2650 }),
+  ...atLeast({ connection: "pooled", style: "tuned", cache: "cold" }, { 8: 2550 })
+]
 
 /** In each worker process. */
 const HANDLERS = 4
@@ -134,7 +197,7 @@ const startWorkers = async ({ now, stores }: World) => {
 const backlog = (workers: number): Subject => ({
   name: plural(workers, "worker", "workers"),
   run: (_seconds, scale) =>
-    inWorld(1 + workers, async (world) => {
+    inWorld("uncached", 1 + workers, async (world) => {
       const { finish, producer } = await startWorkers(world)
       const count = Math.ceil(BACKLOG_PER_HANDLER * scale) * HANDLERS * workers
       const ids = Array.from({ length: count }, (_, id) => id)
@@ -158,7 +221,7 @@ const alwaysBusy = (workers: number): Subject => ({
 const lightLoad = (workers: number): Subject => ({
   name: plural(workers, "worker", "workers"),
   run: (_seconds, scale) =>
-    inWorld(1 + workers, async (world) => {
+    inWorld("uncached", 1 + workers, async (world) => {
       const { now, random, stores } = world
       const { finish, producer } = await startWorkers(world)
       const count = Math.ceil(LIGHT_JOBS * scale)
