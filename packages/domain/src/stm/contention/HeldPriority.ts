@@ -16,6 +16,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { LocalPriority, Priority } from "./LocalPriority.ts"
 import { type SharedPriority, slowMillisOf } from "./SharedPriority.ts"
+import type { UsedKeys } from "./UsedKeys.ts"
 
 export interface PrioritizingEngine extends StoreClient {
   readonly localPriority: LocalPriority
@@ -24,7 +25,7 @@ export interface PrioritizingEngine extends StoreClient {
 
 export class HeldPriority implements Priority {
   private readonly engine: PrioritizingEngine
-  /** What the priority protects: commits that write any of this must wait. */
+  /** What the priority protects: commits of this process that write any of this must wait. */
   reads: Footprint = new Footprint()
   /** The key of the priority cell, while the transaction has one. */
   sharedKey: Key | undefined = undefined
@@ -39,8 +40,8 @@ export class HeldPriority implements Priority {
   }
 
   /** Waits for priority in this process. A transaction that has it already keeps its position. */
-  acquireLocal(reads: Footprint, contested: Footprint): Effect.Effect<void> {
-    return Effect.map(this.queueLocally(reads, contested), () => this.startTimer())
+  acquireLocal(used: UsedKeys): Effect.Effect<void> {
+    return Effect.map(this.queueLocally(used), () => this.startTimer())
   }
 
   /**
@@ -52,19 +53,17 @@ export class HeldPriority implements Priority {
    * first. It sleeps for `noticeMillis`, usually as long as its last body took. That body had a conflict, so the other
    * writers commit within such a time.
    */
-  acquireShared(
-    reads: Footprint,
-    contested: Footprint,
-    noticeMillis: number,
-    hadTurn: boolean
-  ): Effect.Effect<void, StoreError> {
+  acquireShared(used: UsedKeys, noticeMillis: number, hadTurn: boolean): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
     // If the transaction still has a cell from its last attempt, the other processes know of it already.
     const isCellKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)
     const sleepsFirst = !isCellKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
     if (isCellKnown) localPriority.wakeBlocked()
-    const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(this, reads, contested))
+    const acquired = Effect.andThen(
+      this.queueLocally(used),
+      sharedPriority.acquire(this, used.nextCell(), used.contested)
+    )
     return Effect.flatMap(acquired, () => {
       this.hadCell = this.sharedKey !== undefined
       this.startTimer()
@@ -72,7 +71,7 @@ export class HeldPriority implements Priority {
     })
   }
 
-  private queueLocally(reads: Footprint, contested: Footprint): Effect.Effect<void> {
+  private queueLocally({ contested, reads }: UsedKeys): Effect.Effect<void> {
     this.reads = reads.copy()
     this.isHeld = true
     return this.engine.localPriority.acquire(this, contested)

@@ -13,7 +13,8 @@
  * cell that, by its own clock, has not changed for `priorityLease` plus the time of two commits of the owner. That
  * removal conflicts with a renewal in the meantime.
  *
- * An engine looks for cells only after another process has committed, so a process that is alone never pays for them.
+ * An engine looks for cells only after another process has committed, and its own priority is no reason to poll them. So
+ * a process that is alone pays only for writing and renewing its own cells.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -49,7 +50,7 @@ interface Engine extends StoreClient {
 /** An attempt that takes at least this long is slow: only a few such attempts fit into `maxPriorityTime`. */
 export const slowMillisOf = ({ options }: StoreClient): number => options.maxPriorityMillis / 10
 
-/** Interval between two reads of the cells while there are any, in milliseconds. */
+/** Interval between two polls of the cells, in milliseconds. */
 const pollMillis = 5
 
 export class SharedPriority {
@@ -65,6 +66,11 @@ export class SharedPriority {
   private foreignTurns: ReadonlyArray<Footprint> = []
   /** The store's version when the cells were last read. */
   private lastReadVersion: Version = -1
+  /**
+   * Whether the last read has found a cell of another process, or one that this engine has failed to remove. An own turn
+   * counts, too. It shows that other processes compete, and a member that outlasts it must know of their cells.
+   */
+  private needsPolls = false
   private watching = false
   /** When `refreshAfter` has last read the cells, by the monotonic clock. */
   private refreshedMillis = -Infinity
@@ -94,8 +100,10 @@ export class SharedPriority {
   startWatching(): void {
     if (this.watching) return
     // The reply that has shown the foreign commit has also updated the read cache. If the cache knows that there are no
-    // priority cells, the store needn't be asked.
-    if (this.seenCells.size === 0 && this.engine.backend.readCache?.range(this.cellRange)?.length === 0) return
+    // cells to watch, the store needn't be asked.
+    const { readCache } = this.engine.backend
+    if (!this.needsPolls && readCache?.range(this.cellRange)?.every(({ key }) => this.ownCells.has(key)) === true)
+      return
     this.watching = true
     this.engine.fork(this.watch)
   }
@@ -116,11 +124,11 @@ export class SharedPriority {
     return Effect.map(this.readCells(), () => void (this.refreshedMillis = monotonicMillis(engine.clock)))
   }
 
-  /** Polls the cells while there are any, and removes those that are overdue. */
+  /** Polls the cells as long as needed, and removes those that are overdue. */
   private readonly watch: Effect.Effect<void> = Effect.suspend(() =>
     Effect.matchEffect(this.readCells(), {
       onSuccess: (): Effect.Effect<void> => {
-        if (this.seenCells.size > 0) return Effect.flatMap(Effect.sleep(pollMillis), () => this.watch)
+        if (this.needsPolls) return Effect.flatMap(Effect.sleep(pollMillis), () => this.watch)
         this.watching = false
         return Effect.void
       },
@@ -178,10 +186,13 @@ export class SharedPriority {
     }
     this.seenCells = this.lastSeenCells = seenCells
     this.publishFootprints()
-    if (seenCells.size > 0) this.startWatching()
+    if (this.needsPolls) this.startWatching()
   }
 
   private publishFootprints(): void {
+    this.needsPolls = [...this.seenCells.values()].some(
+      ({ footprint, key }) => footprint.isTurn || !this.ownCells.has(key)
+    )
     const foreign = [...this.seenCells.values()].filter(({ client }) => client !== this.engine.clientId)
     const priorities = foreign.filter(({ footprint }) => !footprint.isTurn)
     this.foreignTurns = foreign.map(({ footprint }) => footprint).filter(({ isTurn }) => isTurn)
@@ -265,12 +276,13 @@ export class SharedPriority {
   /**
    * Polls until no earlier cell overlaps `contested`. After the holder has released its cell, no process makes progress
    * until the next owner notices that it is first. So an owner near the front of the queue polls without a pause at
-   * first, and an owner further back relies on the polls of `watch`.
+   * first, and an owner further back relies on the polls of `watch`. Behind a cell that this engine still uses, it
+   * needs no polls.
    */
   private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<void, StoreError> {
-    const countEarlier = () =>
+    const earlier = () =>
       [...this.seenCells.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint))
-        .length
+    const isBehindOwn = () => earlier().some((other) => this.ownCells.get(other.key) === "inUse")
     return Effect.gen({ self: this }, function* () {
       for (let polls = 0; ; polls++) {
         // The first poll brings all of `reads` into the read cache. Each later poll keeps that cache up to date, so it
@@ -278,9 +290,9 @@ export class SharedPriority {
         yield* this.readCells(
           polls === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
-        if (countEarlier() === 0 || this.ownCells.get(key) !== "inUse") return
+        if (earlier().length === 0 || this.ownCells.get(key) !== "inUse") return
         yield* Effect.sleep(Math.min(Math.floor(polls / pollMillis), pollMillis))
-        while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
+        while (isBehindOwn() || (earlier().length > 2 && this.watching)) yield* Effect.sleep(pollMillis)
       }
     })
   }
@@ -322,8 +334,14 @@ export class SharedPriority {
     const journal = new Journal()
     if (overdue !== undefined) journal.addRead(key, overdue)
     journal.delete(key)
-    return Effect.map(Effect.ignore(this.commit(journal)), () => {
-      if (overdue === undefined) this.ownCells.delete(key)
-    })
+    return Effect.map(
+      Effect.orElseSucceed(this.commit(journal), () => undefined),
+      (version) => {
+        if (overdue !== undefined) return
+        this.ownCells.delete(key)
+        // The cell may still exist. The polls remove it once it is overdue.
+        if (version === undefined) this.startWatching()
+      }
+    )
   }
 }

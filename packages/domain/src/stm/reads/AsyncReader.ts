@@ -565,9 +565,7 @@ export class AsyncReader implements Reader {
     if (first === undefined) return
     const contender = contenderIn(attempt.transaction)
     const isMember = contender?.turn !== undefined
-    // A member of a turn first waits until it holds its ranges. If it fetched before that, the members ahead of it
-    // would still overwrite what it has fetched.
-    if (isMember) for (const read of [...unread, ...ranges]) contender.willRead(read)
+    contender?.willPrefetch([...unread, ...ranges])
     this.beginRead(attempt, first, { keys: unread, ranges })
     const hasRows = isMember && ranges.some((range) => this.startsWithRows(attempt, range))
     const missing =
