@@ -187,7 +187,7 @@ const cursorIn = (queue: WaitQueue): Cursor => {
 const queueNameOf = ({ key, content }: FoundTicket): string =>
   content.template === undefined ? key : JSON.stringify(content.template)
 
-const getOrCreate = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
+export const getOrCreate = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
   if (!map.has(key)) map.set(key, make())
   return map.get(key)!
 }
