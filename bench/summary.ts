@@ -46,6 +46,13 @@ const groupCommit = "SQLite, with a hand-written group commit"
 /** Returns the workload of `embedded` whose peer is `eachCall`. */
 const besideEachCall = (load: string): string => `a file, ${load}, beside a transaction for each call`
 
+const remoteWorker = (work: string): Row =>
+  row(
+    [work, "a Weft server on Redis", "BullMQ, directly on Redis"],
+    "jobs",
+    "Redis, a backlog, 1 remote worker with 64 handlers"
+  )
+
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
@@ -120,6 +127,7 @@ export const rows: ReadonlyArray<Row> = [
     "Redis, a backlog, 1 worker with 1 handler",
     "Redis, a backlog, 1 worker with 16 handlers"
   ),
+  remoteWorker("a worker runs jobs over typed RPC, with 64 handlers"),
   row(
     ["4 workers with 16 handlers each run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
     "jobs",
@@ -167,7 +175,8 @@ export const readmeRows: ReadonlyArray<Row> = [
     ["running jobs, 16 handlers", "Redis", "BullMQ, with 16 handlers"],
     "jobs",
     "Redis, a backlog, 1 worker with 16 handlers"
-  )
+  ),
+  remoteWorker("running jobs over typed RPC, 64 handlers")
 ]
 
 /** The rows of each document, by its path in the repository. */

@@ -10,7 +10,7 @@ import { latencies, type Measure, type Workload } from "../lib.ts"
 import { CALLERS, rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
 import { type Counts, growth, now, sum } from "../support/counts.ts"
-import { onSystem, type Options, postgresQueues, type System } from "../support/systems.ts"
+import { onSystem, type Options, postgresQueues, type System, type WeftSystem } from "../support/systems.ts"
 import type { Api, Settings } from "./jobsChild.ts"
 
 /** A worker has reached its speed after so many jobs, because V8 has then optimized its code. */
@@ -115,6 +115,7 @@ const addingBy =
   }
 
 const program = join(import.meta.dirname, "jobsChild.ts")
+const module = join(import.meta.dirname, "jobsWeft.ts")
 
 const measuring =
   (scenario: Scenario, workers: number, options: Options, handlers = HANDLERS) =>
@@ -127,12 +128,12 @@ const measuring =
       )
     )
 
-const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" = "Redis", handlers = HANDLERS) => {
+const subjects = (scenario: Scenario, workers: number, system: WeftSystem = "Redis", handlers = HANDLERS) => {
   // A file syncs each commit, so its peer must, too.
   const appendfsync = system === "file" ? "always" : "everysec"
   const on = (options: Options) => measuring(scenario, workers, options, handlers)
   return {
-    ours: { name: "DJobs", run: on({ system, appendfsync }) },
+    ours: { name: "DJobs", run: on({ system, appendfsync, module }) },
     peer: { name: `BullMQ, appendfsync ${appendfsync}`, run: on({ system: "BullMQ", appendfsync }) }
   }
 }
@@ -140,6 +141,11 @@ const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" 
 export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, a backlog, 1 worker with 1 handler", unit: "perSecond", ...subjects(backlog, 1, "Redis", 1) },
   { name: "Redis, a backlog, 1 worker with 16 handlers", unit: "perSecond", ...subjects(backlog, 1) },
+  {
+    name: "Redis, a backlog, 1 remote worker with 64 handlers",
+    unit: "perSecond",
+    ...subjects(backlog, 1, "served from Redis", 64)
+  },
   { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4), goal: 1.3 },
   {
     name: "Redis, the first 20,000 jobs of 4 workers",

@@ -12,11 +12,10 @@ const BATCH = 500
 const total = (byState: object): number => Object.values(byState).reduce((sum: number, n) => sum + Number(n), 0)
 
 const weft = async (address: Address, concurrency: number): Promise<Jobs> => {
-  const { Effect, Exit, Schema } = await import("effect")
-  const { DJobs, Tx } = await import("@weft/domain")
+  const { Effect, Exit } = await import("effect")
+  const { Tx } = await import("@weft/domain")
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
-  const value = Schema.Struct({ to: Schema.String, id: Schema.Int, addedAt: Schema.Finite })
-  const jobs = DJobs.make("mails", { value })
+  const { mails: jobs } = await import("./jobsWeft.ts")
   return {
     add: (mail) => run(jobs.add(mail)),
     addMany: (mails) => run(Tx.transact(jobs.addMany(mails.map((value) => ({ value }))))),
@@ -27,6 +26,21 @@ const weft = async (address: Address, concurrency: number): Promise<Jobs> => {
     },
     unfinished: () => run(Effect.map(jobs.counts, total)),
     counts
+  }
+}
+
+const typedClient = async ({ port }: Address, concurrency: number): Promise<Jobs> => {
+  const { Effect, ManagedRuntime } = await import("effect")
+  const { Client, Collections } = await import("@weft/server")
+  const api = { ...(await import("./jobsWeft.ts")) }
+  const { runPromise: run } = ManagedRuntime.make(Client.layer(api, `weft://127.0.0.1:${port}`))
+  const jobs = Collections.remote(api).mails
+  return {
+    add: (mail) => run(jobs.add(mail)),
+    addMany: (mails) => run(jobs.addMany(mails.map((value) => ({ value })))),
+    work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency })),
+    unfinished: () => run(Effect.map(jobs.counts, total)),
+    counts: () => ({})
   }
 }
 
@@ -54,6 +68,7 @@ export interface Settings {
 
 const { address, handlers } = childSettings() as Settings
 const queues: { readonly [_ in System]?: (address: Address, handlers: number) => Promise<Jobs> } = {
+  "served from Redis": typedClient,
   BullMQ: bullMq,
   "graphile-worker": graphileWorker,
   "graphile-worker with batches": graphileWorker,

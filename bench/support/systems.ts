@@ -12,7 +12,13 @@ import { postgresUrl } from "./postgresUrl.ts"
 import { withProxy } from "./proxy.ts"
 
 /** Weft's stores. `served` is a file behind `weft serve`, which is on the machine of its store. */
-export type WeftSystem = "file" | "Redis" | "served" | "served from PostgreSQL" | "Weft on PostgreSQL"
+export type WeftSystem =
+  | "file"
+  | "Redis"
+  | "served"
+  | "served from PostgreSQL"
+  | "served from Redis"
+  | "Weft on PostgreSQL"
 /** Job queues on PostgreSQL. */
 export const postgresQueues = ["graphile-worker", "graphile-worker with batches", "pg-boss"] as const
 export type System =
@@ -119,11 +125,17 @@ const withServer = async <A>(options: Options, directory: string, path: string, 
   const { appendfsync = "always", system } = options
   if (system === "file" || system === "SQLite") return use(0, async () => ({}))
   if (onPostgres.has(system)) return postgres(options, directory, use)
-  if (system === "served from PostgreSQL")
-    return postgres(options, directory, (storePort, storeCounts) =>
-      served(postgresUrl(storePort), options, directory, (port, counts) =>
+  const serve =
+    (urlOf: (port: number) => string): Use<A> =>
+    (storePort, storeCounts) =>
+      served(urlOf(storePort), options, directory, (port, counts) =>
         use(port, async () => sum([await counts(), await storeCounts()]))
       )
+  if (system === "served from PostgreSQL") return postgres(options, directory, serve(postgresUrl))
+  if (system === "served from Redis")
+    return redis(
+      appendfsync,
+      serve((port) => `redis://127.0.0.1:${port}`)
     )
   if (system !== "served") return redis(appendfsync, use)
   await options.prepare?.(path)
