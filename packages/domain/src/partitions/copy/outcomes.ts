@@ -10,13 +10,14 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { Line } from "../../admin/archive/Layout.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { callMaps } from "../../core/SystemKeys.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import * as DMap from "../../data/collections/map/DMap.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import { type Page, pagesOf, type Stored } from "./Sources.ts"
 
-export const outcomeMaps: ReadonlyArray<Stored> = ["weft.calls", "weft.pipelines"].map((name) => ({
+export const outcomeMaps: ReadonlyArray<Stored> = Object.values(callMaps).map((name) => ({
   name,
   kind: "DMap"
 }))

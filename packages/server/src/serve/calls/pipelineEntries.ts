@@ -11,11 +11,11 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import { callMaps } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import type { StoreKey } from "@weft/domain/unstable"
 import { storeMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { reserved } from "../../auth/needs.ts"
 import { deduplicationMillis } from "../../protocol/calls/callId.ts"
 import type { Progress } from "../../protocol/live/mutations.ts"
 
@@ -31,7 +31,7 @@ const entriesOf = (store: StoreKey<any>) => {
   let map = maps.get(store)
   if (map === undefined) {
     const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * deduplicationMillis }
-    maps.set(store, (map = DMap.make(`${reserved}pipelines`, { ...options, partitionBy: "local" })))
+    maps.set(store, (map = DMap.make(callMaps.pipelines, { ...options, partitionBy: "local" })))
   }
   return map
 }

@@ -10,11 +10,11 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import { callMaps } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import { Operation, type StoreKey } from "@weft/domain/unstable"
 import type { StoreError } from "@weft/domain/StoreError"
 import { callerOf } from "../../auth/Caller.ts"
-import { reserved } from "../../auth/needs.ts"
 import { deduplicationMillis } from "../../protocol/calls/callId.ts"
 import { digest } from "./secrets.ts"
 
@@ -62,7 +62,7 @@ export const lastCallsOf = (store: StoreKey<any>): Entries => {
   let map = maps.get(store)
   if (map === undefined) {
     const timeToLive = 2 * deduplicationMillis
-    map = DMap.make(`${reserved}calls`, {
+    map = DMap.make(callMaps.outcomes, {
       key: Schema.String,
       value: Schema.String,
       store,
