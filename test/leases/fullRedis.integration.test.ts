@@ -82,7 +82,15 @@ withRedis("a typed client of a full Redis", () => {
       const drain = Effect.gen(function* () {
         yield* Effect.replicateEffect(process as Step, 15)
         yield* Effect.replicateEffect(process as Step, 12, { concurrency: 12 })
-        yield* Effect.raceFirst(worker, until(Effect.map(yield* gaugeOf(kind), ({ left }) => left === 0)))
+        // The gauge only peeks at leased items, so on Redis it can miss those that are being taken.
+        const empty = until(yield* gaugeOf(kind), ({ left }) => left === 0)
+        yield* Effect.raceFirst(
+          worker,
+          Effect.andThen(
+            until(() => runs >= 70),
+            empty
+          )
+        )
         assert.strictEqual(runs, 70)
       })
       return whenFull(

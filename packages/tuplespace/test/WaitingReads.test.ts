@@ -55,7 +55,10 @@ it.effect("a tuple reaches each form of template, after reads with the same form
     const staying = yield* Effect.forkChild(Effect.all(reads, { concurrency: "unbounded" }))
     yield* Effect.raceAll([...reads, space.read(["b", 1]), settle])
     yield* space.out(["a", 1])
-    assert.deepStrictEqual(yield* Fiber.join(staying), Array(4).fill(["a", 1]))
+    assert.deepStrictEqual(
+      yield* Fiber.join(staying),
+      reads.map(() => ["a", 1] as const)
+    )
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
