@@ -42,7 +42,7 @@ const workers: Record<string, Effect.Effect<unknown, unknown, Store>> = {
   batchWorker: jobs.batchWorker((batch) => Effect.succeed(batch.map(() => Exit.void)), { size: 10 }),
   process: jobs.process(idle),
   "a busy loop of `process`": Effect.forever(Effect.andThen(jobs.add(0), jobs.process(idle))),
-  "a client's `process`": forClients.take(undefined),
+  "a client's `process`": forClients.untilItem(undefined),
   "a client's worker": forClients.schedule,
   "a client's parked worker": forClients.park(true)
 }

@@ -247,7 +247,7 @@ it("collect refuses a target space that is of another server, or is a local hand
     })
   ))
 
-it("a handler may remove its own subscription, and a long lock path exceeds keyBytes, as locally", () =>
+it("a handler may remove its own subscription, and a long lock path exceeds maxPathBytes, as locally", () =>
   run(
     Effect.gen(function* () {
       const api = { locks: Lock.make("locks"), news: DTopic.make("news", { value: Schema.Int }) }
@@ -260,7 +260,7 @@ it("a handler may remove its own subscription, and a long lock path exceeds keyB
         yield* subscription.process(() => subscription.remove)
         expect(yield* news.subscriptions).toEqual([])
         const refused = yield* Effect.flip(locks.write("x".repeat(20_000)).withLock(Effect.void))
-        expect(refused).toMatchObject({ reason: { _tag: "LimitExceeded", limit: "keyBytes" } })
+        expect(refused).toMatchObject({ reason: { _tag: "LimitExceeded", limit: "maxPathBytes" } })
       })
       yield* use(check(remote))
       // The handles differ only in the service that they need.

@@ -91,7 +91,7 @@ export const bank = {
       ({
         permissions: Effect.asVoid(Permissions.permissions.remove(account)),
         disconnect: login.disconnect(account),
-        job: ServerFunction.complete(credits, { id: { series: "a", sequence: 1 }, session: "c" })
+        job: ServerFunction.complete(credits, { id: "a", session: "c" })
       })[what]
   }),
   balance: ServerQuery.make("balance", {
