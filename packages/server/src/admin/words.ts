@@ -1,6 +1,6 @@
 /** Formats counts, durations and the names of locks for the messages of problems. */
 import * as Duration from "effect/Duration"
-import { shellWord } from "@weft/domain/core/shellWord"
+import { shellWord } from "@weft/domain/internal"
 
 /** `1 job`, `1,200 jobs`. */
 export const plural = (count: number, noun: string) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`
