@@ -123,6 +123,20 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
     expect((await play(kind, { count: 48, event: "rival" })).commits).toBeGreaterThan(40)
   })
 
+  it("a busy worker does not starve a taker that is further from the store", () => {
+    const program = Effect.gen(function* () {
+      const [server, work] = [MemoryBackend.make(), kind.make({ value: Schema.String })]
+      const open = (millis: number) => FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(millis) }))
+      const [near, far] = [yield* open(4), yield* open(15)]
+      yield* near.run(Effect.replicateEffect(kind.put(work, ""), 100))
+      yield* Effect.forkChild(near.run(kind.worker(work, () => Effect.void)))
+      yield* Effect.sleep(100)
+      yield* Effect.timeout(far.run(kind.ways.process!(work, () => Effect.void)), "1 second")
+    })
+    // The cast is right, because each step has got its store.
+    return new Sim().run(Effect.scoped(program) as Effect.Effect<void>)
+  })
+
   it("16 slots need one commit and a few reads for 16 items", async () => {
     const [few, many] = [await play(kind, { slots: 16, count: 96 }), await play(kind, { slots: 16, count: 192 })]
     expect([many.handled, many.commits - few.commits]).toEqual([192, 6])

@@ -8,7 +8,11 @@ import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts
 import { concat, noReads, rangeName, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import type { ChangedReads } from "../kernel/AbortReason.ts"
 import type { ReadPoint } from "../kernel/Snapshot.ts"
+
+/** How often an attempt may lose a range that it has waited for. One more loss counts as a conflict. */
+const maxLosses = 2
 
 /** How data was fetched. */
 export interface Origin extends ReadPoint {
@@ -51,6 +55,7 @@ export class Fetched {
    * it, to notice that the attempt needs more rows than the cache holds.
    */
   overflows: number | undefined = undefined
+  private losses: Map<string, number> | undefined = undefined
   private cachedChannels: Set<Channel> | undefined = undefined
 
   /**
@@ -89,6 +94,23 @@ export class Fetched {
       if (changed.some((key) => start <= key && key < end)) ranges.push(range)
     }
     return { keys: changed.filter((key) => this.cells.has(key)), ranges }
+  }
+
+  /**
+   * Notes that a move of the snapshot would drop these fetched ranges, and returns those that were lost too often. A
+   * suspended operation has nothing in the read set. If it reads the head of an index and then fetches that entry, a
+   * faster process could take each entry first, and no conflict would ever end that.
+   */
+  countLosses(lost: ReadonlyArray<Range>): ChangedReads | undefined {
+    const ranges = lost.flatMap((range) => {
+      const name = rangeName(range)
+      const { entries, origin } = this.ranges.get(name)!
+      if (!origin.wasAwaited) return []
+      const count = ((this.losses ??= new Map()).get(name) ?? 0) + 1
+      this.losses.set(name, count)
+      return count > maxLosses ? [readPartOf(range, entries)] : []
+    })
+    return ranges.length > 0 ? { keys: [], ranges } : undefined
   }
 
   /**

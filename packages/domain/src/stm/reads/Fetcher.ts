@@ -318,11 +318,12 @@ export class Fetcher {
   ): void {
     const { snapshot } = attempt
     const read = readsAmong(attempt.journal, changed)
-    const losesData = read !== undefined || sizeOf(snapshot.fetched.among(changed)) > 0
-    if (losesData && !isAffected(request, reply, changed)) return
-    if (read === undefined) snapshot.moveToStored(reply.version, position, changed)
+    const lost = snapshot.fetched.among(changed)
+    if ((read !== undefined || sizeOf(lost) > 0) && !isAffected(request, reply, changed)) return
+    const outdated = read ?? snapshot.fetched.countLosses(lost.ranges)
+    if (outdated === undefined) snapshot.moveToStored(reply.version, position, changed)
     else if (!this.holds.whenOvertaken(attempt))
-      attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
+      attempt.abort(conflictOn(outdated, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
   }
 
   /**
