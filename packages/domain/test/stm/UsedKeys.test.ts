@@ -34,6 +34,18 @@ describe.for(["keys", "ranges"])("a priority cell after attempts that read %s", 
     expect(used.reads.has(keyOf("z"))).toBe(false)
   })
 
+  it.for([
+    ["before the whole attempt", keyOf("c"), 0],
+    ["in another collection", "prices\0c", 1]
+  ] as const)("covers the collection if a body was cut short at other data %s", ([, key, attempt]) => {
+    const used = new UsedKeys()
+    for (const [i, script] of ["ab.", "a"].entries()) {
+      if (i === attempt) used.willRead(kind === "keys" ? key : rangeOf(key))
+      play(used, script)
+    }
+    expect(used.nextCell().has(keyOf("z"))).toBe(true)
+  })
+
   it("never covers less than the cell before", () => {
     const used = new UsedKeys()
     play(used, "a")

@@ -105,7 +105,8 @@ describe("a writer of 7 s commits in its only attempt with priority", () => {
       test(`if it ${name}, in ${processes} process(es)`, function* () {
         const { first, repeat } = yield* start(processes)
         yield* repeat(add(hot))
-        yield* repeat(accounts.setMany(Array.makeBy(9, (i) => [i + 1, 0])))
+        // Each key has its own writer. A priority on any one key would stop a writer of them all.
+        for (const key of Array.range(1, 9)) yield* repeat(accounts.set(key, 0))
         expect(yield* first.run(Tx.transact(Effect.tap(attemptNumber, body)))).toBeLessThanOrEqual(5)
       })
 })
@@ -129,6 +130,14 @@ describe("a lone process", () => {
       expect(first.counts.calls / 24).toBeLessThan(11)
     })
 
+  test("does not block the keys of transactions that still wait for priority", function* () {
+    const { burst, repeat } = yield* start(1)
+    const latencies = yield* Effect.forEach(Array.range(0, 5), (i) => repeat(add(2 * i)))
+    yield* burst(6, (i) => transfer(2 * i))
+    yield* Effect.sleep(500)
+    expect(Math.max(...latencies.flat())).toBeLessThan(2 * 800)
+  })
+
   test("removes its priority cell later if the store refuses that once", function* () {
     const server = MemoryBackend.make()
     const faults = [Effect.fail(unavailable("The call was refused."))]
@@ -150,6 +159,12 @@ describe("a writer that has read a hot key", () => {
     ["commits without a turn behind a pooler", links.pooled, Tx.transact(order), 0],
     ["takes a turn if the store grants turns", links.direct, Tx.transact(order), 1],
     ["takes a turn if it changes the key", links.pooled, Tx.transact(inOrder(order, add(hot))), 1],
+    [
+      "takes a turn if a retry would take longer",
+      links.pooled,
+      Tx.transact(inOrder(accounts.get(hot), Effect.sleep(200), order)),
+      1
+    ],
     ["takes a turn if it has a Schedule", links.pooled, Tx.transactWith(order, { retry: Schedule.recurs(0) }), 1],
     ["takes a turn if it may not escalate", links.pooled, Tx.transactWith(order, { escalate: false }), 1],
     ["takes a turn if it is large", links.pooled, Tx.transact(inOrder(order, accounts.getMany(Array.range(1, 300)))), 1]

@@ -60,10 +60,8 @@ export class HeldPriority implements Priority {
     const slowMillis = slowMillisOf(this.engine)
     const sleepsFirst = !isCellKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
     if (isCellKnown) localPriority.wakeBlocked()
-    const acquired = Effect.andThen(
-      this.queueLocally(used),
-      sharedPriority.acquire(this, used.nextCell(), used.contested)
-    )
+    const cell = used.nextCell()
+    const acquired = Effect.andThen(this.queueLocally(used, cell), sharedPriority.acquire(this, cell, used.contested))
     return Effect.flatMap(acquired, () => {
       this.hadCell = this.sharedKey !== undefined
       this.startTimer()
@@ -71,10 +69,10 @@ export class HeldPriority implements Priority {
     })
   }
 
-  private queueLocally({ contested, reads }: UsedKeys): Effect.Effect<void> {
+  private queueLocally({ contested, reads }: UsedKeys, cell?: Footprint): Effect.Effect<void> {
     this.reads = reads.copy()
     this.isHeld = true
-    return this.engine.localPriority.acquire(this, contested)
+    return this.engine.localPriority.acquire(this, contested, cell)
   }
 
   startTimer(): void {

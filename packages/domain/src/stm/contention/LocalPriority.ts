@@ -31,6 +31,8 @@ interface Request {
   readonly priority: Priority
   /** What the transaction writes, or has conflicted on. */
   readonly contested: Footprint
+  /** What its priority cell lists, if it has asked for one. That may be more than it reads. */
+  readonly cell: Footprint | undefined
   /** Set while the transaction waits. */
   grant: (() => void) | undefined
 }
@@ -90,10 +92,10 @@ export class LocalPriority {
    * its `contested` keys, this waits until that one has ended, because the next attempt could not commit anyway. The
    * caller must call `release`, also after an interruption.
    */
-  acquire(priority: Priority, contested: Footprint): Effect.Effect<void> {
+  acquire(priority: Priority, contested: Footprint, cell?: Footprint): Effect.Effect<void> {
     return Effect.callback<void>((resume) => {
       if (this.engine.isClosed || this.requests.some((each) => each.priority === priority)) return resume(Effect.void)
-      const request: Request = { priority, contested, grant: () => resume(Effect.void) }
+      const request: Request = { priority, contested, cell, grant: () => resume(Effect.void) }
       this.requests.push(request)
       this.grantIfFree(request)
     })
@@ -122,14 +124,17 @@ export class LocalPriority {
 
   /** Grants a waiting request, unless an earlier one is granted and has read one of its `contested` keys. */
   private grantIfFree(request: Request): void {
-    const { contested, grant } = request
+    const { cell, contested, grant } = request
     if (grant === undefined) return
     for (const earlier of this.requests) {
       if (earlier === request) {
         request.grant = undefined
         return grant()
       }
-      if (earlier.grant === undefined && contested.overlapsFootprint(earlier.priority.reads)) return
+      if (earlier.grant !== undefined) continue
+      if (contested.overlapsFootprint(earlier.priority.reads)) return
+      // Its cell would wait behind the earlier one. Waiting here blocks no writer, and needs no renewals.
+      if (cell !== undefined && earlier.cell?.overlapsFootprint(contested) === true) return
     }
   }
 

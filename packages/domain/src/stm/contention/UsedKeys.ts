@@ -7,7 +7,7 @@
  * may allow only one attempt.
  */
 import type { Range } from "../../core/commits/Commit.ts"
-import { Footprint } from "../../core/commits/Footprint.ts"
+import { Footprint, maxFootprintKeys } from "../../core/commits/Footprint.ts"
 import { type Channel, channelOf, prefixOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { OutdatedRead } from "../kernel/AbortReason.ts"
@@ -19,8 +19,10 @@ export class UsedKeys {
   readonly contested = new Footprint()
   /** Whether `reads` includes those of a body that has run to its end. */
   private hasWholeAttempt = false
-  /** The collections in which an attempt after that one has asked for other data. */
-  private readonly varying = new Set<Channel>()
+  /** The first reads that attempts have asked for until then, to compare them with those of that body. */
+  private readonly askedEarlier: Array<Key | Range> = []
+  /** Whether another attempt has asked for other data. Its reads after that may differ in any collection. */
+  private isVarying = false
   /** The collections of the last conflict in which the next attempt may read other keys. */
   private unpredictable: ReadonlyArray<Channel> = []
   /** The collections that a cell has covered. Later cells cover them, too, so that conflicts can't alternate. */
@@ -28,25 +30,25 @@ export class UsedKeys {
 
   /** Called before each read, because the read at which a conflict ends the body never joins the read set. */
   willRead(read: Key | Range): void {
-    if (!this.hasWholeAttempt) return
-    if (typeof read === "string") {
-      if (!this.reads.has(read)) this.varying.add(prefixOf(read))
-    } else if (!this.reads.hasRange(read.start, read.end)) this.varying.add(channelOf(read))
+    if (this.hasWholeAttempt)
+      this.isVarying ||= !(typeof read === "string" ? this.reads.has(read) : this.reads.hasRange(read.start, read.end))
+    else if (this.askedEarlier.length < maxFootprintKeys) this.askedEarlier.push(read)
   }
 
   addAttempt(attempt: Attempt): void {
     this.hasWholeAttempt ||= attempt.hasBodyEnded
     addReads(this.reads, attempt)
+    if (this.hasWholeAttempt) for (const read of this.askedEarlier.splice(0)) this.willRead(read)
   }
 
   /** Like `addAttempt`, for an attempt that has ended in a conflict or a stale read. */
   addConflict(attempt: Attempt, { keys, ranges }: OutdatedRead): void {
     const { contested, reads } = this
     // A body that was cut short would probably have continued like the whole one, unless it has already differed.
-    const isKnown = (channel: Channel) => attempt.hasBodyEnded || (this.hasWholeAttempt && !this.varying.has(channel))
+    const isKnown = attempt.hasBodyEnded || (this.hasWholeAttempt && !this.isVarying)
     this.unpredictable = [
-      ...keys.filter(({ key }) => !isKnown(prefixOf(key)) || !reads.has(key)).map(({ key }) => prefixOf(key)),
-      ...ranges.filter((range) => !isKnown(channelOf(range)) || !reads.hasRange(range.start, range.end)).map(channelOf)
+      ...keys.filter(({ key }) => !isKnown || !reads.has(key)).map(({ key }) => prefixOf(key)),
+      ...ranges.filter((range) => !isKnown || !reads.hasRange(range.start, range.end)).map(channelOf)
     ]
     for (const { key } of keys) contested.addKey(key)
     for (const { end, start } of ranges) contested.addRange(start, end)
