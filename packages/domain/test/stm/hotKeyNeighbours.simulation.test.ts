@@ -112,6 +112,14 @@ describe("a writer of 7 s commits in its only attempt with priority", () => {
 })
 
 describe("beside another process", () => {
+  test("a writer of 7 s commits if only its last attempt reads a key that the other writes", function* () {
+    const { first, repeat } = yield* start(2)
+    yield* Effect.forkScoped(first.run(Effect.forever(Effect.delay(add(hot), 300))))
+    for (const key of [4, 5]) yield* repeat(accounts.set(key, 0))
+    const body = (key: number) => inOrder(add(hot), add(key), Effect.sleep(7_000))
+    expect(yield* first.run(Tx.transact(Effect.tap(attemptNumber, body)))).toBe(4)
+  })
+
   test("slow transactions don't poll because of its unrelated commits", function* () {
     const { burst, first, repeat } = yield* start(2)
     yield* repeat(add(unrelated))

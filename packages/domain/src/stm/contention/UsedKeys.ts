@@ -41,8 +41,11 @@ export class UsedKeys {
     if (this.hasWholeAttempt) for (const read of this.askedEarlier.splice(0)) this.willRead(read)
   }
 
-  /** Like `addAttempt`, for an attempt that has ended in a conflict or a stale read. */
-  addConflict(attempt: Attempt, { keys, ranges }: OutdatedRead): void {
+  /**
+   * Like `addAttempt`, for an attempt that has ended in a conflict or a stale read. `hasOneTry` says that the body is too
+   * slow for a second attempt with priority, so it can't wait for a conflict to show that its varying reads are contested.
+   */
+  addConflict(attempt: Attempt, { keys, ranges }: OutdatedRead, hasOneTry = false): void {
     const { contested, reads } = this
     // A body that was cut short would probably have continued like the whole one, unless it has already differed.
     const isKnown = attempt.hasBodyEnded || (this.hasWholeAttempt && !this.isVarying)
@@ -54,6 +57,8 @@ export class UsedKeys {
     for (const { end, start } of ranges) contested.addRange(start, end)
     contested.addWrites(attempt.journal.writes())
     this.addAttempt(attempt)
+    if (hasOneTry && this.isVarying)
+      this.unpredictable = [...keys.map(({ key }) => prefixOf(key)), ...ranges.map(channelOf)]
   }
 
   /** Returns what the next priority cell lists. */
