@@ -258,21 +258,15 @@ it("no commit of a user takes effect after the commit that revoked its permissio
       const mayCount = permissions.set("ada", { read: [], write: ["total"] })
       for (let round = 0; round < (isFullScale ? 50 : 3); round++) {
         yield* as("admin", mayCount)
-        let acknowledged = yield* as("admin", total.get)
-        const counting = Effect.whileLoop({
-          while: () => true,
-          body: () => total.increment,
-          step: () => void acknowledged++
-        })
+        const hasCounted = yield* Deferred.make<void>()
+        const counting = Effect.forever(Effect.andThen(total.increment, Deferred.succeed(hasCounted, undefined)))
         const four = Effect.all([counting, counting, counting, counting], { concurrency: "unbounded" })
         const work = yield* Effect.forkChild(Effect.exit(as("ada", four)))
-        yield* Effect.sleep(10 + round)
-        // The count at the moment when the permission is revoked.
-        const last = yield* as("admin", Tx.transact(Effect.andThen(permissions.remove("ada"), total.get)))
-        const end = yield* Fiber.join(work)
-        expect(String(end)).toContain("Denied")
-        expect(yield* as("admin", total.get)).toBe(last)
-        expect(acknowledged).toBeLessThanOrEqual(last)
+        yield* Deferred.await(hasCounted)
+        // A read of the count would commit only by luck, because priority does not stop the writers of another user.
+        yield* as("admin", Tx.transact(Effect.andThen(permissions.remove("ada"), total.set(0))))
+        expect(String(yield* Fiber.join(work))).toContain("Denied")
+        expect(yield* as("admin", total.get)).toBe(0)
       }
     })
   ))
