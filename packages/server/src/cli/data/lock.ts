@@ -45,7 +45,7 @@ const partsFromJson = Schema.decodeUnknownOption(
 const isPlainName = (part: unknown): boolean => typeof part === "string" && /^[^/]+$/.test(part)
 
 /** Says that the default tree is used. Refuses if the path is in use in another tree, which the user may have meant. */
-const confirmDefaultTree = Effect.fnUntraced(function* (given: string, path: Lock.Path) {
+const confirmDefaultTree = Effect.fnUntraced(function* (given: string, path: Lock.Path, isShared: boolean) {
   const own = lockPath([...(typeof path === "string" ? pathSteps(path) : path), ""])
   // Only an administrator may list the locks of a server.
   const requests = (yield* Store).engine.user === undefined ? yield* InspectProcesses.lockRequests : []
@@ -56,7 +56,7 @@ const confirmDefaultTree = Effect.fnUntraced(function* (given: string, path: Loc
   })
   if (other === undefined) return yield* Console.error(`Using the lock tree "${defaultTree}". --tree selects another.`)
   const advice = other.path.every(isPlainName)
-    ? `use \`weft lock run ${lockArguments(given, other.tree)} -- PROGRAM\``
+    ? `use \`weft lock run ${lockArguments(given, other.tree)}${isShared ? " --shared" : ""} -- PROGRAM\``
     : `pass that tree in --tree, and write the path as a JSON array, because not all of its parts are plain names`
   return yield* refuse(
     `${lockPath(other.path)} is in use in the lock tree ${JSON.stringify(other.tree)}, which a lock in the tree "${defaultTree}" does not exclude. The program was not started. To wait for that lock, ${advice}. Otherwise add --tree ${defaultTree}.`
@@ -96,7 +96,7 @@ const run = Command.make(
       // Only one process can open a Raft log, so a lock in a newly created log would exclude no other process.
       { ...options, create: !options.store.startsWith("raft:") },
       Effect.andThen(
-        Option.isSome(tree) ? Effect.void : confirmDefaultTree(given, path),
+        Option.isSome(tree) ? Effect.void : confirmDefaultTree(given, path, shared),
         lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
       )
     ).pipe(
