@@ -343,6 +343,8 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
     ],
     jobs: [
       [1, 100],
+      [1, 170],
+      [1, 280],
       [1, 60_000]
     ],
     tuples: []

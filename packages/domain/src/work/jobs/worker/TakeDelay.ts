@@ -12,6 +12,7 @@ import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { isTestClock, monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { ExchangeSource } from "../../../data/leases/LeaseExchange.ts"
+import { type Engine, engineIn } from "../../../stm/engine/Engine.ts"
 import type { JobTaker } from "./JobTaker.ts"
 
 /** The delay approaches this many milliseconds. The first jobs add the most, because they matter most. */
@@ -56,25 +57,28 @@ export class TakeDelay {
 }
 
 /**
- * Returns the delay for one wait of a server's client. Without it, a busy client would get each job before a parked one
- * has woken. It applies only to a new job after a long wait. Frequent jobs go to the waiting clients in turn.
+ * Delays the waits of a server's busy clients. Otherwise these would get each job before a parked client has woken. That
+ * applies only to a new job after a quiet time. Frequent jobs go to the waiting clients in turn. All waits share that
+ * time. If each had its own, the client with the last job would be the only one without a delay, and get the next, too.
  */
-export const delayOfClient = (
-  taker: JobTaker<any>,
-  reader: number | undefined
-): NonNullable<ExchangeSource<never>["delayOf"]> => {
-  let sinceMillis: number | undefined
-  return (tx, session, countRunning) => {
-    const nowMillis = tx.nowMillis()
-    if (nowMillis - (sinceMillis ??= nowMillis) < skipMillis) return undefined
-    const [job] = taker.find(tx, 1, session.id, reader)
-    // The search has only moved jobs, and must commit before it continues.
-    if (job === undefined) return Effect.void
-    const jobs = nowMillis - job.metadata.ready < skipMillis ? countRunning() : 0
-    if (jobs === 0) return undefined
-    return Effect.clockWith((clock) => {
-      sinceMillis = undefined
-      return new TakeDelay(clock).wait(jobs)
-    })
+export const delaysOfClients = (taker: JobTaker<any>) => {
+  const quietSinceMillis = new WeakMap<Engine, number>()
+  return (reader: number | undefined): NonNullable<ExchangeSource<never>["delayOf"]> => {
+    let hasWaited = false
+    return (tx, session, countRunning) => {
+      const [engine, nowMillis] = [engineIn(tx), tx.nowMillis()]
+      if (!hasWaited) quietSinceMillis.set(engine, nowMillis)
+      hasWaited = true
+      if (nowMillis - (quietSinceMillis.get(engine) ?? nowMillis) < skipMillis) return undefined
+      const [job] = taker.find(tx, 1, session.id, reader)
+      // The search has only moved jobs, and must commit before it continues.
+      if (job === undefined) return Effect.void
+      const jobs = nowMillis - job.metadata.ready < skipMillis ? countRunning() : 0
+      if (jobs === 0) return undefined
+      return Effect.clockWith((clock) => {
+        hasWaited = false
+        return new TakeDelay(clock).wait(jobs)
+      })
+    }
   }
 }
