@@ -14,7 +14,7 @@ const api = {
 const { mails, pair, urgent } = Collections.remote(api)
 const offer = (count: number) => api.mails.offerAll(Array.range(1, count))
 
-/** The wait of a client that never sends its take. */
+/** The wait of a client that never sends its take. The cast is needed, because only a server can reach that wait. */
 const deadTaker = () => (api.mails as any).wakeUps.untilReady(1) as Effect.Effect<void, unknown, Store>
 
 type Row = [string, Effect.Effect<unknown, unknown, Collections.Remote>, Effect.Effect<unknown, unknown, Store>, number]
