@@ -47,7 +47,7 @@ const comparisons: ReadonlyArray<Comparison> = [
       { work: "set", callers: 64, count: 5000, attempts: 1.05, bytes: 14_000 },
       { work: "get", callers: 1, count: 10_000, attempts: 1.05, bytes: 6500 },
       // V8 has optimized the code of a commit only after more than 10,000 of them.
-      { work: "transfer", callers: 1, count: 3000, warmUp: 12_000, attempts: 1.05, bytes: 40_000 }
+      { work: "transfer", callers: 1, count: 3000, warmUp: 12_000, attempts: 1.05, bytes: 75_000 }
     ]
   },
   {

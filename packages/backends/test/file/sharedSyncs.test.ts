@@ -5,6 +5,7 @@
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
 import * as path from "node:path"
+import { setImmediate } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Schema } from "effect"
 import { DMap, Store } from "@weft/domain"
@@ -72,14 +73,25 @@ it.live("if the iterations of the event loop are long, a commit waits for few of
   })
 )
 
-it.live("the commits of a single caller are seldom delayed to wait for new connections", () =>
-  Effect.gen(function* () {
-    const { run } = yield* onSlowDisk()
-    const commits = 64
-    let iterations = 0
-    const count = Effect.forever(Effect.map(Effect.yieldNow, () => iterations++))
-    const write = Effect.promise(() => run(notes.set(0, "alone")))
-    yield* Effect.raceFirst(Effect.replicateEffect(write, commits), count)
-    assert.isBelow(iterations / commits, 4)
-  })
+it.live.each([1, 4, 16])(
+  "a burst takes one sync after any number of lone commits, if 1 request in %i writes",
+  (ratio) =>
+    Effect.gen(function* () {
+      const { disk, run } = yield* onSlowDisk()
+      // One request arrives in each iteration, as on new connections.
+      const burst = Effect.promise(async () => {
+        const requests: Array<Promise<unknown>> = []
+        for (let n = 0; n < 48; n++) {
+          requests.push(run(n % ratio === 0 ? notes.set(n, "burst") : Effect.asVoid(notes.has(100 + n))))
+          await setImmediate()
+        }
+        await Promise.all(requests)
+      })
+      for (const loneCommits of [0, 1, 5, 10, 20]) {
+        for (let n = 0; n < loneCommits; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
+        const before = disk.syncs
+        yield* burst
+        assert.strictEqual(disk.syncs - before, 1, `after ${loneCommits} lone commits`)
+      }
+    })
 )

@@ -63,17 +63,10 @@ const unhalvedBatches = 256
  * The file store syncs on the event loop, and Node accepts only one new connection in each iteration of that loop. If
  * each iteration had a sync, requests that arrive on new connections would never share one. So if batches take longer
  * than `slowSyncMillis`, the queue is sent only after this many iterations in a row have brought no commit. An idle
- * iteration takes a few microseconds.
+ * iteration takes a few microseconds. A lone caller pays for them, too, because nothing shows that a burst has begun.
  */
 const quietIterations = 24
 const slowSyncMillis = 1
-
-/**
- * For a single caller these iterations are wasted, and allocate more than its commit. So once this many waits in a row
- * have brought no commit, only one batch in `batchesPerProbe` waits, until a wait brings a commit again.
- */
-const maxUselessWaits = 4
-const batchesPerProbe = 16
 
 /** The maximum size of `writingLabels`. When it is reached, the set is cleared. */
 const maxLabels = 1024
@@ -94,8 +87,6 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
-  /** How many calls of `waitForNewConnections` in a row have brought no commit. */
-  private uselessWaits = 0
   /** The number of turns whose members still run. Their commits are about to join the queue. */
   gatheringTurns = 0
   /**
@@ -363,10 +354,8 @@ export class GroupCommit {
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    if (this.isDue && this.isSyncSlow && this.isWorthWaiting) {
-      this.uselessWaits++
+    if (this.isDue && this.isSyncSlow)
       return this.waitForNewConnections(monotonicMillis(this.engine.clock), quietIterations)
-    }
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
@@ -400,10 +389,6 @@ export class GroupCommit {
     return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
-  private get isWorthWaiting(): boolean {
-    return this.uselessWaits < maxUselessWaits || this.engine.stats.batches % batchesPerProbe === 0
-  }
-
   /**
    * Yields until `quietIterations` iterations in a row have brought no commit. Iterations are long in a busy process,
    * so this also ends after the time of two batches.
@@ -411,9 +396,7 @@ export class GroupCommit {
   private waitForNewConnections(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
-      const hasGrown = this.queue.length > before
-      if (hasGrown) this.uselessWaits = 0
-      const left = hasGrown ? quietIterations : iterations - 1
+      const left = this.queue.length > before ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
       return left === 0 || isLate ? Effect.void : this.waitForNewConnections(startMillis, left)
     })
