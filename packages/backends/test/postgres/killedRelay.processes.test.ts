@@ -1,7 +1,6 @@
 /**
  * Each row of the inbox becomes exactly one job, even if the worker that relays it is killed in the middle of a commit.
  */
-import { execFile } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue } from "effect"
 import { Store } from "@weft/domain/Store"
@@ -10,7 +9,7 @@ import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { query } from "../services/postgres.ts"
 import { numbers, type Plan } from "./killedRelay.ts"
-import { locationAt, untilAllEnded } from "./withSql/support.ts"
+import { locationAt, runUntilKilled, untilAllEnded } from "./withSql/support.ts"
 
 /**
  * Delays from sending a commit to the kill. The longest lets the commit take effect, and the relay dies at the reply.
@@ -20,14 +19,7 @@ const delaysMillis = isFullScale ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000
 /** A relay commits 200 rows at a time. */
 const count = 400 * delaysMillis.length + 50
 
-const program = new URL("killedRelay.ts", import.meta.url).pathname
-
-const runUntilKilled = (plan: Plan) =>
-  Effect.callback<void>((resume, signal) => {
-    execFile(process.execPath, [program, JSON.stringify(plan)], { signal, killSignal: "SIGKILL" }, (error) =>
-      resume(error?.signal === "SIGKILL" ? Effect.void : Effect.die(error))
-    )
-  })
+const program = new URL("killedRelay.ts", import.meta.url)
 
 onPostgres("a relay that is killed", (on) => {
   it.live("leaves each row either in the inbox or as a job, and the next relay keeps their order", () => {
@@ -41,7 +33,7 @@ onPostgres("a relay that is killed", (on) => {
       )
       let relayed = 0
       for (const delayMillis of delaysMillis) {
-        yield* runUntilKilled({ place, delayMillis })
+        yield* runUntilKilled(program, { place, delayMillis } satisfies Plan)
         yield* untilAllEnded(on.server())
         // A plain `counts` would relay the rest. All jobs but the first are blocked.
         const { blocked } = yield* Store.runLocked(numbers.counts)

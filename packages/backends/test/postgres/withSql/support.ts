@@ -1,5 +1,6 @@
 /** A table and collections that tests change together, and a proxy that loses commits. */
 import assert from "node:assert"
+import { execFile } from "node:child_process"
 import * as net from "node:net"
 import * as PgClient from "@effect/sql-pg/PgClient"
 import { Effect, Layer, Redacted, Schema } from "effect"
@@ -63,6 +64,14 @@ export const makeTable = Effect.fnUntraced(function* ({ namespace }: StoreLocati
     written: Effect.map(Effect.all([rows, names.keys()]), (sides): Array<ReadonlyArray<string>> => sides)
   }
 })
+
+/** Runs a program with `plan` as its argument, until it has killed itself. */
+export const runUntilKilled = (program: URL, plan: unknown) =>
+  Effect.callback<void>((resume, signal) => {
+    execFile(process.execPath, [program.pathname, JSON.stringify(plan)], { signal, killSignal: "SIGKILL" }, (error) =>
+      resume(error?.signal === "SIGKILL" ? Effect.void : Effect.die(error))
+    )
+  })
 
 /** Waits until no client has a transaction open. The server may still be working for one that is gone. */
 export const untilAllEnded = (server: PostgresServer) =>

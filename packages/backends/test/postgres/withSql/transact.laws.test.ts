@@ -413,7 +413,7 @@ onPostgres("PostgresTx", (on) => {
     yield* Deferred.await(hasInserted)
     const second = yield* Effect.forkChild(Effect.flip(PostgresTx.transact(t.write("a"))))
     yield* Effect.promise(() => on.server().untilRow("select from pg_locks where not granted"))
-    yield* names.set("other", 1)
+    yield* PostgresTx.transact(names.set("other", 1))
     yield* Deferred.succeed(mayCommit, undefined)
     assert.strictEqual((yield* Fiber.join(second)).reason._tag, "UniqueViolation")
     assert.deepStrictEqual(yield* t.written, [["a"], ["other"]])
