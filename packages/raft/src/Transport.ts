@@ -9,6 +9,7 @@ import type * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { Message, NodeId } from "./core/Types.ts"
 import type { NetPort } from "./driver/Ports.ts"
+import type { Validity } from "./net/pem.ts"
 import type { AdminReply, AdminRequest } from "./node/AdminRequest.ts"
 import type { RaftError, Unreachable } from "./RaftError.ts"
 
@@ -51,9 +52,9 @@ export interface Connections extends NetPort {
    * Returns the addresses at which nodes may be now: the seeds, what their names resolve to, and any that it can find.
    */
   readonly discover?: (seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>
-  // When this node's certificate expires, in milliseconds since 1970. `Infinity` if it has none.
+  // When this node's certificate and its issuers are valid. Empty if it has no certificate.
   /** @internal */
-  readonly certificateExpiry?: () => number
+  readonly validities?: () => ReadonlyArray<Validity>
 }
 
 /** Connects nodes. One transport may serve several nodes, or only one: see the implementation. */

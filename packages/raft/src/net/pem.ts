@@ -25,19 +25,28 @@ const parse = (pem: string): ReadonlyArray<X509Certificate> =>
     }
   })
 
+/** When a certificate is valid, in milliseconds since 1970. */
+export interface Validity {
+  readonly fromMillis: number
+  readonly untilMillis: number
+}
+
+/** Returns when the first of some certificates expires. */
+export const endOf = (chain: ReadonlyArray<Validity>): number =>
+  Math.min(...chain.map(({ untilMillis }) => untilMillis))
+
 /**
- * Returns when a certificate stops being accepted, in milliseconds since 1970. That is when it expires, or an issuer
- * above it does. `chain` begins with the certificate. Other authorities don't count, such as the old one in a rotation.
+ * Returns the validity of a certificate, and of each issuer above it. The certificate is accepted until the first of
+ * them expires. `chain` begins with the certificate. Other authorities don't count, such as the old one in a rotation.
  */
-export const expiryOf = (chain: string, authority: string): number => {
+export const validitiesOf = (chain: string, authority: string): ReadonlyArray<Validity> => {
   const [own, ...intermediates] = parse(chain)
-  const chainExpiry = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): number => {
+  const upFrom = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): ReadonlyArray<Validity> => {
     const issuers = others.filter((other) => certificate.checkIssued(other) && certificate.verify(other.publicKey))
     const above = others.filter((other) => !issuers.includes(other))
     // A CA that was renewed with the same key is listed twice, and the later expiry counts.
-    const issuerExpiry =
-      issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => chainExpiry(issuer, above)))
-    return Math.min(Date.parse(certificate.validTo), issuerExpiry)
+    const [longest = []] = issuers.map((issuer) => upFrom(issuer, above)).toSorted((a, b) => endOf(b) - endOf(a))
+    return [{ fromMillis: Date.parse(certificate.validFrom), untilMillis: Date.parse(certificate.validTo) }, ...longest]
   }
-  return own === undefined ? Infinity : chainExpiry(own, [...intermediates, ...parse(authority)])
+  return own === undefined ? [] : upFrom(own, [...intermediates, ...parse(authority)])
 }

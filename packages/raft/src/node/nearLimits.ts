@@ -10,6 +10,7 @@ import * as Metric from "effect/Metric"
 import * as Struct from "effect/Struct"
 import type { NodeId } from "../core/Types.ts"
 import type { Driver } from "../driver/Driver.ts"
+import { endOf, type Validity } from "../net/pem.ts"
 import type { Connections } from "../Transport.ts"
 import type { NearLimit } from "./AdminRequest.ts"
 import { measureMemory, type ProcessMemory, type Usage } from "./processMemory.ts"
@@ -17,8 +18,14 @@ import { measureMemory, type ProcessMemory, type Usage } from "./processMemory.t
 /** A node warns when it uses this fraction of a memory limit. */
 const maxUsedShare = 0.8
 
-/** A node warns this long before its certificate expires, in milliseconds: two weeks. */
-const noticeMillis = 14 * 86_400_000
+/** A node warns at most this long before a certificate expires, in milliseconds: two weeks. */
+const maxNoticeMillis = 14 * 86_400_000
+
+/**
+ * Nor does it warn before this share of the certificate's lifetime is left. Otherwise a certificate that is renewed each
+ * day would always raise a warning.
+ */
+const maxNoticeShare = 1 / 4
 
 /** The minimum time between two lines in the log about one limit, in milliseconds: an hour. */
 const repeatMillis = 3_600_000
@@ -38,8 +45,13 @@ const memoryWarning = (
     ? undefined
     : { level: "error", message: describe(megabytes(usedBytes), megabytes(maxBytes)) }
 
-const certificateWarning = (id: NodeId, expiresMillis: number, nowMillis: number): NearLimit | undefined => {
-  if (expiresMillis - nowMillis > noticeMillis) return undefined
+const certificateWarning = (id: NodeId, chain: ReadonlyArray<Validity>, nowMillis: number): NearLimit | undefined => {
+  const expiring = chain.filter(
+    ({ fromMillis, untilMillis }) =>
+      untilMillis - nowMillis <= Math.min(maxNoticeMillis, (untilMillis - fromMillis) * maxNoticeShare)
+  )
+  if (expiring.length === 0) return undefined
+  const expiresMillis = endOf(expiring)
   const hasExpired = expiresMillis < nowMillis
   return {
     level: hasExpired ? "error" : "warning",
@@ -47,8 +59,8 @@ const certificateWarning = (id: NodeId, expiresMillis: number, nowMillis: number
   }
 }
 
-/** Returns the warning for each limit that is near. `expiresMillis` is `Infinity` without a certificate. */
-export const nearLimitsOf = (id: NodeId, memory: ProcessMemory, expiresMillis: number, nowMillis: number) => ({
+/** Returns the warning for each limit that is near. `chain` is empty without a certificate. */
+export const nearLimitsOf = (id: NodeId, memory: ProcessMemory, chain: ReadonlyArray<Validity>, nowMillis: number) => ({
   heap: memoryWarning(
     memory.heap,
     (used, max) =>
@@ -59,7 +71,7 @@ export const nearLimitsOf = (id: NodeId, memory: ProcessMemory, expiresMillis: n
     (used, max) =>
       `Raft node "${id}" uses ${used} of its container's ${max} of memory. At that limit, the process is killed. Delete data, or give each node more memory`
   ),
-  certificate: certificateWarning(id, expiresMillis, nowMillis)
+  certificate: certificateWarning(id, chain, nowMillis)
 })
 
 export interface LimitWatch {
@@ -78,8 +90,7 @@ export const watchLimits = Effect.fnUntraced(function* (id: NodeId, connections:
     certificate: gaugeOf(id, "certificate")
   }
   const quietUntil = { heap: 0, container: 0, certificate: 0 }
-  const find = () =>
-    nearLimitsOf(id, measure(), connections.certificateExpiry?.() ?? Infinity, clock.currentTimeMillisUnsafe())
+  const find = () => nearLimitsOf(id, measure(), connections.validities?.() ?? [], clock.currentTimeMillisUnsafe())
   let checked: ProcessMemory | undefined
   const tick = (): void => {
     if (checked === measure()) return

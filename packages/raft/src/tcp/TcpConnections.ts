@@ -3,6 +3,7 @@
  * `Connections` of `TcpTransport`. It keeps a `Peer` for each member, and opens a short connection for each request.
  * Only replies to appends go back through a connection that the other node has opened.
  */
+import type { Validity } from "../net/pem.ts"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { Message, NodeId } from "../core/Types.ts"
@@ -72,8 +73,8 @@ export class TcpConnections implements Connections {
     })
   }
 
-  certificateExpiry(): number {
-    return this.options.security.certificateExpiry?.() ?? Infinity
+  validities(): ReadonlyArray<Validity> {
+    return this.options.security.validities?.() ?? []
   }
 
   isConnected(peer: NodeId): boolean {

@@ -13,7 +13,7 @@ import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { formatAddress, type HostPort } from "../net/address.ts"
-import { certificatesIn, dropsAuthority, expiryOf } from "../net/pem.ts"
+import { certificatesIn, dropsAuthority, type Validity, validitiesOf } from "../net/pem.ts"
 
 /** Certificates in PEM format. */
 export interface Certificates {
@@ -58,8 +58,8 @@ export interface Security {
   readonly use: (secrets: Secrets, cluster: string) => Effect.Effect<void, string>
   /** The keys of the passwords. */
   readonly keys: () => ReadonlyArray<Buffer>
-  /** When the certificate in use expires, in milliseconds since 1970. */
-  readonly certificateExpiry?: () => number
+  /** When the certificate in use and its issuers are valid. */
+  readonly validities?: () => ReadonlyArray<Validity>
 }
 
 const cannotSwitchKind = Effect.fail("a node can switch between a password, certificates and neither only at startup")
@@ -166,7 +166,7 @@ const withCertificates = (first: Certificates): Security => {
   const optionsOf = ({ authority, certificate, key }: Certificates) =>
     ({ cert: certificate, key: Redacted.value(key), ca: authority, minVersion: "TLSv1.3" }) as const
   let options = optionsOf(first)
-  let expiry = Infinity
+  let validities: ReadonlyArray<Validity> = []
   let server: Tls.Server | undefined
   const sockets = new Set<Net.Socket>()
   const track = (socket: Net.Socket): Net.Socket => {
@@ -179,7 +179,7 @@ const withCertificates = (first: Certificates): Security => {
     // are checked anew.
     if (dropsAuthority(options.ca, certificates.authority)) for (const socket of sockets) socket.destroy()
     options = optionsOf(certificates)
-    expiry = expiryOf(certificates.certificate, certificates.authority)
+    validities = validitiesOf(certificates.certificate, certificates.authority)
   }
   return {
     authenticates: mutual,
@@ -202,7 +202,7 @@ const withCertificates = (first: Certificates): Security => {
             catch: (error) => `the certificates are invalid: ${String(error)}`
           }),
     keys: () => [],
-    certificateExpiry: () => expiry
+    validities: () => validities
   }
 }
 

@@ -1,7 +1,7 @@
 /** Tests how a Raft node reads and compares PEM certificates. */
 import { X509Certificate } from "node:crypto"
 import { expect, it } from "vitest"
-import { expiryOf } from "../../src/net/pem.ts"
+import { validitiesOf } from "../../src/net/pem.ts"
 
 /** Valid for 200 days. */
 const certificate = `-----BEGIN CERTIFICATE-----
@@ -53,11 +53,15 @@ AiEAw4qvQ6Ih8bVTNukGSxS1XR6o0Qt2HuB5iJvz5Ax1kBA=
 -----END CERTIFICATE-----
 `
 
-const endOf = (pem: string) => Date.parse(new X509Certificate(pem).validTo)
+const validityOf = (pem: string) => {
+  const { validFrom, validTo } = new X509Certificate(pem)
+  return { fromMillis: Date.parse(validFrom), untilMillis: Date.parse(validTo) }
+}
 
-it("expiryOf is the earlier expiry of a certificate and its signing CA, and ignores other CAs", () => {
-  expect(expiryOf(certificate, authority)).toBe(endOf(authority))
-  expect(expiryOf(certificate + authority, other)).toBe(endOf(authority))
-  expect(expiryOf(certificate, other)).toBe(endOf(certificate))
-  expect(expiryOf(certificate, other + authority + renewed)).toBe(endOf(certificate))
+it("validitiesOf lists a certificate and its signing CA, and ignores other CAs", () => {
+  expect(validitiesOf(certificate, authority)).toEqual([certificate, authority].map(validityOf))
+  expect(validitiesOf(certificate + authority, other)).toEqual([certificate, authority].map(validityOf))
+  expect(validitiesOf(certificate, other)).toEqual([certificate].map(validityOf))
+  for (const authorities of [other + authority + renewed, renewed + authority])
+    expect(validitiesOf(certificate, authorities)).toEqual([certificate, renewed].map(validityOf))
 })

@@ -14,11 +14,26 @@ const day = 86_400_000
 it("a node warns from 80% of a limit of memory, and two weeks before its certificate expires", () => {
   const levelsAt = (live: number, resident: number, millisLeft: number) => {
     const memory = { heap: { usedBytes: live, maxBytes: 100 }, resident: { usedBytes: resident, maxBytes: 1000 } }
-    return Object.values(nearLimitsOf("a", memory, millisLeft, 0)).map((near) => near?.level)
+    const chain = [{ fromMillis: -365 * day, untilMillis: millisLeft }]
+    return Object.values(nearLimitsOf("a", memory, chain, 0)).map((near) => near?.level)
   }
   expect(levelsAt(79, 799, 14 * day + 1)).toEqual([undefined, undefined, undefined])
   expect(levelsAt(80, 799, 14 * day)).toEqual(["error", undefined, "warning"])
   expect(levelsAt(79, 800, -1)).toEqual([undefined, "error", "error"])
+})
+
+it("a node warns of a short-lived certificate only in its last quarter, but of its authority two weeks ahead", () => {
+  const unused = { usedBytes: 0, maxBytes: 1 }
+  const daily = { fromMillis: 0, untilMillis: day }
+  const expiryInWarning = (authorityDays: number, nowMillis: number) => {
+    const chain = [daily, { fromMillis: -365 * day, untilMillis: authorityDays * day }]
+    const { certificate } = nearLimitsOf("a", { heap: unused, resident: unused }, chain, nowMillis)
+    return certificate?.message.match(/expires at ([\d-]+)/)?.[1]
+  }
+  expect(expiryInWarning(365, 0.75 * day - 1)).toBeUndefined()
+  expect(expiryInWarning(365, 0.75 * day)).toBe("1970-01-02")
+  expect(expiryInWarning(14, 0)).toBe("1970-01-15")
+  expect(expiryInWarning(14, 0.75 * day)).toBe("1970-01-02")
 })
 
 it("each node logs an expiring certificate once, sets its gauge, and reports it to its peers", async () => {

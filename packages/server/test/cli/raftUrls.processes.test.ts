@@ -117,7 +117,11 @@ it("backup works through one node's server, and problems reports another node's 
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const expired: Transport = {
-        open: (endpoint) => Effect.map(network.open(endpoint), (all) => ({ ...all, certificateExpiry: () => 0 }))
+        open: (endpoint) =>
+          Effect.map(network.open(endpoint), (all) => ({
+            ...all,
+            validities: () => [{ fromMillis: 0, untilMillis: 1 }]
+          }))
       }
       const optionsOf = (id: string) => ({ tickInterval: 10, transport: id === "c" ? expired : network })
       const [node] = yield* makeCluster(["a", "b", "c"], optionsOf)
