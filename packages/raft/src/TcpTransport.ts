@@ -46,7 +46,7 @@ export interface Options extends Secrets {
    * machine, a password or certificates are required.
    */
   readonly listen: string
-  /** The address at which the other nodes reach this one, if it is different. */
+  /** The address at which the other nodes reach this one, if it differs from `listen`. It has the same format. */
   readonly advertise?: string | undefined
   /**
    * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
@@ -93,6 +93,8 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
   if (problem !== undefined) return problem
   const multicast = options.multicast && multicastProblem(options.multicast, options.password !== undefined)
   if (multicast !== undefined) return multicast
+  if (options.advertise !== undefined && parseAddress(options.advertise) === undefined)
+    return `\`advertise\` is "${options.advertise}", but ${notAnAddress}`
   if (isUnspecified(host) && options.advertise === undefined) {
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }

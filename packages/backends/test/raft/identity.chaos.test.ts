@@ -127,7 +127,7 @@ describe("a lost disk", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live.each(["members", "join"] as const)("is refilled even on the only founding node, with %s", (how) =>
+  it.live.each(["members", "join", "listen"] as const)("is refilled even on the only founding node, with %s", (how) =>
     Effect.gen(function* () {
       const at = yield* addresses
       const { fill, lose, optionsOf, startAll } = yield* makeTestCluster((id) =>
@@ -137,7 +137,10 @@ describe("a lost disk", () => {
       lose("a")
       yield* startAll(["b", "c"])
       const { members: _, ...options } = optionsOf("a", { tcp: { listen: at.a }, founderWaitTimeout: 120_000 })
-      const a = yield* start({ ...options, ...(how === "members" ? { members: { a: at.a } } : { join: [at.b] }) })
+      const a = yield* start({
+        ...options,
+        ...{ members: { members: { a: at.a } }, join: { join: [at.b] }, listen: {} }[how]
+      })
       assert.strictEqual(yield* a.get, "kept")
     }).pipe(Effect.scoped)
   )

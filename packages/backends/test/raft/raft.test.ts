@@ -14,7 +14,9 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import * as Tx from "@weft/domain/Tx"
 import * as Prng from "@weft/domain/testing/Prng"
+import { until } from "@weft/domain/test/until"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import * as TcpTransport from "@weft/raft/TcpTransport"
 import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/internal/raft/Replica.ts"
 import * as raft from "./support.ts"
@@ -314,6 +316,30 @@ describe("the store on Raft", () => {
     })
   )
 
+  it.live.each(["listen", "its own transport", "listen after a run without it", "listen after a recovery"])(
+    "a first node without members can be joined if it has %s",
+    (how) =>
+      Effect.gen(function* () {
+        const tcp = { listen: "127.0.0.1:0" }
+        const alone = { ...raft.quick, id: "a", path: path.join(yield* memoryDirectory, "a"), founderWaitTimeout: 0 }
+        if (how.includes("after")) yield* Effect.scoped(RaftBackend.make(alone))
+        if (how.includes("recovery")) yield* RaftBackend.recover({ ...alone, tcp })
+        const network = how.includes("transport") ? { transport: yield* TcpTransport.make(tcp) } : { tcp }
+        const first = yield* RaftBackend.make({ ...alone, ...network })
+        const address = yield* until(
+          Effect.map(
+            Context.get(first, Replica).node.status,
+            (status) => status.configuration.configuration.addresses["a"]!
+          ),
+          (stored) => /^127\.0\.0\.1:[1-9]/.test(stored)
+        )
+        const second = yield* RaftBackend.make({ ...raft.quick, id: "b", tcp, join: [address] })
+        const stores = yield* storesOf([first, second])
+        for (const store of stores) yield* Effect.provideContext(count.add(1), store)
+        assert.strictEqual(yield* Effect.provideContext(count.get, stores[0]!), 2)
+      }).pipe(Effect.scoped)
+  )
+
   it.live("a new epoch reaches all nodes", () =>
     Effect.gen(function* () {
       const nodes = yield* raft.steady({ nodes: 3 })
@@ -418,8 +444,10 @@ describe("the store on Raft", () => {
 
   it.live("a node without an address is refused with InvalidInput", () =>
     Effect.gen(function* () {
-      const error = yield* Effect.flip(RaftBackend.make({ id: "d", members: { a: "127.0.0.1:7000" } }))
-      assert.match(error.message, /^InvalidInput: Node "d" has no address/)
+      for (const options of [{ members: { a: "127.0.0.1:7000" } }, { tcp: { advertise: "127.0.0.1:7000" } }]) {
+        const error = yield* Effect.flip(RaftBackend.make({ id: "d", ...options }))
+        assert.match(error.message, /^InvalidInput: Node "d" has no address/)
+      }
     })
   )
 })

@@ -209,6 +209,13 @@ describe("nodes on TCP", () => {
     })
   )
 
+  it.live("refuse to advertise an address without a port", () =>
+    Effect.gen(function* () {
+      const error = yield* Effect.flip(TcpTransport.make({ listen: "127.0.0.1:0", advertise: "localhost" }))
+      assert.include(error.message, '`advertise` is "localhost"')
+    })
+  )
+
   it.live("do not start if maxFrameBytes is below their longest message, such as a full append", () =>
     Effect.gen(function* () {
       const transport = yield* TcpTransport.make({ listen: "127.0.0.1:0", maxFrameBytes: 100_000 })
