@@ -8,15 +8,17 @@ import * as path from "node:path"
 import { setImmediate } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Schema } from "effect"
-import { DMap, Store } from "@weft/domain"
+import { DMap, Lock, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { withLongLease } from "@weft/domain/test/timeouts"
 import * as FileBackend from "../../src/FileBackend.ts"
+import { needsNoSync } from "../../src/internal/file/unsyncedCommits.ts"
 import { memoryDirectory } from "./support.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 
-/** A store on a file. By its clock, each batch takes 5 ms, and all else takes no time. Reports would add batches. */
-const onSlowDisk = Effect.fnUntraced(function* () {
+/** A store on a file. By its clock, each sync takes 5 ms, and all else takes no time. Reports would add batches. */
+const onSlowDisk = Effect.fnUntraced(function* (firstCommits = 20) {
   const file = yield* FileBackend.make({ path: path.join(yield* memoryDirectory, "desk.weft") })
   const disk = { millis: 0, syncs: 0 }
   const clock: Clock.Clock = Object.assign(Object.create(yield* Clock.Clock), {
@@ -25,13 +27,14 @@ const onSlowDisk = Effect.fnUntraced(function* () {
   const commit: typeof file.commit = (requests) =>
     Effect.tap(file.commit(requests), () =>
       Effect.sync(() => {
+        if (requests.every(needsNoSync)) return
         disk.millis += 5
         disk.syncs++
       })
     )
   const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }), { reportInterval: 0 })
   const run = Effect.runPromiseWith(yield* Effect.provideService(Layer.build(layer), Clock.Clock, clock))
-  for (let n = 0; n < 20; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
+  for (let n = 0; n < firstCommits; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
   return { disk, run }
 })
 
@@ -73,25 +76,47 @@ it.live("if the iterations of the event loop are long, a commit waits for few of
   })
 )
 
+/** Sends 48 requests, one in each iteration, as on new connections. Only 1 in `ratio` writes. Returns their syncs. */
+const syncsOfBurst = ({ disk, run }: Effect.Success<ReturnType<typeof onSlowDisk>>, ratio = 1) =>
+  Effect.promise(async () => {
+    const before = disk.syncs
+    const requests: Array<Promise<unknown>> = []
+    for (let n = 0; n < 48; n++) {
+      requests.push(run(n % ratio === 0 ? notes.set(n, "burst") : Effect.asVoid(notes.has(100 + n))))
+      await setImmediate()
+    }
+    await Promise.all(requests)
+    return disk.syncs - before
+  })
+
 it.live.each([1, 4, 16])(
   "a burst takes one sync after any number of lone commits, if 1 request in %i writes",
   (ratio) =>
     Effect.gen(function* () {
-      const { disk, run } = yield* onSlowDisk()
-      // One request arrives in each iteration, as on new connections.
-      const burst = Effect.promise(async () => {
-        const requests: Array<Promise<unknown>> = []
-        for (let n = 0; n < 48; n++) {
-          requests.push(run(n % ratio === 0 ? notes.set(n, "burst") : Effect.asVoid(notes.has(100 + n))))
-          await setImmediate()
-        }
-        await Promise.all(requests)
-      })
+      const store = yield* onSlowDisk()
       for (const loneCommits of [0, 1, 5, 10, 20]) {
-        for (let n = 0; n < loneCommits; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
-        const before = disk.syncs
-        yield* burst
-        assert.strictEqual(disk.syncs - before, 1, `after ${loneCommits} lone commits`)
+        for (let n = 0; n < loneCommits; n++) yield* Effect.promise(() => store.run(notes.set(n, "alone")))
+        assert.strictEqual(yield* syncsOfBurst(store, ratio), 1, `after ${loneCommits} lone commits`)
       }
     })
+)
+
+it.live("a burst takes one sync after many commits that needed none", () =>
+  Effect.gen(function* () {
+    const store = yield* onSlowDisk()
+    const paths = Array.from({ length: 40 }, (_, n) => `/${n}`)
+    // Nested locks are released one after the other.
+    const nested = paths.reduce<Effect.Effect<void, unknown, Store>>(
+      (inner, each) => Lock.write(each).withLock(inner),
+      Effect.void
+    )
+    yield* Effect.promise(() => store.run(withLongLease(nested)))
+    assert.strictEqual(yield* syncsOfBurst(store), 1)
+  })
+)
+
+it.live("a burst takes one sync after the first commit of a process", () =>
+  Effect.gen(function* () {
+    assert.strictEqual(yield* syncsOfBurst(yield* onSlowDisk(1)), 1)
+  })
 )

@@ -61,7 +61,7 @@ const unhalvedBatches = 256
 
 /**
  * The file store syncs on the event loop, and Node accepts only one new connection in each iteration of that loop. If
- * each iteration had a sync, requests that arrive on new connections would never share one. So if batches take longer
+ * each iteration had a sync, requests that arrive on new connections would never share one. So if syncs take longer
  * than `slowSyncMillis`, the queue is sent only after this many iterations in a row have brought no commit. An idle
  * iteration takes a few microseconds. A lone caller pays for them, too, because nothing shows that a burst has begun.
  */
@@ -72,6 +72,8 @@ const slowSyncMillis = 1
 const maxLabels = 1024
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
+
+const needsSync = (pending: PendingCommit): boolean => hasId(pending) && pending.durability !== "relaxed"
 
 const failedAfterRead = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
 
@@ -102,6 +104,8 @@ export class GroupCommit {
   private readonly calls: Calls
   /** How long the last batches took on average, in milliseconds. */
   batchMillis = 0
+  /** The same for only the batches that needed a sync. Others would make a slow disk look fast. 0 before the first. */
+  private syncMillis = 0
   /**
    * Limits the batches and their waiting time when a server is overloaded. Only the store of a server has a throttle.
    */
@@ -384,20 +388,24 @@ export class GroupCommit {
     wake()
   }
 
+  private noteSync(millis: number): void {
+    this.syncMillis = this.syncMillis === 0 ? millis : this.syncMillis + (millis - this.syncMillis) / 8
+  }
+
   private get isSyncSlow(): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
-    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
+    return this.syncMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
   /**
    * Yields until `quietIterations` iterations in a row have brought no commit. Iterations are long in a busy process,
-   * so this also ends after the time of two batches.
+   * so this also ends after the time of two syncs.
    */
   private waitForNewConnections(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
       const left = this.queue.length > before ? quietIterations : iterations - 1
-      const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
+      const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.syncMillis
       return left === 0 || isLate ? Effect.void : this.waitForNewConnections(startMillis, left)
     })
   }
@@ -451,6 +459,7 @@ export class GroupCommit {
     const recordResponses = (responses: ReadonlyArray<CommitResponse>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
+      if (batch.commits.some(needsSync)) this.noteSync(millis)
       engine.metrics.batch(length, millis)
       if (isWrite && responses[0]!._tag !== "Failed") engine.grace.noteResponse()
       if (isWrite) engine.outages.owner.log.noteWrite(batch.hasWritten(responses))
