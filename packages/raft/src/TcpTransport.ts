@@ -20,7 +20,14 @@ import { CannotListen, RaftError, Stopped } from "./RaftError.ts"
 import { checkOptionNames } from "./core/knownOptions.ts"
 import { tcpOptionNames } from "./core/optionNames.ts"
 import { type Acceptor, accept } from "./tcp/accept.ts"
-import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./net/address.ts"
+import {
+  formatAddress,
+  type HostPort,
+  isLoopback,
+  isUnspecified,
+  parseAddress,
+  withDefaultPort
+} from "./net/address.ts"
 import { discoverer } from "./tcp/discover.ts"
 import { type Multicast, multicastProblem } from "./tcp/multicast.ts"
 import {
@@ -46,7 +53,10 @@ export interface Options extends Secrets {
    * machine, a password or certificates are required.
    */
   readonly listen: string
-  /** The address at which the other nodes reach this one, if it differs from `listen`. It has the same format. */
+  /**
+   * The `host:port` at which the other nodes reach this one, if it differs from `listen`. Without a port, or with port
+   * 0, it gets the port at which the node listens.
+   */
   readonly advertise?: string | undefined
   /**
    * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
@@ -93,8 +103,6 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
   if (problem !== undefined) return problem
   const multicast = options.multicast && multicastProblem(options.multicast, options.password !== undefined)
   if (multicast !== undefined) return multicast
-  if (options.advertise !== undefined && parseAddress(options.advertise) === undefined)
-    return `\`advertise\` is "${options.advertise}", but ${notAnAddress}`
   if (isUnspecified(host) && options.advertise === undefined) {
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }
@@ -151,23 +159,21 @@ const connectionLimits = (maxConnections: number, reportRefusal: (why: string) =
   return { admit, unauthenticated }
 }
 
-/** Listens until the scope ends, which also closes all accepted connections. Returns the address with the real port. */
-const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string, CannotListen, Scope.Scope> => {
+/** Listens until the scope ends, which also closes all accepted connections. Returns the real port. */
+const listen = (server: Server, { host, port }: HostPort): Effect.Effect<number, CannotListen, Scope.Scope> => {
   const sockets = new Set<Socket>()
   server.on("connection", (socket: Socket) => {
     sockets.add(socket)
     socket.once("close", () => sockets.delete(socket))
   })
-  const start = Effect.callback<string, CannotListen>((resume) => {
+  const start = Effect.callback<number, CannotListen>((resume) => {
     server.on("error", (error) => {
       const address = formatAddress({ host, port })
       resume(Effect.fail(new CannotListen({ address, detail: describeListenError(error) })))
     })
     server.listen({ host, port }, () => {
       const bound = server.address()
-      resume(
-        Effect.succeed(formatAddress({ host, port: typeof bound === "object" && bound !== null ? bound.port : port }))
-      )
+      resume(Effect.succeed(typeof bound === "object" && bound !== null ? bound.port : port))
     })
   })
   const stop = Effect.callback<void>((resume) => {
@@ -222,8 +228,8 @@ export const make = Effect.fnUntraced(function* (
     // ECONNRESET: one side has closed the connection during the handshake. Nothing was refused.
     if (acceptor !== undefined && error.code !== "ECONNRESET") reportRefusal(describeSocketError(error))
   })
-  const bound = yield* listen(server, target)
-  const address = options.advertise ?? bound
+  const port = yield* listen(server, target)
+  const address = withDefaultPort(options.advertise ?? options.listen, port)
 
   const open = Effect.fnUntraced(function* (endpoint: Endpoint) {
     const fail = (detail: string) =>

@@ -14,13 +14,13 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import * as Tx from "@weft/domain/Tx"
 import * as Prng from "@weft/domain/testing/Prng"
-import { until } from "@weft/domain/test/until"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/internal/raft/Replica.ts"
 import * as raft from "./support.ts"
 import { client, contents, memoryDirectory, textOf, value } from "../file/support.ts"
+import { freePort } from "../services/kit.ts"
 import { makeCluster } from "../support/raftCluster.ts"
 
 const count = DCounter.make("count")
@@ -320,20 +320,14 @@ describe("the store on Raft", () => {
     "a first node without members can be joined if it has %s",
     (how) =>
       Effect.gen(function* () {
-        const tcp = { listen: "127.0.0.1:0" }
+        const tcp = { listen: `127.0.0.1:${yield* Effect.promise(freePort)}` }
         const alone = { ...raft.quick, id: "a", path: path.join(yield* memoryDirectory, "a"), founderWaitTimeout: 0 }
         if (how.includes("after")) yield* Effect.scoped(RaftBackend.make(alone))
         if (how.includes("recovery")) yield* RaftBackend.recover({ ...alone, tcp })
         const network = how.includes("transport") ? { transport: yield* TcpTransport.make(tcp) } : { tcp }
         const first = yield* RaftBackend.make({ ...alone, ...network })
-        const address = yield* until(
-          Effect.map(
-            Context.get(first, Replica).node.status,
-            (status) => status.configuration.configuration.addresses["a"]!
-          ),
-          (stored) => /^127\.0\.0\.1:[1-9]/.test(stored)
-        )
-        const second = yield* RaftBackend.make({ ...raft.quick, id: "b", tcp, join: [address] })
+        const joining = { ...raft.quick, id: "b", tcp: { listen: "127.0.0.1:0" }, join: [tcp.listen] }
+        const second = yield* RaftBackend.make(joining)
         const stores = yield* storesOf([first, second])
         for (const store of stores) yield* Effect.provideContext(count.add(1), store)
         assert.strictEqual(yield* Effect.provideContext(count.get, stores[0]!), 2)

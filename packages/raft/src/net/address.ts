@@ -18,6 +18,12 @@ export const parseAddress = (address: string): HostPort | undefined => {
 
 export const formatAddress = ({ host, port }: HostPort): string => `${isIPv6(host) ? `[${host}]` : host}:${port}`
 
+/** Gives an address the `defaultPort`, if it is only a host or has port 0. */
+export const withDefaultPort = (address: string, defaultPort: number): string => {
+  const { host, port } = parseAddress(address) ?? { host: address, port: 0 }
+  return port === 0 ? formatAddress({ host, port: defaultPort }) : address
+}
+
 /** True if only processes on this machine can connect to the host. */
 export const isLoopback = (host: string): boolean =>
   host === "localhost" ||

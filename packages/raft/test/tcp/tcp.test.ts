@@ -209,10 +209,14 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("refuse to advertise an address without a port", () =>
+  it.live("advertise the port at which they listen, unless they are given another", () =>
     Effect.gen(function* () {
-      const error = yield* Effect.flip(TcpTransport.make({ listen: "127.0.0.1:0", advertise: "localhost" }))
-      assert.include(error.message, '`advertise` is "localhost"')
+      const addressFor = (advertise: string) =>
+        Effect.map(TcpTransport.make({ listen: "127.0.0.1:0", advertise }), ({ address }) => address)
+      assert.match(yield* addressFor("localhost"), /^localhost:[1-9]\d*$/)
+      assert.match(yield* addressFor("localhost:0"), /^localhost:[1-9]\d*$/)
+      assert.match(yield* addressFor("::1"), /^\[::1\]:[1-9]\d*$/)
+      assert.strictEqual(yield* addressFor("localhost:7000"), "localhost:7000")
     })
   )
 
