@@ -1,7 +1,6 @@
 /** Transactions of `PostgresTx` keep the store's lock during their sync, so only one of them at a time may wait for it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
-import { SqlError } from "effect/sql/SqlError"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { sessionOf, untilRow } from "../operations/support.ts"
@@ -38,19 +37,19 @@ onPostgres("transactions of PostgresTx that wait for the store's lock", (on) => 
     }).pipe(Effect.scoped, Effect.provide(bothLayers(location)))
   })
 
-  it.live("give up in their queue, and hold up neither plain writes, nor plain SQL, nor another store", () => {
+  it.live("hold up neither plain writes, nor plain SQL, nor another store", () => {
     const [location, other] = [locationAt(on.url()), locationAt(on.url())]
     return Effect.gen(function* () {
       const { insert, write, written } = yield* makeTable(location)
       const admin = yield* sessionOf(on.url())
       yield* admin(`select pg_advisory_lock${lockOf("log", location)}`)
-      const stuck = yield* Effect.forkChild(Effect.flip(PostgresTx.transact(write("stuck"))))
+      yield* Effect.forkChild(PostgresTx.transact(write("stuck")))
+      yield* untilWaiting(1)
       yield* names.set("plain", 1)
       yield* PostgresTx.transact(insert("alone"))
       yield* Effect.provide(PostgresTx.transact(names.set("other", 1)), bothLayers(other))
-      const error = yield* Fiber.join(stuck)
-      assert.strictEqual(error instanceof SqlError && error.reason._tag, "LockTimeoutError")
       assert.deepStrictEqual(yield* written, [["alone"], ["plain"]])
+      yield* admin(`select pg_advisory_unlock${lockOf("log", location)}`)
     }).pipe(Effect.scoped, Effect.provide(bothLayers(location)))
   })
 })

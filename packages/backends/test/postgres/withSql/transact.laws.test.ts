@@ -405,6 +405,13 @@ onPostgres("PostgresTx", (on) => {
     yield* admin(`select pg_advisory_unlock${lock}`)
   })
 
+  test("gives up in the queue for the store's lock, and writes nothing", function* (t) {
+    const admin = yield* sessionOf(on.url())
+    yield* admin(`select pg_advisory_lock('weft.log'::regclass::int, hashtext('${t.location.namespace}'))`)
+    assert.strictEqual((yield* Effect.flip(PostgresTx.transact(t.write("a")))).reason._tag, "LockTimeoutError")
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
   test("a deferred constraint waits without the store's lock, and its violation drops both sides", function* (t) {
     yield* t.sql`alter table ${t.table} add unique (name) deferrable initially deferred`
     const [hasInserted, mayCommit] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]

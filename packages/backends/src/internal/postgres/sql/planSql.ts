@@ -26,6 +26,12 @@ export const tableTimeout = "'500ms'"
 /** A batch waits at most this long for the lock of its store. The process then sends it again. */
 export const storeTimeout = "'5s'"
 
+/**
+ * A transaction of `PostgresTx` waits at most this long in the queue for that lock. It is twice `storeTimeout`, because
+ * other batches may get every other sync.
+ */
+export const queueTimeout = "'10s'"
+
 /** The `SET` clauses of a function that reads. */
 export const readSettings = [...planSettings, ["lock_timeout", tableTimeout]]
   .map(([name, value]) => `set ${name} = ${value}`)

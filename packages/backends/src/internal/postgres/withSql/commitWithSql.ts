@@ -5,7 +5,7 @@
 import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
 import { requireReadCommitted, sqlStates } from "../sql/openSql.ts"
-import { setLockTimeout, storeTimeout } from "../sql/planSql.ts"
+import { queueTimeout, setLockTimeout } from "../sql/planSql.ts"
 
 /** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
 export const withSqlStates = { notAccepted: "WF010", otherDatabase: "WF011" } as const
@@ -43,7 +43,7 @@ begin
   set constraints all immediate;
   -- This transaction keeps the lock of the store during its sync, and PostgreSQL grants a lock in the order of arrival.
   -- So such transactions first queue for a second lock. Other commits then wait for at most one of them.
-  perform ${setLockTimeout(storeTimeout)}, pg_advisory_xact_lock('${schema}.log'::regclass::int, hashtext(namespace));
+  perform ${setLockTimeout(queueTimeout)}, pg_advisory_xact_lock('${schema}.log'::regclass::int, hashtext(namespace));
   if fast_client_name is not null then
     call ${schema}.commit_changes(${names(...commitParameters, ...fastParameters)}, true, ${names(...commitResults)});
     if store_version is not null then
