@@ -208,17 +208,19 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     return Effect.gen(function* () {
       const failFastAddress = () => `${address()}&responseTimeout=1s`
       const run = yield* open(failFastAddress())
-      yield* run(Effect.all([notes.set("a", "x".repeat(1_000_000)), inbox.offer("item")]))
+      yield* run(Effect.all([notes.set("a", "x".repeat(1_000_000)), notes.set("kept", "1"), inbox.offer("item")]))
       yield* setFull(true)
       const full = /pool .* is full or at its quota/
       const { message } = yield* expectError(run(notes.set("b", "1")), { _tag: "CommitUnknown" }, full)
       expect(message).not.toContain("Nothing was written")
+      yield* expectError(run(notes.remove("kept")), { _tag: "CommitUnknown" }, full)
       const take = yield* Effect.forkChild(run(inbox.take))
       yield* until(() => outageLog().length > 0, eventually)
       for (let i = 0; i < 3; i++) {
         yield* expectError(open(failFastAddress()), { _tag: "Unavailable" }, full)
         expect(yield* run(notes.has("a"))).toBe(true)
       }
+      expect(yield* run(notes.has("kept"))).toBe(true)
       expect(outageLog()).toEqual([expect.stringMatching(full)])
       yield* setFull(false)
       expect(yield* Fiber.join(take)).toBe("item")

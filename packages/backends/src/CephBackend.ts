@@ -1,4 +1,5 @@
 /** Opens a store on a Ceph cluster. `public/CephBackend.ts` documents these functions, and loads them on demand. */
+import { isMainThread } from "node:worker_threads"
 import * as Effect from "effect/Effect"
 import { constVoid } from "effect/Function"
 import * as Layer from "effect/Layer"
@@ -12,7 +13,9 @@ import { feed } from "@weft/domain/core/machine/MachineReads"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, responseTimeoutSecondsOf, type Settings } from "./internal/ceph/CephStore.ts"
+import { lastStepMillis } from "./internal/ceph/Client.ts"
 import { defaultLimits } from "./internal/ceph/defaultLimits.ts"
+import { within } from "./internal/ceph/within.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
 import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
@@ -50,9 +53,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
   const limits = { ...(yield* DefaultLimits), ...ownLimits }
   const store = yield* open({ ...options, limits }, yield* MayCreate)
-  yield* Effect.tryPromise({ try: () => rejectOtherStores(store, { ...options, limits }), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
-  const { pool } = store.cluster
+  const pool = store.cluster.pool.state
   return Backend.of({
     capabilities: {
       name: "ceph",
@@ -90,7 +92,7 @@ const singleCopyWarning = (pool: string): string =>
 
 type Resolved = Settings & { readonly limits: Partial<Limits> }
 
-const connect = (options: Resolved, mayCreate: boolean, signal?: AbortSignal): Promise<CephStore> =>
+const connect = (options: Resolved, mayCreate: boolean, signal: AbortSignal): Promise<CephStore> =>
   CephStore.open({ ...options, limits: MachineLimits.make({ ...defaultLimits, ...options.limits }) }, mayCreate, signal)
 
 const identityIn = async (store: CephStore): Promise<string> => {
@@ -102,27 +104,36 @@ const identityIn = async (store: CephStore): Promise<string> => {
  * Makes the store refuse another store that later appears under its name. The cells of that other store must not get
  * into this process's `LocalState`. So a second, temporary `CephStore` reads its identity.
  */
-const rejectOtherStores = async (store: CephStore, options: Resolved): Promise<void> => {
+const rejectOtherStores = async (store: CephStore, options: Resolved, signal: AbortSignal): Promise<void> => {
   const identity = await identityIn(store)
   store.logReader.requireOwnStore = async () => {
-    const found = await connect(options, false)
+    const found = await connect(options, false, signal)
     if ((await identityIn(found).finally(() => found.close())) !== identity)
       throw otherStore(`the name "${options.name ?? "default"}" in the Ceph pool "${options.pool}"`)
   }
 }
 
-/** Opens the store until the scope closes. An interrupted caller does not wait for an unresponsive cluster. */
+/**
+ * Opens the store until the scope closes. An interrupted caller waits only a moment for an unresponsive cluster, except
+ * in a worker thread, which must not end before its connection.
+ */
 const open = Effect.fnUntraced(function* (options: Resolved, mayCreate: boolean) {
-  const scopeEnd = yield* Effect.abortSignal
+  const scopeEnd = new AbortController()
+  const { signal } = scopeEnd
   let store: CephStore | undefined
   const { opening } = yield* Effect.acquireRelease(
-    Effect.sync(() => ({ opening: connect(options, mayCreate, scopeEnd).then((opened) => (store = opened)) })),
-    (started) => {
-      const closed = started.opening.then((opened) => opened.close(), constVoid)
-      return store === undefined ? Effect.void : Effect.promise(() => closed)
-    }
+    Effect.sync(() => ({ opening: connect(options, mayCreate, signal).then((opened) => (store = opened)) })),
+    (started) =>
+      Effect.promise(async () => {
+        await store?.close()
+        scopeEnd.abort()
+        const closed = started.opening.then((opened) => opened.cluster.close(), constVoid)
+        await (isMainThread ? within(lastStepMillis, closed) : closed)
+      })
   )
-  return yield* Effect.tryPromise({ try: () => opening, catch: asStoreError })
+  const opened = yield* Effect.tryPromise({ try: () => opening, catch: asStoreError })
+  yield* Effect.tryPromise({ try: () => rejectOtherStores(opened, options, signal), catch: asStoreError })
+  return opened
 })
 
 const asStoreError = (error: unknown): StoreError =>

@@ -10,6 +10,7 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { until, untilTrue } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { objects, watcherOf } from "./objects.ts"
+import { hang } from "./support.ts"
 
 const visits = DCounter.make("visits")
 const inbox = DQueue.make("inbox", { value: Schema.String })
@@ -55,13 +56,6 @@ const countBlockingCalls = Effect.promise(async () => {
 onCeph("the shared librados client", ({ cluster, fresh }) => {
   const ask = (command: Record<string, unknown>) => Effect.promise(() => cluster().ask(command))
   const createPool = (pool: string) => ask({ prefix: "osd pool create", pool, pg_num: 1 })
-  /** Pauses daemons, and returns the effect that resumes them. */
-  const pause = Effect.fnUntraced(function* (...daemons: Array<string>) {
-    const resume = Effect.sync(() => daemons.forEach((name) => cluster().resume(name)))
-    yield* Effect.addFinalizer(() => resume)
-    yield* Effect.promise(() => Promise.all(daemons.map((name) => cluster().pause(name))))
-    return resume
-  })
 
   it.live("serves 100 tenants with separate data, with at most 1.2 times the threads of one tenant", () =>
     Effect.gen(function* () {
@@ -103,7 +97,7 @@ onCeph("the shared librados client", ({ cluster, fresh }) => {
     Effect.gen(function* () {
       const options = { ...fresh(), responseTimeout: "1 minute" } as const
       const raw = yield* objects(options)
-      const resume = yield* pause("osd.0")
+      const { resume } = yield* hang(cluster(), "osd.0")
       const write = () => raw.write("o", { create: true, expect: [], put: [] })
       const [inFlight, closed] = [write(), raw.close()]
       expect(yield* Effect.promise(write)).toBe(codes.closed)
@@ -158,7 +152,7 @@ onCeph("the shared librados client", ({ cluster, fresh }) => {
       // A client of an earlier test may still be closing, in a thread of its own.
       yield* untilConnections(1)
       const counts = yield* countBlockingCalls
-      const resume = yield* pause("mon.a", "osd.0")
+      const { resume } = yield* hang(cluster(), "mon.a", "osd.0")
       for (const { run } of stores) yield* Effect.forkChild(run(visits.add(1)))
       const opening = yield* Effect.forkChild(open(options()))
       yield* untilTrue("a failed reconnection", () => counts.connects > 0)
@@ -176,7 +170,7 @@ onCeph("the shared librados client", ({ cluster, fresh }) => {
     Effect.gen(function* () {
       const options = { ...fresh(), responseTimeout: "1 minute" } as const
       const counts = yield* countBlockingCalls
-      const resume = yield* pause("mon.a")
+      const { resume } = yield* hang(cluster(), "mon.a")
       for (let i = 0; i < 5; i++) {
         const opening = yield* Effect.forkChild(Effect.scoped(open(options)), { startImmediately: true })
         yield* untilTrue("connecting", () => counts.now > 0)

@@ -11,12 +11,25 @@ import { defaultLimits } from "../../src/internal/ceph/defaultLimits.ts"
 import { indexNamesOf, indexPrefix } from "../../src/internal/ceph/omapKeys.ts"
 import { decodeShardHeader } from "../../src/internal/ceph/shardCodec.ts"
 import { client, value } from "../file/support.ts"
+import type { CephCluster } from "../services/ceph.ts"
 import { untilTrue } from "../services/kit.ts"
 
 export const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
 
-export const openStore = (options: CephBackend.Options): Promise<CephStore> =>
-  CephStore.open({ ...options, limits: Limits.make({ ...defaultLimits, ...givenLimits(options.limits) }) })
+export const openStore = (options: CephBackend.Options, signal?: AbortSignal): Promise<CephStore> =>
+  CephStore.open(
+    { ...options, limits: Limits.make({ ...defaultLimits, ...givenLimits(options.limits) }) },
+    true,
+    signal
+  )
+
+/** Pauses daemons until the scope closes, or `resume` runs. */
+export const hang = Effect.fnUntraced(function* (cluster: CephCluster, ...daemons: Array<string>) {
+  const resume = Effect.sync(() => daemons.forEach((name) => cluster.resume(name)))
+  yield* Effect.addFinalizer(() => resume)
+  yield* Effect.promise(() => Promise.all(daemons.map((name) => cluster.pause(name))))
+  return { resume }
+})
 
 /** Lets a process flush concurrently with others, as it does once they have been paused for longer than their lease. */
 export const ignoreLease = (store: CephStore): CephStore => {

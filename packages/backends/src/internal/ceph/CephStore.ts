@@ -105,7 +105,7 @@ export class CephStore {
     this.localState = new LocalState({ limits, cacheBytes, recentBytes: 2 * maxLogBytes })
     this.backlog = new Backlog(this.localState.unflushed, shardCells)
     this.logReader = new LogReader(cluster, head, this.localState, storeLabel)
-    this.shards = new Shards(cluster, this.localState, this.logReader, storeLabel)
+    this.shards = new Shards(head, this.localState, this.logReader, storeLabel)
     const maxStallMillis = leaseMillis + (retries + 1) * responseTimeoutSecondsOf(options) * 1000
     this.committer = new Committer(
       { head, ...this },
@@ -120,22 +120,17 @@ export class CephStore {
     this.closed = toStoreError(storeLabel, codes.closed)
   }
 
-  /** Connects and reads the log. Rejects with a `StoreError`. If `signal` is aborted while it connects, it creates nothing. */
+  /** Connects and reads the log. Rejects with a `StoreError`. Once `signal` is aborted, the store makes no further call. */
   static async open(options: Options, mayCreate = true, signal?: AbortSignal): Promise<CephStore> {
     const { client = "admin", key, monitors, name = "default", pool } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
-    const cluster = await Cluster.connect({
-      storeLabel,
-      client,
-      key,
-      monitors,
-      pool,
-      namespace: `weft/${name}`,
-      responseTimeoutSeconds: responseTimeoutSecondsOf(options)
-    })
+    const responseTimeoutSeconds = responseTimeoutSecondsOf(options)
+    const cluster = await Cluster.connect(
+      { storeLabel, client, key, monitors, pool, namespace: `weft/${name}`, responseTimeoutSeconds },
+      signal
+    )
     const store = new CephStore(cluster, options, storeLabel)
     try {
-      signal?.throwIfAborted()
       await store.logReader.open(mayCreate).catch(async (error: unknown) => {
         if (!isDenial(error) || !(await cluster.renewCapabilities())) throw error
         await store.logReader.open(mayCreate)
@@ -182,10 +177,10 @@ export class CephStore {
     }
   }
 
+  /** Finishes the flush and the write in progress, unless Ceph stops responding. The log has all that a flush omits. */
   async close(): Promise<void> {
     this.isClosed = true
-    await this.flusher.close()
-    await this.committer.close(this.closed)
+    await this.cluster.whileResponding(this.flusher.close().then(() => this.committer.close(this.closed)))
     this.logReader.close()
     await this.cluster.close()
   }

@@ -11,16 +11,29 @@
  * - **Pools.** A pool name is pinned to the pool that this client first opened under it. If that pool is deleted and
  *   created again, the new pool may be in the middle of an import, so no connection opens it. A client without stores
  *   disconnects, but keeps the pinned names, because idle tenants close and reopen automatically.
+ * - **Hung monitors.** Reads and writes need no monitor, so a further store in an open pool hardly waits for one. It
+ *   opens with the last known state of the pool, while the client connects to another monitor.
  */
+import { setImmediate as nextIteration } from "node:timers/promises"
 import { Connection, type Options } from "./Connection.ts"
 import type { Librados } from "./librados.ts"
 import { codes, notConnected, toStoreError } from "./radosError.ts"
+import { retry } from "./retry.ts"
+import { within } from "./within.ts"
 
 /** What a monitor says of a pool. */
 export interface PoolState {
   readonly copies: number
   /** With fewer copies, the pool takes no writes. */
   readonly minCopies: number
+}
+
+/** A pool that a store may use. */
+export interface OpenPool {
+  /** `undefined` if the user may not query the monitors for it. */
+  readonly state: PoolState | undefined
+  /** Whether no monitor has responded in time. `state` may then be outdated, and the name may mean another pool. */
+  readonly isLastKnown: boolean
 }
 
 /** An entry of `ceph osd pool ls detail`. */
@@ -35,6 +48,18 @@ interface ListedPool {
 /** All pools, or the negative code with which the request has failed. */
 type Listing = ReadonlyArray<ListedPool> | number
 
+/** How many times opening retries a step that needs a monitor, because several monitors may have to be tried. */
+const monitorRetries = 2
+
+/** How long a further store in an open pool waits for a monitor, in milliseconds. */
+const monitorWaitMillis = 500
+
+/**
+ * How long a store that gives up still waits for the blocking steps, in milliseconds. If the process exits while
+ * librados connects or disconnects, it can abort. With a monitor that responds, these steps are much shorter.
+ */
+export const lastStepMillis = 1000
+
 const radosClients = new Map<string, Client>()
 
 export class Client {
@@ -48,6 +73,8 @@ export class Client {
   /** The pool identity (`Connection.ts`) for each name that was opened. */
   private readonly pools = new Map<string, string>()
   private listing: Promise<Listing> | undefined
+  /** The last response of a monitor, unless the client has disconnected since. */
+  private lastListing: Listing | undefined
   private lastStep: Promise<unknown> = Promise.resolve()
   /** Resolves when the replaced connections have closed. */
   private retired: Promise<void> = Promise.resolve()
@@ -67,35 +94,67 @@ export class Client {
     return shared
   }
 
-  /** Disconnects if this was the last store. Waits for that at most twice the `responseTimeout`. */
+  /**
+   * Disconnects if this was the last store. Waits for that, and keeps the thread alive, at most twice the
+   * `responseTimeout`: once for a blocking step, and once for the last call.
+   */
   async release(): Promise<void> {
     if (--this.storeCount > 0) return
     const closed = this.runSerially(() => {
       if (this.storeCount === 0) this.switchTo(undefined)
     }).then(() => this.retired)
-    const timeout = Promise.withResolvers<void>()
-    const timer = setTimeout(timeout.resolve, 2000 * this.options.responseTimeoutSeconds)
-    await Promise.race([closed, timeout.promise])
-    clearTimeout(timer)
+    await within(2000 * this.options.responseTimeoutSeconds, closed)
   }
 
-  /**
-   * Connects if necessary, and opens a pool. Resolves to the pool's state, or to `undefined` if the user may not query
-   * it. Rejects with a `StoreError`.
-   */
-  async openPool(name: string, storeLabel: string): Promise<PoolState | undefined> {
+  /** If no store is left, waits a moment for the blocking steps, so that the process can exit. */
+  async finishSteps(): Promise<void> {
+    const finish = async () => {
+      let finished: unknown
+      while (this.storeCount === 0 && finished !== this.lastStep) {
+        finished = this.lastStep
+        await finished
+        // The end of one step may begin another.
+        await nextIteration()
+      }
+    }
+    await within(lastStepMillis, finish())
+  }
+
+  /** Opens a pool, or uses its last known state if it is open and no monitor responds. Rejects with a `StoreError`. */
+  async openPool(name: string, storeLabel: string): Promise<OpenPool> {
+    const last = this.pools.has(name) ? this.lastListing : undefined
+    const current = this.connectAndList()
+    const listing = await (last === undefined ? current : within(monitorWaitMillis, current))
+    const state = await this.openListed(name, listing ?? this.lastListing ?? codes.closed, storeLabel)
+    return { state, isLastKnown: listing === undefined }
+  }
+
+  /** Waits for a monitor, and rejects with a `StoreError` unless the name still means the pool that is open. */
+  async confirmPool(name: string, storeLabel: string): Promise<void> {
+    await this.openListed(name, await this.connectAndList(), storeLabel)
+  }
+
+  private connectAndList(): Promise<Listing> {
+    return retry(monitorRetries, async () => {
+      const { connection } = this
+      // A connection keeps the capabilities that its user had when it was made. After a denial, the user may have more.
+      const isUsable = connection !== undefined && !connection.wasDenied && !connection.isMonitorSilent
+      const connected = isUsable ? 0 : await this.connect()
+      return this.connection === undefined ? connected : this.listPools()
+    })
+  }
+
+  /** Opens a pool after `listPools`. To look up an unknown name, the library waits for a monitor without a time limit. */
+  private async openListed(name: string, listing: Listing, storeLabel: string): Promise<PoolState | undefined> {
     const refusal = (code: number) => notConnected({ ...this.options, storeLabel }, code)
-    // A connection keeps the capabilities that its user had when it was made. After a denial, the user may have more.
-    const connected = this.connection === undefined || this.connection.wasDenied ? await this.connect() : 0
-    if (this.connection === undefined) throw refusal(connected)
+    if (listing === codes.closed) throw toStoreError(storeLabel, listing)
+    if (typeof listing === "number" && (this.connection === undefined || listing === codes.timedOut))
+      throw refusal(listing)
     const known = this.pools.get(name)
-    // To look up an unknown name, the library waits for a monitor without a time limit. `listPools` has a time limit.
-    const listing = await this.listPools()
-    if (listing === codes.timedOut) throw refusal(listing)
     const listed = findPool(name, listing)
     if (known !== undefined && listed !== undefined && !isSamePool(known, listed))
       throw toStoreError(storeLabel, codes.poolDeleted)
-    const opened = known ?? (await this.runSerially(() => this.addPool(name, listing)))
+    const opened = known ?? (await retry(monitorRetries, () => this.runSerially(() => this.addPool(name, listing))))
     // The monitors send no map of the cluster to a user without the capability.
     if (opened === codes.timedOut && listing === codes.denied) throw refusal(listing)
     if (typeof opened === "number") throw toStoreError(storeLabel, opened)
@@ -105,10 +164,11 @@ export class Client {
   private async addPool(name: string, listing: Listing): Promise<string | number> {
     const known = this.pools.get(name)
     if (known !== undefined) return known
-    let opened = await this.connection!.openPool(name)
+    if (this.storeCount === 0 || this.connection === undefined) return codes.closed
+    let opened = await this.connection.openPool(name)
     // An idle connection receives no new cluster maps, so it may still resolve this name to a deleted pool.
     if (typeof opened === "string" && typeof listing !== "number" && !isSamePool(opened, findPool(name, listing)))
-      opened = (await this.replaceConnection()) || (await this.connection!.openPool(name))
+      opened = (await this.replaceConnection()) || (await this.connection.openPool(name))
     if (typeof opened === "string") this.pools.set(name, opened)
     return opened
   }
@@ -124,13 +184,13 @@ export class Client {
 
   private listPools(): Promise<Listing> {
     return (this.listing ??= this.runSerially(async () => {
-      try {
-        return JSON.parse((await this.connection?.ask({ prefix: "osd pool ls", detail: "detail" })) ?? "[]")
-      } catch (error) {
-        return (error as Error).cause ?? codes.invalid
-      } finally {
-        this.listing = undefined
-      }
+      const listing: Listing =
+        this.storeCount === 0 || this.connection === undefined
+          ? codes.closed
+          : await this.connection.ask({ prefix: "osd pool ls", detail: "detail" })
+      this.listing = undefined
+      if (listing !== codes.timedOut && listing !== codes.closed) this.lastListing = listing
+      return listing
     }))
   }
 
@@ -158,6 +218,7 @@ export class Client {
   private switchTo(next: Connection | undefined): void {
     const { connection, retired } = this
     this.connection = next
+    if (next === undefined) this.lastListing = undefined
     if (connection === undefined) return
     this.retired = connection
       .drain()

@@ -2,18 +2,21 @@
  * The few operations on a Ceph cluster that a store needs: atomic writes, reads and notifications. They work on an
  * object's omap, which is its sorted map of names to values.
  *
- * Each store has one `Cluster`, with its own limit on calls in flight. So a store whose calls are stuck holds up no
+ * Each store has one `Cluster`, with its own limits on calls in flight. So a store whose calls are stuck holds up no
  * other, although they share a connection (`Client.ts`). If the cluster blocklists that connection, or does not respond
  * to this store, the client reconnects.
  *
  * An *osd* is a storage server of Ceph. An object's *guard* is its compare-and-swap token: a short string in an
  * attribute, which a write compares and replaces atomically.
  */
-import { Client, type PoolState } from "./Client.ts"
+import { isMainThread } from "node:worker_threads"
+import { CallsInFlight } from "./CallsInFlight.ts"
+import { Client, type OpenPool } from "./Client.ts"
 import type { Connection, Location, Options as ClientOptions, StartCall } from "./Connection.ts"
 import { checkCredentials } from "./credentials.ts"
 import { codes } from "./radosError.ts"
 import { load, type Librados } from "./librados.ts"
+import { within } from "./within.ts"
 
 export interface Options extends ClientOptions, Location {
   /** How error messages name the store. */
@@ -61,11 +64,11 @@ export const locking = {
 
 export type Locking = (typeof locking)[keyof typeof locking]
 
-/**
- * The maximum number of calls of one store in flight. Only a commit and a flush write much, and each makes one write at
- * a time.
- */
-const maxInFlight = 64
+/** How often a closing store checks whether Ceph still responds, in milliseconds. */
+const silenceCheckMillis = 50
+
+/** How long closing waits for the disconnect, in milliseconds. A notification can delay that by `notifyMillis`. */
+const disconnectMillis = 2000
 
 /**
  * After this many calls of a store in a row without a response, a new connection is made. The library can miss the
@@ -88,48 +91,51 @@ export class Cluster {
   private readonly lib: Librados
   private readonly client: Client
   private readonly location: Location
-  /** The state of the pool when the store was opened, or `undefined` if the user may not query the monitors for it. */
-  readonly pool: PoolState | undefined
+  private readonly storeLabel: string
+  /** The pool as the store has found it when it opened. */
+  pool: OpenPool = { state: undefined, isLastKnown: false }
   /** The connection that other stores had made before this one was opened. */
   private readonly inherited: Connection | undefined
-  /** Calls that wait because `maxInFlight` are in flight. */
-  private queue: Array<() => void> = []
-  /** Calls in flight. Notifications don't count, because a dead watcher holds them up. */
-  private inFlight = 0
+  /** Notifications don't count, because a dead watcher holds them up. */
+  private readonly calls: CallsInFlight
   /** Calls in a row without a response. */
   private timeouts = 0
   private readonly scratch = Buffer.alloc(32)
-  /** Keeps the process alive while calls are in flight. */
-  private readonly keepAlive = setInterval(() => {}, 2 ** 30).unref()
   private endWatch: () => void = () => {}
-  isClosed = false
+  private closing: Promise<void> | undefined
+  private isClosed = false
+  private stopListening: () => void = () => {}
 
-  private constructor(
-    lib: Librados,
-    client: Client,
-    location: Location,
-    opened: { readonly pool: PoolState | undefined; readonly inherited: Connection | undefined }
-  ) {
+  private constructor(lib: Librados, options: Options) {
     this.lib = lib
-    this.client = client
-    this.location = location
-    this.pool = opened.pool
-    this.inherited = opened.inherited
+    this.client = Client.acquire(lib, options)
+    this.location = { pool: options.pool, namespace: options.namespace }
+    this.storeLabel = options.storeLabel
+    this.inherited = this.client.connection
+    this.calls = new CallsInFlight(1000 * options.responseTimeoutSeconds)
   }
 
-  /** Connects, or rejects with a `StoreError`. */
-  static async connect(options: Options): Promise<Cluster> {
-    const { namespace, pool, storeLabel } = options
+  /** Connects, or rejects with a `StoreError`. Closes as soon as `signal` is aborted, also later. */
+  static async connect(options: Options, signal?: AbortSignal): Promise<Cluster> {
     checkCredentials(options)
     const lib = await load()
-    const client = Client.acquire(lib, options)
+    signal?.throwIfAborted()
+    const cluster = new Cluster(lib, options)
+    const close = () => void cluster.close()
+    signal?.addEventListener("abort", close)
+    cluster.stopListening = () => signal?.removeEventListener("abort", close)
     try {
-      const opened = { inherited: client.connection, pool: await client.openPool(pool, storeLabel) }
-      return new Cluster(lib, client, { pool, namespace }, opened)
+      cluster.pool = await cluster.client.openPool(options.pool, options.storeLabel)
+      return cluster
     } catch (error) {
-      await client.release()
+      await cluster.close()
       throw error
     }
+  }
+
+  /** Rejects if the pool was replaced. A read can't tell that from a missing object. */
+  async confirmPool(): Promise<void> {
+    if (this.pool.isLastKnown) await this.client.confirmPool(this.location.pool, this.storeLabel)
   }
 
   /**
@@ -142,8 +148,8 @@ export class Cluster {
   }
 
   /** Whether the pool is full or at its quota. librados then blocks all writes, and reports only a timeout. */
-  isFull(): Promise<boolean> {
-    return this.client.isFull(this.location.pool)
+  async isFull(): Promise<boolean> {
+    return !this.isClosed && this.client.isFull(this.location.pool)
   }
 
   /** Writes to an object, or does nothing. Resolves to a result code. */
@@ -166,7 +172,7 @@ export class Cluster {
       const names = this.toCArrays(operation.remove)
       lib.remove(op, names.pointers, names.lengths, operation.remove.length)
     }
-    const code = await this.call((io, completion) => lib.startWrite(op, io, completion, object, null, 0))
+    const code = await this.call(object, (io, completion) => lib.startWrite(op, io, completion, object, null, 0))
     lib.freeWrite(op)
     // This write needs no object, so the pool is what is missing.
     return operation.create === true && code === codes.notFound ? codes.poolDeleted : code
@@ -174,7 +180,7 @@ export class Cluster {
 
   /** Deletes an object. */
   delete(object: string): Promise<number> {
-    return this.call((io, completion) => this.lib.deleteObject(io, object, completion))
+    return this.call(object, (io, completion) => this.lib.deleteObject(io, object, completion))
   }
 
   /** Runs queries on one state of an object. Resolves to their results, or to a negative code. */
@@ -190,7 +196,7 @@ export class Cluster {
     const out = lib.koffi.alloc("uint8_t", 16 * queries.length)
     queries.forEach((query, i) => this.addQuery(op, query, out + BigInt(16 * i)))
     try {
-      const code = await this.call((io, completion) => lib.startRead(op, io, completion, object, flags))
+      const code = await this.call(object, (io, completion) => lib.startRead(op, io, completion, object, flags))
       const results = queries.map((_, i) => this.takeResult(out + BigInt(16 * i), code >= 0))
       return code < 0 ? code : results
     } finally {
@@ -264,25 +270,48 @@ export class Cluster {
     return length >= 4n ? this.scratch.readUInt32LE(0) : 0
   }
 
-  /** Starts no further call. If this is the last store of its client, waits for the calls in flight, and disconnects. */
-  async close(): Promise<void> {
-    if (this.isClosed) return
-    this.isClosed = true
-    this.endWatch()
-    await this.client.release()
-    clearInterval(this.keepAlive)
+  /** Waits for `work` as long as Ceph responds to the calls of this store. */
+  async whileResponding(work: Promise<void>): Promise<void> {
+    const silent = Promise.withResolvers<void>()
+    const timer = setInterval(() => this.calls.isSilent && silent.resolve(), silenceCheckMillis)
+    await Promise.race([work, silent.promise]).finally(() => clearInterval(timer))
   }
 
-  /** Runs a call once there is room for it. Begins to reconnect if its result shows that the connection is lost. */
-  private async call(start: StartCall): Promise<number> {
-    while (this.inFlight >= maxInFlight) await new Promise<void>((go) => this.queue.push(go))
-    if (this.inFlight++ === 0) this.keepAlive.ref()
+  /**
+   * Starts no further call. If this is the last store of its client, disconnects after the calls in flight. In an
+   * outage, that continues in the background.
+   */
+  close(): Promise<void> {
+    return (this.closing ??= this.release())
+  }
+
+  private async release(): Promise<void> {
+    this.isClosed = true
+    this.stopListening()
+    this.endWatch()
+    this.calls.close()
+    const released = this.client.release()
+    // A worker thread may be terminated next. A later response of the library would then crash the process.
+    if (!isMainThread) return released
+    await this.whileResponding(within(disconnectMillis, released))
+    await this.client.finishSteps()
+  }
+
+  private call(object: string, start: StartCall): Promise<number> {
+    return this.calls.run(object, () => this.send(start))
+  }
+
+  /** Sends a call. Begins to reconnect if its result shows that the connection is lost. */
+  private async send(start: StartCall): Promise<number> {
     const { client } = this
     // Waits for a reconnect only if the old connection is blocklisted. Otherwise one stuck pool would delay the calls
     // to all others.
     if (client.connection?.isBlocklisted === true) await client.connecting
     const connection = this.isClosed ? undefined : client.connection
-    const code = connection === undefined ? codes.closed : await connection.call(this.location, start)
+    if (connection === undefined) return codes.closed
+    // The pool may have been renamed, and another one may have its name. The osds send that news with their responses.
+    if (this.pool.isLastKnown && !connection.hasPool(this.location.pool)) return codes.poolDeleted
+    const code = await connection.call(this.location, start)
     if (connection === client.connection && !this.isClosed) {
       this.timeouts = code === codes.timedOut ? this.timeouts + 1 : 0
       if (code === codes.shutDown || this.timeouts >= maxTimeouts) {
@@ -290,8 +319,6 @@ export class Cluster {
         void client.connect()
       }
     }
-    if (--this.inFlight === 0) this.keepAlive.unref()
-    this.queue.shift()?.()
     return code
   }
 

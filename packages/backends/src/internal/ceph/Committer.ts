@@ -217,7 +217,7 @@ export class Committer {
    * many bytes, or more cells than `maxCells`. Without requests, it writes only `validLayout`.
    */
   private async commit(requests: ReadonlyArray<CommitRequest>, maxCells = Infinity): Promise<Committed> {
-    const { backlog, cluster, logReader, localState } = this.dependencies
+    const { backlog, logReader, localState } = this.dependencies
     const { maxWriteBytes, retries, storeLabel } = this.options
     const catchUp = () => logReader.catchUp()
     // `isCurrent`: the log was read during this call. `unacknowledged` counts the writes without a response, and
@@ -257,18 +257,25 @@ export class Committer {
         if (outcome === "done")
           return { replies: failIfOutcomeEvicted(replies, unacknowledged > 0, storeLabel), makeVisible }
         if (outcome === "unknown") unacknowledged++
-        // A full pool shows only as a missing response. The monitors may be silent, too, so ask them only after the
-        // first and the last try.
-        const checksQuota = code === codes.timedOut && (unacknowledged === 1 || unacknowledged > retries)
-        if (checksQuota && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
-        if (outcome === "refused" || unacknowledged > retries) throw toStoreError(storeLabel, code)
+        if (outcome === "refused" || unacknowledged > retries) {
+          await this.rejectIfFull(code)
+          throw toStoreError(storeLabel, code)
+        }
         await catchUp()
+        // The monitors may be silent, too. So they are asked only twice, and first when a read has had a response.
+        if (unacknowledged === 1) await this.rejectIfFull(code)
         isCurrent = true
         if (outcome === "lost" && ++conflicts >= conflictsBeforeLease) await this.dependencies.head.lease.take(catchUp)
       }
     } catch (error) {
       throw unacknowledged > 0 ? new OutcomeUnknown(error) : error
     }
+  }
+
+  /** Rejects if a write has failed because the pool is full. That shows only as a missing response. */
+  private async rejectIfFull(code: number): Promise<void> {
+    if (code === codes.timedOut && (await this.dependencies.cluster.isFull()))
+      throw toStoreError(this.options.storeLabel, codes.full)
   }
 
   /** Checks requests against the local state, and finds what they change. Loads what is not in memory. */

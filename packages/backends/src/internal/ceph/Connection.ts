@@ -4,6 +4,7 @@
  *
  * No call waits on the event loop's thread. The library responds by a callback, and its thread waits until JavaScript
  * has taken the response. The methods that *block* wait in a thread of libuv's pool. Run only one of these at a time.
+ * Even `process.exit` waits for such a thread, so none waits longer than `responseTimeoutSeconds` for a monitor.
  */
 import { codes } from "./radosError.ts"
 import { askMonitor, inThread, type Librados } from "./librados.ts"
@@ -39,13 +40,10 @@ interface Watch extends Watcher {
   readonly end: () => void
 }
 
-/** Connecting may take this many times `responseTimeoutSeconds`, because several monitors may have to be tried. */
-const connectTimeoutFactor = 3
-
 /**
  * By default, librados blocks its caller at 1,024 operations or 100 MiB in flight. The calls to one stuck pool would
  * use that up, and stop the event loop. So both limits are effectively disabled, and each store has its own limit
- * (`Cluster.ts`).
+ * (`CallsInFlight.ts`).
  */
 const noLimit = String(2 ** 50)
 
@@ -54,6 +52,8 @@ export class Connection {
   isBlocklisted = false
   /** Whether a call has failed for lack of a capability. */
   wasDenied = false
+  /** Whether the last command to a monitor has timed out. librados stays with a hung monitor for 30 seconds. */
+  isMonitorSilent = false
   private readonly lib: Librados
   private readonly handle: bigint
   /** The registered callbacks of the library: for a completed call, for a notification, and for a failed watch. */
@@ -86,13 +86,13 @@ export class Connection {
     let code: number = lib.create(out, "ceph", `client.${options.client}`, 0n)
     if (code < 0) return code
     const handle = out.readBigUInt64LE()
-    const connectSeconds = String(connectTimeoutFactor * options.responseTimeoutSeconds)
+    const seconds = String(options.responseTimeoutSeconds)
     const settings = {
       mon_host: options.monitors,
       ...(options.key === undefined ? {} : { key: options.key }),
-      client_mount_timeout: connectSeconds,
-      rados_mon_op_timeout: connectSeconds,
-      rados_osd_op_timeout: String(options.responseTimeoutSeconds),
+      client_mount_timeout: seconds,
+      rados_mon_op_timeout: seconds,
+      rados_osd_op_timeout: seconds,
       objecter_inflight_ops: noLimit,
       objecter_inflight_op_bytes: noLimit,
       log_to_stderr: "false",
@@ -106,9 +106,13 @@ export class Connection {
     return code
   }
 
-  /** Sends a command to a monitor. Returns its response. Blocks. */
-  ask(command: Readonly<Record<string, unknown>>): Promise<string> {
-    return askMonitor(this.lib, this.handle, command)
+  /** Sends a command to a monitor. Resolves to its parsed response, or to a negative code. Blocks. */
+  async ask<A>(command: Readonly<Record<string, unknown>>): Promise<A | number> {
+    const response = await askMonitor(this.lib, this.handle, command)
+      .then((text): A => JSON.parse(text))
+      .catch(({ cause }: Error) => (typeof cause === "number" ? cause : codes.invalid))
+    this.isMonitorSilent = response === codes.timedOut
+    return response
   }
 
   /**
@@ -132,6 +136,14 @@ export class Connection {
     }
     this.pools.set(name, { io, namespace: "" })
     return identity
+  }
+
+  /** Whether an open pool still has its name, in the last map of the cluster that a monitor or an osd has sent. */
+  hasPool(name: string): boolean {
+    const io = this.pools.get(name)?.io
+    // librados fails if the name and its zero byte don't fit.
+    const found = Buffer.alloc(Buffer.byteLength(name) + 1)
+    return io !== undefined && this.lib.poolName(io, found, found.length) >= 0 && found.toString() === `${name}\0`
   }
 
   /** Runs a call. Resolves to its result code. */

@@ -331,6 +331,8 @@ export class Flusher {
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }
       resultIfAborted = "unknown"
       await committer.commitLayout()
+      // The layout is neither committed nor outdated, so its write has failed, even with retries.
+      if (committer.validLayout !== undefined) break
     }
     return resultIfAborted
   }

@@ -4,20 +4,17 @@
  * that checks the guard, so all processes see one order of commits.
  *
  * A *row* has the commits of one write, and its *tag* is a random text that identifies it (`headCodec.ts`).
- * `Committer.ts` appends rows, and `LogReader.ts` reads them.
+ * `Committer.ts` appends rows, and `LogReader.ts` reads them. `Shards.ts` reads through this class, too, for its retries.
  */
-import { setTimeout as sleep } from "node:timers/promises"
-import type { AtomicWrite, Cluster, Locking } from "./Cluster.ts"
+import type { AtomicWrite, Cluster, Locking, Query, QueryResult } from "./Cluster.ts"
 import { decodeHead, decodeRow, encodeHead, encodeRow, randomTag, type Head, type LogRow } from "./headCodec.ts"
 import { beforeRows, headName, rowName, seqOf, leaseName } from "./omapKeys.ts"
-import { codes, toStoreError, outcomeOf } from "./radosError.ts"
+import { codes, toStoreError } from "./radosError.ts"
+import { retry } from "./retry.ts"
 import { WriterLease } from "./WriterLease.ts"
 
 /** Rows that one call reads. An osd returns at most 1,024 entries. */
 const rowsPerRead = 1024
-
-/** Backoff before a call is retried, in milliseconds. */
-const retryMillis = 50
 
 /** The state of the head, and the rows after `from` that lead to it. */
 export interface Rows {
@@ -30,7 +27,7 @@ export class HeadObject {
   static readonly object = "head"
   private readonly cluster: Cluster
   private readonly storeLabel: string
-  private readonly retries: number
+  readonly retries: number
   readonly lease: WriterLease
   /** The row that this process is writing, and the reads that wait for it. */
   private hiddenRow: { readonly tag: string; readonly waiting: Array<() => void> } | undefined
@@ -69,7 +66,7 @@ export class HeadObject {
     const rows: Array<LogRow> = []
     let after = from === 0 ? beforeRows : rowName(from)
     for (;;) {
-      const found = await this.read(after, flags)
+      const found = (await this.read(HeadObject.object, [{ after, max: rowsPerRead }], flags))?.[0]
       if (found === undefined) return undefined
       for (const [i, [name, value]] of found.entries.entries()) {
         if (name === headName) {
@@ -88,15 +85,16 @@ export class HeadObject {
     }
   }
 
-  private async read(after: string, flags: Locking) {
-    for (let tries = 0; ; tries++) {
-      const found = await this.cluster.read(HeadObject.object, [{ after, max: rowsPerRead }], flags)
-      if (typeof found !== "number") return found[0]!
-      if (found === codes.notFound) return undefined
-      if (outcomeOf(found) === "refused" || this.cluster.isClosed || tries >= this.retries)
-        throw toStoreError(this.storeLabel, found)
-      await sleep(retryMillis)
-    }
+  /** Reads the head object or a shard, with retries. Returns `undefined` if the object is missing. */
+  async read(
+    object: string,
+    queries: ReadonlyArray<Query>,
+    flags: Locking
+  ): Promise<ReadonlyArray<QueryResult> | undefined> {
+    const found = await retry(this.retries, () => this.cluster.read(object, queries, flags))
+    if (typeof found !== "number") return found
+    if (found === codes.notFound) return undefined
+    throw toStoreError(this.storeLabel, found)
   }
 
   /**

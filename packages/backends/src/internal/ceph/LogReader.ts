@@ -23,6 +23,7 @@ import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
 import { codes, toStoreError, outcomeOf } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
+import { retry } from "./retry.ts"
 import { SharedRun } from "./SharedRun.ts"
 import { noStore } from "../shared/creation.ts"
 
@@ -97,7 +98,10 @@ export class LogReader {
 
   /** Reads the store, and creates it if it is new. */
   async open(mayCreate: boolean): Promise<void> {
-    if (!mayCreate && (await this.head.readAfter(0, locking.skip)) === undefined) throw noStore(this.storeLabel)
+    if (!mayCreate && (await this.head.readAfter(0, locking.skip)) === undefined) {
+      await this.cluster.confirmPool()
+      throw noStore(this.storeLabel)
+    }
     return this.reloads.run()
   }
 
@@ -222,12 +226,17 @@ export class LogReader {
     if (isOver()) return
     await this.readHead(locking.skip)
     const { loadCount, seq } = localState
-    while (!isOver() && localState.loadCount === loadCount && localState.safeSeq < seq) {
-      // A row becomes safe when another row follows it, but perhaps none does. So a read that waits for writers is
-      // needed, too. The earlier one may have ended before row `seq` was written.
-      await Promise.race([this.readAfterWriters(), sleep(rereadMillis)])
-      if (localState.safeSeq < seq) await this.readHead(locking.skip)
+    const isUnsafe = () => !isOver() && localState.loadCount === loadCount && localState.safeSeq < seq
+    const reread = async () => {
+      await sleep(rereadMillis)
+      if (isUnsafe()) await this.readHead(locking.skip)
     }
+    const repeat = async (read: () => Promise<void>) => {
+      while (isUnsafe()) await read()
+    }
+    // A row becomes safe when another row follows it, but perhaps none does. So a read that waits for writers is needed,
+    // too. The earlier one may have ended before row `seq` was written. If a replica hangs, only that read fails.
+    await Promise.race([repeat(reread), repeat(() => this.readAfterWriters())])
   }
 
   /** Reads the head and waits for writers, or joins the read that does so. */
@@ -296,9 +305,10 @@ export class LogReader {
   }
 
   private async append(before: Head | undefined, head: Head): Promise<void> {
-    const code = await this.head.append(before, head, emptyRowBody, [], before !== undefined)
-    if (outcomeOf(code) === "refused") throw toStoreError(this.storeLabel, code)
-    // The callers try again after a timeout, which in a full pool would never end.
-    if (code === codes.timedOut && (await this.cluster.isFull())) throw toStoreError(this.storeLabel, codes.full)
+    const code = await retry(this.head.retries, async () => {
+      const result = await this.head.append(before, head, emptyRowBody, [], before !== undefined)
+      return result === codes.timedOut && (await this.cluster.isFull()) ? codes.full : result
+    })
+    if (code < 0 && outcomeOf(code) !== "lost") throw toStoreError(this.storeLabel, code)
   }
 }

@@ -9,7 +9,8 @@
  */
 import type { Entry, Range } from "@weft/domain/core/commits/Commit"
 import { successor, type Key } from "@weft/domain/core/keys/Key"
-import { locking, type Cluster, type QueryResult, type Query } from "./Cluster.ts"
+import { locking, type QueryResult, type Query } from "./Cluster.ts"
+import type { HeadObject } from "./Head.ts"
 import type { LogReader } from "./LogReader.ts"
 import type { Shard } from "./headCodec.ts"
 import {
@@ -24,7 +25,7 @@ import {
   shardHeaderName
 } from "./omapKeys.ts"
 import { PageSize } from "./PageSize.ts"
-import { codes, partlyRestored, toStoreError, outcomeOf } from "./radosError.ts"
+import { partlyRestored } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
 import { decodeCell, decodeShardHeader } from "./shardCodec.ts"
 import { afterAllKeys } from "./Unflushed.ts"
@@ -57,13 +58,13 @@ export const shardOf = (shards: ReadonlyArray<Shard>, key: Key): number =>
   )
 
 export class Shards {
-  private readonly cluster: Cluster
+  private readonly head: HeadObject
   private readonly localState: LocalState
   private readonly logReader: LogReader
   private readonly storeLabel: string
 
-  constructor(cluster: Cluster, localState: LocalState, logReader: LogReader, storeLabel: string) {
-    this.cluster = cluster
+  constructor(head: HeadObject, localState: LocalState, logReader: LogReader, storeLabel: string) {
+    this.head = head
     this.localState = localState
     this.logReader = logReader
     this.storeLabel = storeLabel
@@ -198,15 +199,10 @@ export class Shards {
   private async read<A>(object: string, query: Query, use: (found: QueryResult) => A): Promise<A | undefined> {
     const { localState } = this
     const { shardState } = localState
-    const result = await this.cluster.read(object, [{ names: [shardHeaderName] }, query], locking.wait)
-    if (typeof result === "number" && result !== codes.notFound) {
-      if (outcomeOf(result) !== "unknown") throw toStoreError(this.storeLabel, result)
-      await this.logReader.catchUp()
-      return undefined
-    }
+    const result = await this.head.read(object, [{ names: [shardHeaderName] }, query], locking.wait)
     // The object is missing: the shard was dropped, or nothing was written to it yet. The log tells which.
-    if (result === codes.notFound) await this.logReader.catchUp()
-    const [first, found] = typeof result === "number" ? [emptyResult, emptyResult] : result
+    if (result === undefined) await this.logReader.catchUp()
+    const [first, found] = result ?? [emptyResult, emptyResult]
     const header = decodeShardHeader(first!.entries[0]?.[1])
     if (header.since > localState.seq) {
       await this.logReader.catchUp()

@@ -37,6 +37,7 @@ const declarations = {
   freeBuffer: "void rados_buffer_free(void *buffer)",
   clusterId: "int rados_cluster_fsid(void *cluster, void *text, size_t length)",
   poolId: "int64_t rados_ioctx_get_id(void *io)",
+  poolName: "int rados_ioctx_get_pool_name(void *io, void *name, uint32_t length)",
   openPool: "int rados_ioctx_create(void *cluster, const char *pool, void *io)",
   closePool: "void rados_ioctx_destroy(void *io)",
   setNamespace: "void rados_ioctx_set_namespace(void *io, const char *name)",
