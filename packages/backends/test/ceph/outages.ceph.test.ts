@@ -83,7 +83,10 @@ onCeph(
         const raw = yield* objects({ ...options, ...failFast })
         let sent = 0
         const send = raw["send"].bind(raw)
-        raw["send"] = (start) => (sent++, send(start))
+        raw["send"] = (start) => {
+          sent++
+          return send(start)
+        }
         yield* hang(cluster(), osd)
         const reads = Array.makeBy(640, () => raw.read(shard, [{ names: ["a"] }], locking.wait))
         expect(new Set(yield* Effect.promise(() => Promise.all(reads)))).toEqual(new Set([codes.timedOut]))
