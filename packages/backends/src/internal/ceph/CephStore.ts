@@ -124,9 +124,10 @@ export class CephStore {
   static async open(options: Options, mayCreate = true, signal?: AbortSignal): Promise<CephStore> {
     const { client = "admin", key, monitors, name = "default", pool } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
+    const location = { pool, namespace: `weft/${name}`, probedObject: HeadObject.object }
     const responseTimeoutSeconds = responseTimeoutSecondsOf(options)
     const cluster = await Cluster.connect(
-      { storeLabel, client, key, monitors, pool, namespace: `weft/${name}`, responseTimeoutSeconds },
+      { ...location, storeLabel, client, key, monitors, responseTimeoutSeconds },
       signal
     )
     const store = new CephStore(cluster, options, storeLabel)

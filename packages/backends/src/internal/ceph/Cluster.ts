@@ -21,6 +21,8 @@ import { within } from "./within.ts"
 export interface Options extends ClientOptions, Location {
   /** How error messages name the store. */
   readonly storeLabel: string
+  /** An object that opening reads while it waits for a late monitor, so that an osd sends its map of the cluster. */
+  readonly probedObject?: string | undefined
 }
 
 /** One atomic write to an object. All checks see the object as it was before the write. */
@@ -63,6 +65,12 @@ export const locking = {
 } as const
 
 export type Locking = (typeof locking)[keyof typeof locking]
+
+/**
+ * When opening reads `probedObject`, in milliseconds. librados may handle an osd's map later than its responses, so
+ * the map needs a head start on the store's first call.
+ */
+const probeMillis = 50
 
 /** How often a closing store checks whether Ceph still responds, in milliseconds. */
 const silenceCheckMillis = 50
@@ -124,12 +132,19 @@ export class Cluster {
     const close = () => void cluster.close()
     signal?.addEventListener("abort", close)
     cluster.stopListening = () => signal?.removeEventListener("abort", close)
+    const { probedObject } = options
+    const probe = setTimeout(() => {
+      if (probedObject !== undefined)
+        void cluster.read(probedObject, [{ after: "", max: 1, onlyNames: true }], locking.skip)
+    }, probeMillis)
     try {
       cluster.pool = await cluster.client.openPool(options.pool, options.storeLabel)
       return cluster
     } catch (error) {
       await cluster.close()
       throw error
+    } finally {
+      clearTimeout(probe)
     }
   }
 
