@@ -70,8 +70,11 @@ onCeph(
         const store = yield* openScoped({ ...options, responseTimeout: "10 minutes" })
         yield* Effect.promise(() => readOf(store, { keys: ["b"], ranges: [] }))
         const { resume } = yield* hang(cluster(), osd)
-        const reads = Array.makeBy(200, () => store.cluster.read(shard, [{ names: ["a"] }], locking.wait))
+        let ended = 0
+        const read = () => store.cluster.read(shard, [{ names: ["a"] }], locking.wait).finally(() => ended++)
+        const reads = Array.makeBy(200, read)
         expect((yield* clientOf(store).set("b", "new"))._tag).toBe("Committed")
+        expect(ended).toBe(0)
         yield* resume
         expect(yield* Effect.promise(() => Promise.all(reads))).not.toContainEqual(expect.any(Number))
       })
