@@ -76,6 +76,11 @@ export class Life {
     return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
+  /** The outermost execution. */
+  get root(): Life {
+    return this.allLives.find(({ start }) => start.life === this.start.life.split("/")[0])!
+  }
+
   /** This life, and the earlier ones of the same child. Lives before a removal don't count. */
   get sofar(): ReadonlyArray<Life> {
     if (this.start.node === undefined) return [this]

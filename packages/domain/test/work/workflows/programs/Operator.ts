@@ -12,7 +12,7 @@ import type { Report } from "./bank.ts"
 import { maxFlawMillis } from "./generate.ts"
 import { data, payloadOf, signalOf, type Start, workflowOf } from "./interpret.ts"
 import type { Writer } from "./Ledger.ts"
-import { is, isChild, nameOf, type Node, ownNodes, type Scenario } from "./Program.ts"
+import { failsAlways, is, isChild, nameOf, type Node, ownNodes, type Scenario } from "./Program.ts"
 
 export const engine = (options?: WeftWorkflow.Options) =>
   Layer.merge(
@@ -35,6 +35,9 @@ const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
     ])
 
 const foundOf = ({ halts }: Address) => (halts ? halting! : undoing!)
+
+const hasHopelessCompensation = (program: Node) =>
+  ownNodes(program).some((node) => is(node, "compensate") && failsAlways(node.parts[1]!))
 
 /** After this many resumes, the operator gives up and interrupts the execution. */
 const maxResumes = 2
@@ -127,7 +130,10 @@ export class Operator {
   tend() {
     return Effect.gen({ self: this }, function* () {
       const found = yield* this.executions()
-      for (const it of found) {
+      const unwanted = found.find(({ start, state }) => start.program.isUnwanted && state === "suspended")
+      if (unwanted && found[0]!.state === "failed") return yield* Effect.as(this.interrupt(unwanted.start), false)
+      // The ends come first, so that the ledger shows which of them a resume has followed.
+      for (const it of found.toSorted((a, b) => Number("outcome" in b) - Number("outcome" in a))) {
         const { amount, life, place, since } = it.start
         if (!this.served.has(`${place} ${amount}`)) yield* this.serve(it.start)
         if ("outcome" in it) {
@@ -157,6 +163,8 @@ export class Operator {
       const halts = this.halts.get(life) ?? 0
       this.halts.set(life, halts + 1)
       if (failure.includes("interrupt the execution by force")) return yield* this.abort(start, id)
+      const isHopeless = failure.includes("A compensation is not done") && hasHopelessCompensation(start.program)
+      if (isHopeless && halts > 0) return yield* this.abort(start, id)
       if (halts === maxResumes) return yield* this.interrupt(start)
       const name = /"none"|--step none/.test(failure)
         ? "none"

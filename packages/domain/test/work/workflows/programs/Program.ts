@@ -27,6 +27,10 @@ export type Kind =
   | "fallback"
   // A sleep with a long journal, and then a step.
   | "poll"
+  // `Effect.sleep`, and `Effect.timeout` around a body.
+  | ("timer" | "timeout")
+  // `Effect.acquireUseRelease`. Its parts are the acquisition, the release and the use.
+  | "bracket"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
@@ -66,6 +70,10 @@ export interface Node {
   readonly halts?: true
   /** The payload of a child has the time of each start, as with a default of `DateTime.now`. */
   readonly isStamped?: true
+  /** An `all` of children that fail in one outage. */
+  readonly isBatch?: true
+  /** The operator cancels the child with this program while the outermost execution is failed. */
+  readonly isUnwanted?: true
 }
 
 /**
@@ -124,12 +132,27 @@ export interface Scenario {
   readonly startsPatched?: true
   /** Only the deploy of a patch interrupts steps. */
   readonly cutsOff?: true
+  /** The option `settleTime`. */
+  readonly settleMillis?: number
 }
 
 export const is = (node: Node, ...kinds: ReadonlyArray<Kind>): boolean => kinds.includes(node.kind)
 export const isWork = (node: Node): boolean => is(node, ...workKinds)
+export const failsAlways = ({ flaw }: Node): boolean =>
+  flaw !== undefined && (flaw.until ?? flaw.attempts) === undefined
 export const isChild = (node: Node): boolean => is(node, "child", "discarded", "detached")
-export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit")
+export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit", "timeout")
+
+/** Returns a function that makes nodes, each with the next id. */
+export const makeNodes = () => {
+  let nodes = 0
+  return (kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node => ({
+    kind,
+    id: ++nodes,
+    parts,
+    ...options
+  })
+}
 
 export const allNodes = (node: Node): ReadonlyArray<Node> => [node, ...node.parts.flatMap(allNodes)]
 

@@ -2,6 +2,7 @@
 import { Prng } from "../../../../testing/Prng.ts"
 import { withCorrection } from "./corrections.ts"
 import { cutOffScenario } from "./cutOffs.ts"
+import { batchScenario, failedCompensationScenario } from "./manyFailures.ts"
 import { withNestedSteps } from "./nestedSteps.ts"
 import {
   allNodes,
@@ -15,6 +16,7 @@ import {
   type Scenario,
   unusedId
 } from "./Program.ts"
+import { timerScenario } from "./timers.ts"
 import { withUnequalLoad } from "./unequalLoad.ts"
 
 /** No flaw with `until` lasts longer, in milliseconds. */
@@ -284,3 +286,11 @@ export const generate = (seed: number, maxNapMillis = Infinity): Scenario => {
   if (seed % 20 === 8) return withUnequalLoad(random, scenario)
   return [5, 6, 7].includes(seed % 10) ? withNestedSteps(random, scenario) : scenario
 }
+
+const themes = [timerScenario, failedCompensationScenario, timerScenario, batchScenario]
+
+/** Returns all scenarios of a seed. The second is small, and only for simulated time. */
+export const scenariosOf = (seed: number): ReadonlyArray<Scenario> => [
+  generate(seed),
+  themes[seed % themes.length]!(new Prng(seed).fork(), seed)
+]

@@ -6,8 +6,10 @@ import { bankLaws } from "./bank.ts"
 import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
+import { failureLaws } from "./manyFailures.ts"
 import { nestingLaws } from "./nestedSteps.ts"
-import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+import { allNodes, failsAlways, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+import { timerLaws } from "./timers.ts"
 import { loadLaws } from "./unequalLoad.ts"
 
 /** `noticeMillis` is the time within which a worker learns of any commit. With kills or outages it is `Infinity`. */
@@ -56,7 +58,9 @@ const compensations: Record<string, Law> = {
     if (life.outcome !== "failure") return
     for (const visit of each(life, "compensate")) {
       const isOwed = hasSucceeded(life, visit) || life.all("returns", visit).some((it) => hasCounted(life, it))
-      if (isOwed && !life.workIn(partOf(visit, 1)).every((work) => life.has("does", work))) yield named(visit)
+      // A compensation that can never succeed must have been tried.
+      const isDone = (work: Visit) => life.has(failsAlways(work.node) ? "fails" : "does", work)
+      if (isOwed && !life.workIn(partOf(visit, 1)).every(isDone)) yield named(visit)
     }
   },
   *"nothing else is undone"(life) {
@@ -214,7 +218,8 @@ const stops: Record<string, Law> = {
 const owners: Record<string, Law> = {
   *"children end before the undoing"(life) {
     const undoing = undoingOf(life)
-    for (const child of life.owned)
+    const handlers = each(life, "compensate").flatMap(({ node }) => allNodes(node.parts[1]!))
+    for (const child of life.owned.filter(({ start }) => !handlers.some(({ id }) => id === start.node)))
       if (child.events.some((it) => it.what === "does" && it.at > undoing)) yield child.start.life
   },
   *"nothing outlives its execution"(life, noticeMillis) {
@@ -253,14 +258,15 @@ const owners: Record<string, Law> = {
 const beginsAfter = (life: Life, work: Visit, millis: number) =>
   life.has("begins", work) && life.first("begins", work) > millis
 
-/** A step that awaits a signal has begun before that signal arrives. */
+/** A step that awaits a signal has begun before that signal arrives. Effect never interrupts an acquisition. */
 const workAfter = (life: Life, millis: number) =>
   life
     .workIn(whole(life))
     .filter(
       (work) =>
-        !life.isInHandler(work.node, "onError", "ensuring") &&
+        !life.isInHandler(work.node, "onError", "ensuring", "bracket") &&
         !is(work.node, "asking") &&
+        !each(life, "bracket").some(({ node }) => node.parts[0] === work.node) &&
         beginsAfter(life, work, millis)
     )
     .map(named)
@@ -376,6 +382,8 @@ export const faultsOf = (
     ...waits,
     ...nestingLaws,
     ...loadLaws,
+    ...timerLaws,
+    ...failureLaws,
     ...ends
   }
   // An abort compensates nothing, and does not wait for the steps in flight.

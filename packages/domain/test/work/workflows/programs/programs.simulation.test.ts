@@ -1,12 +1,12 @@
 /**
  * Random workflow programs (`Program.ts`) must satisfy the invariants in `laws.ts` under kills, outages, interrupts,
- * resumes, expiry, removals, deploys and rollbacks. The default run has 70 programs, `WEFT_SCALE=full` 20,000.
+ * resumes, expiry, removals, deploys and rollbacks. The default run has 70 seeds, `WEFT_SCALE=full` 20,000.
  * `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { assert, it } from "vitest"
 import { chooseSeed } from "../../../../testing/Prng.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
-import { generate } from "./generate.ts"
+import { scenariosOf } from "./generate.ts"
 import { describeFault, judge } from "./judge.ts"
 import { simulate } from "./simulate.ts"
 
@@ -25,15 +25,17 @@ const knownSeeds =
     ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913, 1000095]
     : []
 
-it(`${count} random programs satisfy all invariants`, { timeout: 7_200_000 }, async () => {
-  for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
-    const [fault] = await judge(generate(seed))
-    const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
-    if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(generate(seed), fault)}`)
-  }
+it(`the random programs of ${count} seeds satisfy all invariants`, { timeout: 7_200_000 }, async () => {
+  for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)])
+    for (const scenario of scenariosOf(seed)) {
+      const [fault] = await judge(scenario)
+      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
+      if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(scenario, fault)}`)
+    }
 })
 
 it("a seed gives the same events each time", async () => {
   for (let seed = first; seed < first + Math.min(count, 5); seed++)
-    assert.deepStrictEqual(await simulate(generate(seed)), await simulate(generate(seed)), `WEFT_SEED=${seed}`)
+    for (const scenario of scenariosOf(seed))
+      assert.deepStrictEqual(await simulate(scenario), await simulate(scenario), `WEFT_SEED=${seed}`)
 })

@@ -15,20 +15,21 @@ function* smallerNodes(node: Node): Generator<Node> {
   const { id, parts } = node
   yield* parts
   if (!is(node, "step", "fail")) for (const kind of ["step", "fail"] as const) yield { kind, id, parts: [] }
-  if (parts.length > 2) for (const i of parts.keys()) yield { ...node, parts: parts.toSpliced(i, 1) }
+  if (parts.length > 2 && !is(node, "bracket"))
+    for (const i of parts.keys()) yield { ...node, parts: parts.toSpliced(i, 1) }
   for (const [i, part] of parts.entries())
     for (const smaller of smallerNodes(part)) yield { ...node, parts: parts.with(i, smaller) }
   yield* withoutOne(node, "flaw", "pause", "comes", "concurrency", "inMemory", "named", "halts", "nested")
-  if (!is(node, "sleep", "limit", "fallback", "poll")) yield* withoutOne(node, "millis")
+  if (!is(node, "sleep", "limit", "timer", "timeout", "fallback", "poll")) yield* withoutOne(node, "millis")
 }
 
 const waitsForEver = (node: Node): boolean =>
-  node.comes === "never" || (!is(node, "limit") && node.parts.some(waitsForEver))
+  node.comes === "never" || (!is(node, "limit", "timeout") && node.parts.some(waitsForEver))
 
 const hasHopelessCleanup = (node: Node, isCleanup = false): boolean =>
   (isCleanup && is(node, "fail")) ||
   node.parts.some((part, i) =>
-    hasHopelessCleanup(part, isCleanup || (i === 1 && is(node, "compensate", "onError", "ensuring")))
+    hasHopelessCleanup(part, isCleanup || (i === 1 && is(node, "compensate", "onError", "ensuring", "bracket")))
   )
 
 function* smallerScenarios(scenario: Scenario): Generator<Scenario> {
