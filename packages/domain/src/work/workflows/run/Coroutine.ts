@@ -61,6 +61,10 @@ export class Coroutine {
   /** The race that this coroutine is about to begin. The next fiber that it forks belongs to that race. */
   nextRace: Race | undefined
   blockedOn: object | undefined
+  /** Since when it is blocked in memory. The main loop sets this. */
+  absentSinceMillis: number | undefined
+  /** Whether it has joined a fiber that ended with a timer or a promise. Its next wait then needs an event `asked`. */
+  followsTimer: boolean
   /** The names of the children that the coroutine has started without waiting for them. */
   readonly children: Array<string> = []
   /** An interruption that is held back until Effect has registered the fiber's compensation (`CompensationLog.ts`). */
@@ -78,6 +82,7 @@ export class Coroutine {
     this.step = step
     this.outerCompensations = outer
     this.signals = new ReceivedSignals((parent ?? step?.coroutine)?.signals)
+    this.followsTimer = parent?.followsTimer ?? false
     this.race = parent?.nextRace ?? parent?.race
     if (parent !== undefined) parent.nextRace = undefined
   }

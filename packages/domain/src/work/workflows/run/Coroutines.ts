@@ -136,7 +136,7 @@ export class Coroutines implements Supervisor.Supervisor {
   onUnblock(fiber: AnyFiber): void {
     const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
-    coroutine.blockedOn = undefined
+    coroutine.blockedOn = coroutine.absentSinceMillis = undefined
     if (this.allAbsent.delete(coroutine) && coroutine.step === undefined) this.hasReturned = true
     this.running.add(coroutine)
   }
@@ -149,6 +149,8 @@ export class Coroutines implements Supervisor.Supervisor {
     coroutine.signals.copyToOuter()
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
+    const followsTimer = !isInterrupted && (this.hasReturned || coroutine.followsTimer)
+    if (followsTimer && coroutine.isAwaited && coroutine.parent) coroutine.parent.followsTimer = true
     if (isInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
     if (mustAwaitBlock(coroutine) || coroutine.parent === undefined) this.listener.changed()

@@ -18,6 +18,8 @@ export interface StoredEvent {
   readonly path: Path
   readonly how: "asked" | "given" | "late" | "dropped"
   readonly position: number
+  /** How long its run had lasted. No timer in memory that has led to this event was longer. */
+  readonly runMillis: number
   /**
    * `pending`: the replay has yet to repeat this event. `passed`: the replay continues without waiting for it. `taken`:
    * this run has repeated or discarded it.
@@ -46,7 +48,10 @@ const withoutForgotten = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyA
   const first = events.findIndex(isForgotten)
   if (first < 0) return [...events]
   const kept = events.slice(first).filter((event) => event[0] !== "dropped" && !isForgotten(event))
-  return [...events.slice(0, first), ...kept.map(([how, path]): HistoryEvent => [how === "late" ? "given" : how, path])]
+  return [
+    ...events.slice(0, first),
+    ...kept.map(([how, ...rest]): HistoryEvent => [how === "late" ? "given" : how, ...rest])
+  ]
 }
 
 export class History {
@@ -69,12 +74,12 @@ export class History {
       if (event[0] === "forgotten") events = withoutForgotten(events, event[1])
       else events.push(event)
     }
-    for (const [how, path] of events) if (how !== "forgotten") this.add(how, path)
+    for (const [how, path, runMillis = 0] of events) if (how !== "forgotten") this.add(how, path, runMillis)
   }
 
-  private add(how: StoredEvent["how"], path: Path): void {
+  private add(how: StoredEvent["how"], path: Path, runMillis: number): void {
     const state = isInsideStep(path) ? "passed" : "pending"
-    const event: StoredEvent = { id: idOf(path), path, how, position: this.events.length, state }
+    const event: StoredEvent = { id: idOf(path), path, how, position: this.events.length, runMillis, state }
     // A wait may have two stored events, if new code has needed a wait that old code had dropped. The later event
     // counts.
     const byId = how === "asked" ? this.asked : this.byId

@@ -383,8 +383,9 @@ export class WorkflowRun implements RunState {
     this.waits.set(wait.id, wait)
     this.history.reserveNamesInside(path)
     const isNew = !this.history.noteAsked(wait.id)
-    if (isNew && this.coroutines.hasReturned && coroutine.step === undefined)
+    if (isNew && (this.coroutines.hasReturned || coroutine.followsTimer) && coroutine.step === undefined)
       this.journal.addEvent(["asked", path], "later")
+    if (coroutine.followsTimer) for (const each of coroutine.ancestry) each.followsTimer = false
     this.compensationLog.asked(wait)
     if (coroutine.step !== undefined) coroutine.step.innerWaits++
     this.noteUndoing(label)

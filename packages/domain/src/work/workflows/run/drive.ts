@@ -16,6 +16,7 @@ import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
+import { wakesByItself } from "./decisions/blockedFibers.ts"
 import type { Move } from "./decisions/Move.ts"
 import { nextMove } from "./decisions/nextMove.ts"
 import { interruptPath } from "./decisions/replay.ts"
@@ -128,6 +129,16 @@ const watchInbox = ({ storage }: WorkflowRun): Action => {
   return Effect.forkScoped(storage.watchInbox)
 }
 
+/** Returns when the oldest timer or promise that the function waits for will have lasted `settleTime`. */
+const timerOverdueMillis = ({ coroutines, nowMillis, shared }: WorkflowRun): number =>
+  coroutines
+    .absent()
+    .filter((it) => it.isAwaited && wakesByItself(it))
+    .reduce((first, it) => Math.min(first, (it.absentSinceMillis ??= nowMillis) + shared.settleMillis), Infinity)
+
+const longTimerWarning =
+  "has spent settleTime in an Effect.sleep, an Effect.timeout or a promise outside a step. That holds a slot of its worker, and each replay waits for it again. Use DurableClock.sleep, and for a timeout Effect.raceFirst with DurableClock.sleep"
+
 /**
  * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
  * `watchAfterMillis`, this first stores all changes, and starts to watch the inbox.
@@ -146,7 +157,11 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
       : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
   if ((isLongWait || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
   if (storage.inbox === "read") storage.inbox = "unknown"
-  return run.nextChange(fiber, Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis) - nowMillis)
+  const overdueMillis = timerOverdueMillis(run)
+  const isOverdue = nowMillis >= overdueMillis
+  const endMillis = Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis, isOverdue ? Infinity : overdueMillis)
+  const change = run.nextChange(fiber, endMillis - nowMillis)
+  return isOverdue ? Effect.andThen(run.warnOnce(longTimerWarning), change) : change
 }
 
 /**

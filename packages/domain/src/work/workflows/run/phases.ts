@@ -26,7 +26,7 @@ import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { progressedAfterInterrupt } from "./decisions/delivery.ts"
-import { awaitedLabels, dueOf, faultToReport } from "./decisions/waitStatus.ts"
+import { awaitedLabels, dueOf, faultToReport, waitsOnlyForOwnWork } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -190,9 +190,9 @@ const finalize = Effect.fnUntraced(function* (
     if (exit === undefined) {
       const pause = pauseOf(run, true)
       if (pause._tag === "Halted") return mergeHalts([...halts, pause])
-      // If the worker is shutting down, suspend instead of halting, so that the next worker runs the other
-      // compensations.
-      return run.mustLeave ? pause : (mergeHalts(halts) ?? pause)
+      // After a shutdown, a sleep or a child, the next run finds the earlier failures again, and runs the other
+      // compensations. A signal or data may never come, and must not hide those failures.
+      return run.mustLeave || waitsOnlyForOwnWork(run) ? pause : (mergeHalts(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
     else run.compensationLog.recordDone(finalizer)

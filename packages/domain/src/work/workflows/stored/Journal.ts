@@ -83,7 +83,8 @@ export class Journal {
 
   get events(): ReadonlyArray<HistoryEvent> {
     const chunks = this.all("events")
-    return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!.value).flat(), ...this.newEvents]
+    const eventsIn = ({ took = 0, value }: Entry<"events">) => value.map(([how, path]) => [how, path, took] as const)
+    return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!).flatMap(eventsIn), ...this.newEvents]
   }
 
   /** For each label, when `forget` last deleted its outcome. The time is `Infinity` if this run has just done so. */
@@ -152,10 +153,11 @@ export class Journal {
     for (const [kind, name] of labels.map(splitLabel)) {
       const step = kind === "step" ? this.get(kind, name) : undefined
       if (step && isFailure(step)) this.put("begun", name, { at: step.at, value: "failed" }, "now")
-      if (kind !== "owned") this.remove(kind, name, "now")
-      if (kind !== "step") this.remove("clock", name, "now")
       const owned = kind === "signal" ? this.get("owned", name) : undefined
       if (owned !== undefined) this.put("owned", name, { ...owned, value: { ...owned.value, state: "stopped" } }, "now")
+      // The outcome goes last. After a crash between two commits, the next run finds a failed sibling only by that.
+      if (kind !== "owned") this.remove(kind, name, "now")
+      if (kind !== "step") this.remove("clock", name, "now")
     }
     if (labels.length > 0) this.addEvent(["forgotten", labels], "beforeWork")
   }
@@ -171,9 +173,9 @@ export class Journal {
    * Returns the unsaved changes, the oldest first. Before that, it packs the new events into entries. So each event
    * comes after the outcome that it refers to, and the caller may store only the first part of the list.
    */
-  unsaved(nowMillis: number): ReadonlyArray<Change> {
+  unsaved(nowMillis: number, runMillis = 0): ReadonlyArray<Change> {
     while (this.newEvents.length > 0) {
-      const entry = { at: nowMillis, value: this.newEvents.splice(0, maxEvents) }
+      const entry = { at: nowMillis, took: Math.ceil(runMillis), value: this.newEvents.splice(0, maxEvents) }
       this.put("events", `${this.all("events").size}`, entry, this.eventsUrgency)
     }
     this.eventsUrgency = "later"

@@ -87,7 +87,7 @@ export type CompensationState = "open" | "owed" | "done"
 export type Path = ReadonlyArray<string>
 
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
-export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path, runMillis?: number]
 
 /**
  * A call of `patched` that has returned `true`, so that the execution runs the step which a deploy has added. `next`
@@ -202,7 +202,7 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** Only in `start`: the idempotency prefix that the store had at the first start (`idempotencyPrefix.ts`). */
   prefix: Schema.optionalKey(Schema.String),
-  /** How many milliseconds a step has run before `at`. */
+  /** How many milliseconds a step has run before `at`. In `events`, the same for the run that has added them. */
   took: Schema.optionalKey(Schema.Finite),
   /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */
   patches: Schema.optionalKey(Schema.Int),

@@ -9,6 +9,7 @@
  */
 import { markBypassed } from "./bypassedPatches.ts"
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
+import { takeFailedSiblings } from "./failedSiblings.ts"
 import type { Journal } from "./Journal.ts"
 import { begunSteps } from "./progress.ts"
 import { listOf, notUndone } from "./timeline.ts"
@@ -129,8 +130,9 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   for (const [name, entry] of journal.all("owned"))
     if (undoneLabels.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
-  const failed = [...repair.forget, ...(chosen ?? []), labelOf("interrupt", "")]
-  markBypassed(journal, [...repair.forget, ...(chosen ?? [])])
+  const repeated = [...repair.forget, ...(chosen ?? [])]
+  const failed = [...repeated, ...takeFailedSiblings(journal, repeated, []), labelOf("interrupt", "")]
+  markBypassed(journal, repeated)
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinishedLabels(journal), ...deleted])])

@@ -2,7 +2,7 @@
  * Predicates on a `Wait`, for the decisions of `nextMove.ts`: does it have an outcome, can its work start, is that work
  * running?
  */
-import { type Entry, isTimer, labelOf } from "../../stored/entries.ts"
+import { type Entry, isTimer, isWork, labelOf } from "../../stored/entries.ts"
 import { isUnfinished, progressOf } from "../../stored/progress.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
@@ -123,6 +123,10 @@ export const unfinishedSteps = (run: WorkflowRun): ReadonlyArray<Wait> =>
   [...run.waits.values()].filter(
     (it) => !isTimer(it.name) && (isInFlight(run, it) || mustWakeUp(run, it) || canStart(run, it))
   )
+
+/** Whether an idle run waits for sleeps, children or items, and for nothing that must come from outside. */
+export const waitsOnlyForOwnWork = ({ waits }: WorkflowRun): boolean =>
+  waits.size > 0 && [...waits.values()].every(({ label, state }) => isWork(label) && state._tag !== "waitsForData")
 
 /** How many of the things that an execution waits for are named in its job. */
 const maxWaitsFor = 16
