@@ -28,6 +28,16 @@ export const [failingStep, wait3s] = [step("fails", Effect.fail("no")), Effect.s
 export const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
   Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
 
+/** Collects the logs of a worker in `lines`. */
+export const logInto = (lines: Array<string>) =>
+  Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
+
+/** An outage of another system: `call` ends with `failure` until `end` has run. */
+export const makeOutage = (failure: WorkflowCode = Effect.fail("down")) => {
+  let isOver = false
+  return { call: Effect.suspend(() => (isOver ? Effect.void : failure)), end: Effect.sync(() => (isOver = true)) }
+}
+
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
 /** Starts the execution of another scenario as a child workflow, and waits for its result. */

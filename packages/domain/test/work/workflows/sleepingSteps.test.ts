@@ -5,19 +5,28 @@
  * helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
-import { Effect, Exit, Logger, Option, Schedule } from "effect"
+import { Effect, Exit, Option, Schedule } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { inOrder, executeChild, wait3s, inParallel, type WorkflowCode, failingStep, law, millisOf } from "./laws.ts"
+import {
+  inOrder,
+  executeChild,
+  wait3s,
+  inParallel,
+  type WorkflowCode,
+  failingStep,
+  law,
+  logInto,
+  millisOf
+} from "./laws.ts"
 
 const hour = 3_600_000
 const nap = sleep("nap", 61_000)
 const queue = executions.queue("Law")
-const logInto = (lines: Array<string>) => Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
 
 const confirm = step(
   "confirm",
@@ -240,3 +249,17 @@ law("the history shows an interrupted step, but not one that never began", funct
     ["mail success", "poll interrupted"]
   )
 })
+
+for (const isInside of [true, false])
+  law(
+    `a cancel ${isInside ? "can't undo a step that waits for a signal" : "undoes a step that has ended before a wait for a signal"}`,
+    function* ({ log, note, undone }) {
+      const [book, confirmed] = [note("book"), signal("confirmed")]
+      const code = isInside
+        ? undone(step("book", inOrder(book, confirmed)), "cancel")
+        : inOrder(undone(step("book", book), "cancel"), confirmed)
+      const app = yield* scenario(() => code)
+      yield* Effect.all([app.work, app.start, wait3s, app.interrupt, wait3s])
+      assert.deepStrictEqual([yield* app.state, log.includes("cancel")], isInside ? ["failed", false] : ["ended", true])
+    }
+  )
