@@ -2,9 +2,10 @@
  * Tests that a compensation which fails neither stops the others nor goes unreported. The helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
-import { Effect, Schedule } from "effect"
+import { Effect, Schedule, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import * as DSet from "../../../src/data/collections/DSet.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
 import { executeChild, failingStep, inOrder, inParallel, law, makeOutage, type WorkflowCode } from "./laws.ts"
@@ -47,8 +48,7 @@ const endless: Record<string, WorkflowCode> = {
   "a signal with a time limit": Effect.raceFirst(signal("returned"), sleeps[0]!),
   "a signal beside many sleeps": inParallel(...sleeps, signal("returned")),
   "a signal inside a step": step("ask", signal("returned")),
-  data: transactional("returned", Tx.retry),
-  "a call of Workflow.suspend": Effect.flatMap(WorkflowInstance, Workflow.suspend)
+  data: transactional("returned", Effect.flatMap(DSet.make("cars", { value: Schema.String }).has("mine"), Tx.check))
 }
 for (const [what, wait] of Object.entries(endless))
   law(`a failed compensation is reported if the next one waits for ${what}`, function* ({ does }) {
@@ -57,3 +57,12 @@ for (const [what, wait] of Object.entries(endless))
     assert.strictEqual(yield* app.state, "failed")
     assert.include((yield* app.job)!.failure, 'The step "cancel room" has failed')
   })
+
+law("a failed compensation is reported if the next finalizer suspends the execution itself", function* () {
+  const suspends = Workflow.addFinalizer(() => Effect.flatMap(WorkflowInstance, Workflow.suspend))
+  const app = yield* scenario(() =>
+    inOrder(suspends, book("room", step("cancel room", Effect.fail("refused"))), failingStep)
+  )
+  yield* Effect.all([app.work, app.start, Effect.sleep(10_000)])
+  assert.strictEqual(yield* app.state, "failed")
+})

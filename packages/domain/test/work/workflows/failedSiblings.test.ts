@@ -6,7 +6,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import type { Entry, Kind, Stored } from "../../../src/work/workflows/stored/entries.ts"
-import { takeFailedSiblings } from "../../../src/work/workflows/stored/failedSiblings.ts"
+import { failedSiblings } from "../../../src/work/workflows/stored/failedSiblings.ts"
 import { Journal } from "../../../src/work/workflows/stored/Journal.ts"
 import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { executeChild, inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
@@ -152,14 +152,16 @@ it("a sibling is a child whose wait the failure has interrupted, and whose outco
     ["given", "first"],
     ...["handled", "repeated", "sibling", "approval"].map((name) => ["dropped", name] as const)
   )
-  const journal = new Journal([history, ...children.map(running), ...[...children, "approval"].map(failed)])
-  assert.deepStrictEqual(takeFailedSiblings(journal, ["signal first"], []), ["signal repeated", "signal sibling"])
+  // The start of a child with `discard` is a wait, too, but has no outcome.
+  const start = entry("events", "1", [["dropped", ["owned sibling#1"]]])
+  const journal = new Journal([history, start, ...children.map(running), ...[...children, "approval"].map(failed)])
+  assert.deepStrictEqual(failedSiblings(journal, ["signal first"], []), ["signal repeated", "signal sibling"])
 })
 
 it("a resume restarts a sibling although a crash has divided its changes", () => {
   const resume = (stored: Stored) => {
     const journal = new Journal(stored)
-    journal.forget(["signal first", ...takeFailedSiblings(journal, ["signal first"], [])])
+    journal.forget(["signal first", ...failedSiblings(journal, ["signal first"], [])])
     return journal
   }
   const children = ["first", "sibling"]

@@ -4,7 +4,8 @@
  */
 import { assert, expect } from "@effect/vitest"
 import { Deferred, Effect, Semaphore } from "effect"
-import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { Journal } from "../../../src/work/workflows/stored/Journal.ts"
+import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { stableText } from "../../support/stableText.ts"
 import { executeChild, inOrder, inParallel, law, logInto, millisOf, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -68,6 +69,26 @@ law("a cancel does not wait for a timer that has never fired", function* ({ does
   assert.isBelow(yield* millisOf(Effect.exit(app.result)), settleTime)
   assert.deepStrictEqual(log, ["a", "undo a"])
 })
+
+const minimum = inParallel(Effect.sleep(1_000), step("work", Effect.sleep(2_000)))
+const recorded: Record<string, readonly [WorkflowCode, ReadonlyArray<string>]> = {
+  "only the first step that follows a joined timer": [minimum, ["step first/1#1"]],
+  "the first step that follows a timer in a nested branch": [inParallel(minimum, Effect.void), ["step first/1#1"]],
+  "no step that follows a timer in a fork": [
+    inOrder(Effect.forkChild(Effect.sleep(1_000)), step("work", Effect.sleep(2_000))),
+    []
+  ]
+}
+for (const [what, [code, expected]] of Object.entries(recorded))
+  law(`the history records the start of ${what}`, function* ({ does }) {
+    const app = yield* scenario(() => inOrder(code, does("first"), does("second")))
+    yield* Effect.all([app.work, app.result])
+    const { events } = new Journal(yield* executions.journal.entries({ prefix: ["Law", app.id] }))
+    assert.deepStrictEqual(
+      events.flatMap(([how, path]) => (how === "asked" ? path : [])),
+      expected
+    )
+  })
 
 const blockers: Record<string, readonly [WorkflowCode, maxMillis: number]> = {
   "sleeps for ever": [Effect.forever(Effect.sleep(1_000)), long + 2 * settleTime],

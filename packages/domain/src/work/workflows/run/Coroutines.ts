@@ -149,7 +149,7 @@ export class Coroutines implements Supervisor.Supervisor {
     coroutine.signals.copyToOuter()
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
-    const followsTimer = !isInterrupted && (this.hasReturned || coroutine.followsTimer)
+    const followsTimer = this.hasReturned || coroutine.followsTimer
     if (followsTimer && coroutine.isAwaited && coroutine.parent) coroutine.parent.followsTimer = true
     if (isInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)

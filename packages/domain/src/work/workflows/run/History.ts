@@ -11,7 +11,7 @@
  * promise or a timer is different, and gets an extra event, `asked`, for its beginning. Without it, a replay could
  * interrupt the coroutine before it has got as far as it did in the first run.
  */
-import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"
+import { labelIn, labelOf, type Path, type TimedEvent } from "../stored/entries.ts"
 
 export interface StoredEvent {
   readonly id: string
@@ -36,21 +36,21 @@ export const idOf = (path: Path): string => JSON.stringify(path)
 const isInsideStep = (path: Path): boolean =>
   path.slice(0, -1).some((segment) => segment.startsWith(labelOf("step", "")))
 
-const isDelivery = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
+const isDelivery = (how: TimedEvent[0]): boolean => how === "given" || how === "late"
 
 /**
  * Removes the events of the failed work that an operator's resume has *forgotten* (deleted from the journal), so that
  * this work runs again. A forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are
  * removed, too.
  */
-const withoutForgotten = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
-  const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
+const withoutForgotten = (events: ReadonlyArray<TimedEvent>, labels: ReadonlyArray<string>): Array<TimedEvent> => {
+  const isForgotten = ([how, path]: TimedEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = events.findIndex(isForgotten)
   if (first < 0) return [...events]
   const kept = events.slice(first).filter((event) => event[0] !== "dropped" && !isForgotten(event))
   return [
     ...events.slice(0, first),
-    ...kept.map(([how, ...rest]): HistoryEvent => [how === "late" ? "given" : how, ...rest])
+    ...kept.map(([how, ...rest]): TimedEvent => [how === "late" ? "given" : how, ...rest])
   ]
 }
 
@@ -68,8 +68,8 @@ export class History {
   /** The position of the last event that this run has taken. `Infinity` once it has added one. */
   private lastPosition = -1
 
-  constructor(stored: Iterable<HistoryEvent>) {
-    let events: Array<HistoryEvent> = []
+  constructor(stored: Iterable<TimedEvent>) {
+    let events: Array<TimedEvent> = []
     for (const event of stored) {
       if (event[0] === "forgotten") events = withoutForgotten(events, event[1])
       else events.push(event)

@@ -12,7 +12,8 @@ import {
   labelOf,
   splitLabel,
   type Stored,
-  type HistoryEvent
+  type HistoryEvent,
+  type TimedEvent
 } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
@@ -81,7 +82,7 @@ export class Journal {
     return this.totalBytes
   }
 
-  get events(): ReadonlyArray<HistoryEvent> {
+  get events(): ReadonlyArray<TimedEvent> {
     const chunks = this.all("events")
     const eventsIn = ({ took = 0, value }: Entry<"events">) => value.map(([how, path]) => [how, path, took] as const)
     return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!).flatMap(eventsIn), ...this.newEvents]

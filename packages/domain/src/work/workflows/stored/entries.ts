@@ -87,7 +87,10 @@ export type CompensationState = "open" | "owed" | "done"
 export type Path = ReadonlyArray<string>
 
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
-export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path, runMillis?: number]
+export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+
+/** An event as a run reads it: with the `took` of its entry, unless the run has just added it. */
+export type TimedEvent = readonly [...HistoryEvent, runMillis?: number]
 
 /**
  * A call of `patched` that has returned `true`, so that the execution runs the step which a deploy has added. `next`

@@ -13,8 +13,8 @@ const hasFailedByItself = (entry: Entry): boolean => {
   return outcome === "defect" ? !JSON.stringify(value).includes('\\" was interrupted') : outcome === "failure"
 }
 
-/** Returns the labels of the failed siblings of `failures`, and takes their outcomes from the inbox. */
-export const takeFailedSiblings = (journal: Journal, failures: ReadonlyArray<string>, inbox: Stored): Array<string> => {
+/** Returns the labels of the failed siblings. Once these are forgotten, `OwnedWork.endsStop` drops their outcomes. */
+export const failedSiblings = (journal: Journal, failures: ReadonlyArray<string>, inbox: Stored): Array<string> => {
   const [given, dropped] = [new Set<string>(), new Set<string>()]
   for (const [how, path] of journal.events) {
     if (how === "forgotten") for (const label of path) given.delete(label)
@@ -24,8 +24,6 @@ export const takeFailedSiblings = (journal: Journal, failures: ReadonlyArray<str
   return [...journal.loaded, ...inbox].flatMap(([[, , kind, name], entry]) => {
     const label = labelOf(kind, name)
     const isUnseen = kind === "signal" && journal.has("owned", name) && dropped.has(label) && !given.has(label)
-    if (!isUnseen || !hasFailedByItself(entry)) return []
-    journal.takeFromInbox(kind, name, entry)
-    return label
+    return isUnseen && hasFailedByItself(entry) ? label : []
   })
 }

@@ -9,7 +9,7 @@
  */
 import { markBypassed } from "./bypassedPatches.ts"
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
-import { takeFailedSiblings } from "./failedSiblings.ts"
+import { failedSiblings } from "./failedSiblings.ts"
 import type { Journal } from "./Journal.ts"
 import { begunSteps } from "./progress.ts"
 import { listOf, notUndone } from "./timeline.ts"
@@ -131,7 +131,7 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
     if (undoneLabels.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const repeated = [...repair.forget, ...(chosen ?? [])]
-  const failed = [...repeated, ...takeFailedSiblings(journal, repeated, []), labelOf("interrupt", "")]
+  const failed = [...repeated, ...failedSiblings(journal, repeated, []), labelOf("interrupt", "")]
   markBypassed(journal, repeated)
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
