@@ -52,6 +52,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/commands.test.ts",
   "packages/domain/test/work/workflows/crashes.test.ts",
   "packages/domain/test/work/workflows/engine.test.ts",
+  "packages/domain/test/work/workflows/failedSiblings.test.ts",
   "packages/domain/test/work/workflows/loops.test.ts",
   "packages/domain/test/work/workflows/mistakes.test.ts",
   "packages/domain/test/work/workflows/names.test.ts",
