@@ -8,7 +8,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as DSet from "../../../src/data/collections/DSet.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { executeChild, failingStep, inOrder, inParallel, law, makeOutage, type WorkflowCode } from "./laws.ts"
+import { executeChild, failingStep, inOrder, inParallel, law, logInto, makeOutage, type WorkflowCode } from "./laws.ts"
 
 const book = (name: string, cancel: WorkflowCode) =>
   Workflow.withCompensation(step(name, Effect.void), () => Effect.orDie(cancel))
@@ -57,6 +57,14 @@ for (const [what, wait] of Object.entries(endless))
     assert.strictEqual(yield* app.state, "failed")
     assert.include((yield* app.job)!.failure, 'The step "cancel room" has failed')
   })
+
+law("a failed compensation is logged while the next one waits for a child", function* ({ does }) {
+  const lines: Array<string> = []
+  const child = yield* scenario(() => signal("returned"), { workflow: "Child" })
+  const app = yield* trip(step("cancel room", Effect.fail("refused")), executeChild(child), does("refund"))
+  yield* Effect.all([child.work, Effect.provide(app.work, logInto(lines)), app.start, Effect.sleep(10_000)])
+  assert.include(lines.join(), 'The step "cancel room" has failed')
+})
 
 law("a failed compensation is reported if the next finalizer suspends the execution itself", function* () {
   const suspends = Workflow.addFinalizer(() => Effect.flatMap(WorkflowInstance, Workflow.suspend))

@@ -63,6 +63,17 @@ for (const depth of ["child", "grandchild"])
     assert.deepStrictEqual(log, ["book", "cancel", "book"])
   })
 
+law("a resume does not restart a cancelled child whose last step has failed", function* ({ does, log, undone }) {
+  const outage = makeOutage()
+  const ship = step("ship", inOrder(Effect.sleep(5_000), outage.call))
+  const parcel = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), ship), { workflow: "Parcel" })
+  const invoice = step("invoice", inOrder(Effect.sleep(2_000), outage.call))
+  const app = yield* scenario(() => inParallel(executeChild(parcel), invoice), { halts: true })
+  yield* Effect.all([parcel.work, app.work, app.start, wait3s, parcel.interrupt, wait3s, wait3s])
+  yield* Effect.all([outage.end, app.resume, wait3s])
+  assert.deepStrictEqual([yield* app.state, log], ["failed", ["pack", "unpack"]])
+})
+
 /** An invoice fails after 2 seconds. The mail beside it takes 4, so the execution is not failed before then. */
 const besideFailure = Effect.fnUntraced(function* (
   flightCode: WorkflowCode,

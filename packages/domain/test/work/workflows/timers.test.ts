@@ -3,11 +3,22 @@
  * again. The helpers are in `laws.ts`.
  */
 import { assert, expect } from "@effect/vitest"
-import { Deferred, Effect, Semaphore } from "effect"
+import { Deferred, Effect, Schedule, Semaphore } from "effect"
+import { Activity, Workflow } from "effect/workflow"
 import { Journal } from "../../../src/work/workflows/stored/Journal.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { stableText } from "../../support/stableText.ts"
-import { executeChild, inOrder, inParallel, law, logInto, millisOf, wait3s, type WorkflowCode } from "./laws.ts"
+import {
+  executeChild,
+  failingStep,
+  inOrder,
+  inParallel,
+  law,
+  logInto,
+  millisOf,
+  wait3s,
+  type WorkflowCode
+} from "./laws.ts"
 
 const settleTime = 10_000
 const [short, long] = [0.8 * settleTime, 3 * settleTime]
@@ -17,6 +28,8 @@ const timers: Record<string, (millis: number) => WorkflowCode> = {
   "a timeout of a step": (millis) => Effect.timeoutOption(step("check", Effect.never), millis),
   "a timeout of a signal": (millis) => Effect.timeoutOption(signal("never"), millis),
   "a sleep": Effect.sleep,
+  "a sleep that can't be interrupted": (millis) =>
+    Effect.raceFirst(Effect.uninterruptible(Effect.sleep(millis)), step("check", Effect.sleep(10))),
   "a sleep beside a longer step": (millis) => inParallel(Effect.sleep(millis), step("check", Effect.sleep(2 * millis)))
 }
 for (const [what, timer] of Object.entries(timers))
@@ -38,17 +51,18 @@ for (const [what, timer] of Object.entries(timers))
       assert.deepStrictEqual(log, ["charge", "refund"])
     })
 
-law("a cancel that comes late in a replay of a timer still runs the release", function* ({ does, log }) {
-  const rented = Effect.acquireUseRelease(
-    does("rent"),
-    () => inOrder(signal("go"), nineDays),
-    () => does("return")
-  )
-  const app = yield* scenario(() => inOrder(Effect.sleep(long), rented), { settleTime })
-  yield* Effect.all([app.work, app.start, Effect.sleep(2 * long), app.send("go"), Effect.sleep(2 * settleTime)])
-  yield* Effect.all([app.interrupt, Effect.exit(app.result)])
-  assert.deepStrictEqual(log, ["rent", "return"])
-})
+for (const what of ["a sleep", "a timeout of a signal"])
+  law(`a cancel that comes late in a replay of ${what} still runs the release`, function* ({ does, log }) {
+    const rented = Effect.acquireUseRelease(
+      does("rent"),
+      () => inOrder(signal("go"), nineDays),
+      () => does("return")
+    )
+    const app = yield* scenario(() => inOrder(timers[what]!(long), rented), { settleTime })
+    yield* Effect.all([app.work, app.start, Effect.sleep(2 * long), app.send("go"), Effect.sleep(2 * settleTime)])
+    yield* Effect.all([app.interrupt, Effect.exit(app.result)])
+    assert.deepStrictEqual(log, ["rent", "return"])
+  })
 
 law("a child that has succeeded after its timeout also times out in a replay", function* ({ does, log, undone }) {
   const child = yield* scenario(() => step("book", Effect.sleep(long + 3_000)), { workflow: "Child" })
@@ -68,6 +82,46 @@ law("a cancel does not wait for a timer that has never fired", function* ({ does
   yield* Effect.all([app.work, app.start, Effect.sleep(long), app.interrupt])
   assert.isBelow(yield* millisOf(Effect.exit(app.result)), settleTime)
   assert.deepStrictEqual(log, ["a", "undo a"])
+})
+
+const beforeRemoved: Record<string, readonly [WorkflowCode, limitMillis: number]> = {
+  "a timeout that has not fired": [
+    inParallel(Effect.timeout(step("quote", Effect.void), long), step("stock", Effect.sleep(500))),
+    short
+  ],
+  "a long wait for a permit and a pause": [
+    Effect.flatMap(Semaphore.make(1), (one) =>
+      inParallel(one.withPermit(step("export", Effect.sleep(long))), one.withPermit(Effect.void))
+    ),
+    2 * settleTime
+  ],
+  "a long step and a pause": [step("export", Effect.sleep(long)), 2 * settleTime]
+}
+for (const [what, [first, limitMillis]] of Object.entries(beforeRemoved))
+  law(
+    `a later timeout does not fire in a replay, if a deploy removes the step after ${what}`,
+    function* ({ does, log }) {
+      let removed = inOrder(what.endsWith("pause") ? Effect.sleep(100) : Effect.void, does("notify"))
+      const upload = Effect.timeout(does("upload"), limitMillis)
+      const app = yield* scenario(() => inOrder(first, removed, upload, signal("go"), does("done")), { settleTime })
+      yield* Effect.all([app.work, app.start, Effect.sleep(2 * long)])
+      removed = Effect.void
+      yield* Effect.all([app.send("go"), app.result])
+      assert.deepStrictEqual(log, ["notify", "upload", "done"])
+    }
+  )
+
+law("a compensation that backs off is reached again, behind a timer beside another wait", function* ({ does, log }) {
+  const busyOnce = step(
+    "refund",
+    Activity.CurrentAttempt.use((n) => (n === 1 ? Effect.fail("busy") : Effect.void))
+  )
+  const refund = inOrder(Activity.retry(busyOnce, { schedule: Schedule.spaced("2 seconds") }), does("refunded"))
+  const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(refund))
+  const code = inParallel(inOrder(Effect.sleep(long), charge, failingStep), signal("never"))
+  const app = yield* scenario(() => code, { settleTime })
+  yield* Effect.all([app.work, app.start, Effect.sleep(4 * long)])
+  assert.deepStrictEqual(log, ["charge", "refunded"])
 })
 
 const minimum = inParallel(Effect.sleep(1_000), step("work", Effect.sleep(2_000)))
@@ -90,18 +144,18 @@ for (const [what, [code, expected]] of Object.entries(recorded))
     )
   })
 
-const blockers: Record<string, readonly [WorkflowCode, maxMillis: number]> = {
-  "sleeps for ever": [Effect.forever(Effect.sleep(1_000)), long + 2 * settleTime],
-  "waits for another fiber": [Effect.flatMap(Deferred.make(), Deferred.await), 2 * settleTime]
+const blockers: Record<string, WorkflowCode> = {
+  "sleeps for ever": Effect.forever(Effect.sleep(1_000)),
+  "waits for another fiber": Effect.flatMap(Deferred.make(), Deferred.await)
 }
-for (const [what, [blocker, maxMillis]] of Object.entries(blockers))
+for (const [what, blocker] of Object.entries(blockers))
   law(`a cancel ends an execution whose new code ${what} in place of a timer`, function* ({ does }) {
     let code: WorkflowCode = inOrder(Effect.sleep(long), does("a"), nineDays)
     const app = yield* scenario(() => code, { settleTime })
     yield* Effect.all([app.work, app.start, Effect.sleep(2 * long)])
     code = blocker
     yield* app.interrupt
-    assert.isBelow(yield* millisOf(Effect.exit(app.result)), maxMillis)
+    assert.isBelow(yield* millisOf(Effect.exit(app.result)), long + 2 * settleTime)
   })
 
 const steps = Array.from({ length: 5 }, (_, i) => step(`step ${i}`, Effect.sleep(short)))

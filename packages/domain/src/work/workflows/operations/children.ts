@@ -110,7 +110,7 @@ export const awaitChild = Effect.fnUntraced(function* (
 ) {
   const work = workOf(run, child, startOwned(run, child, payload))
   const exit = yield* run.outcome({ kind: "signal", name: childSignal(child), work }, schemas)
-  // As in Effect's engines, the interrupt of a child is a defect of its parent. `failedSiblings.ts` knows its text.
+  // As in Effect's engines, the interrupt of a child is a defect of its parent.
   const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
   return yield* isInterrupted ? Effect.die(`${child[0]}.execute: execution "${child[1]}" was interrupted`) : exit
 })

@@ -61,8 +61,8 @@ export class Coroutine {
   /** The race that this coroutine is about to begin. The next fiber that it forks belongs to that race. */
   nextRace: Race | undefined
   blockedOn: object | undefined
-  /** Since when it is blocked in memory. The main loop sets this. */
-  absentSinceMillis: number | undefined
+  /** When it last blocked, by the monotonic clock. */
+  blockedAtMillis = 0
   /** Whether it has joined a fiber that ended with a timer or a promise. Its next wait then needs an event `asked`. */
   followsTimer: boolean
   /** The names of the children that the coroutine has started without waiting for them. */

@@ -7,14 +7,17 @@
  * *function* is the body of the workflow.
  */
 import * as Cause from "effect/Cause"
+import { Clock } from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
-import { type AnyFiber, interceptInterruptions } from "../../../stm/interop/fibers.ts"
+import { type AnyFiber, interceptInterruptions, isInterrupted, isInterruptible } from "../../../stm/interop/fibers.ts"
 import { Coroutine, type Compensation, type Interruption, type OuterStep } from "./Coroutine.ts"
+import { wakesByItself } from "./decisions/blockedFibers.ts"
 
 interface Listener {
   readonly changed: () => void
@@ -48,6 +51,8 @@ export class Coroutines implements Supervisor.Supervisor {
   reason: Interruption = "lost"
   /** Whether an absent coroutine of the function has woken up since the run's last event. */
   hasReturned = false
+  /** How long the function's timers and promises that have ended took in all. */
+  timerMillis = 0
 
   constructor(listener: Listener) {
     this.listener = listener
@@ -125,6 +130,7 @@ export class Coroutines implements Supervisor.Supervisor {
     const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
     coroutine.blockedOn = on
+    coroutine.blockedAtMillis = monotonicMillis(fiber.getRef(Clock))
     this.running.delete(coroutine)
     const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
     const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
@@ -136,8 +142,13 @@ export class Coroutines implements Supervisor.Supervisor {
   onUnblock(fiber: AnyFiber): void {
     const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
-    coroutine.blockedOn = coroutine.absentSinceMillis = undefined
-    if (this.allAbsent.delete(coroutine) && coroutine.step === undefined) this.hasReturned = true
+    // The timer of a timeout that has not fired is only interrupted. A replay need not wait for that.
+    const isCutOff = isInterrupted(fiber) && isInterruptible(fiber)
+    if (this.allAbsent.delete(coroutine) && coroutine.step === undefined && !isCutOff) {
+      this.hasReturned = true
+      if (wakesByItself(coroutine)) this.timerMillis += monotonicMillis(fiber.getRef(Clock)) - coroutine.blockedAtMillis
+    }
+    coroutine.blockedOn = undefined
     this.running.add(coroutine)
   }
 
@@ -147,11 +158,11 @@ export class Coroutines implements Supervisor.Supervisor {
     this.all.delete(fiber)
     for (const set of [this.running, this.rootSet, this.deferred]) set.delete(coroutine)
     coroutine.signals.copyToOuter()
-    const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-    if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
+    const isCutOff = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+    if (!isCutOff) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
     const followsTimer = this.hasReturned || coroutine.followsTimer
     if (followsTimer && coroutine.isAwaited && coroutine.parent) coroutine.parent.followsTimer = true
-    if (isInterrupted) this.listener.orphaned(coroutine.children)
+    if (isCutOff) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
     if (mustAwaitBlock(coroutine) || coroutine.parent === undefined) this.listener.changed()
   }

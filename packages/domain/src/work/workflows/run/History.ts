@@ -11,15 +11,13 @@
  * promise or a timer is different, and gets an extra event, `asked`, for its beginning. Without it, a replay could
  * interrupt the coroutine before it has got as far as it did in the first run.
  */
-import { labelIn, labelOf, type Path, type TimedEvent } from "../stored/entries.ts"
+import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"
 
 export interface StoredEvent {
   readonly id: string
   readonly path: Path
   readonly how: "asked" | "given" | "late" | "dropped"
   readonly position: number
-  /** How long its run had lasted. No timer in memory that has led to this event was longer. */
-  readonly runMillis: number
   /**
    * `pending`: the replay has yet to repeat this event. `passed`: the replay continues without waiting for it. `taken`:
    * this run has repeated or discarded it.
@@ -36,22 +34,19 @@ export const idOf = (path: Path): string => JSON.stringify(path)
 const isInsideStep = (path: Path): boolean =>
   path.slice(0, -1).some((segment) => segment.startsWith(labelOf("step", "")))
 
-const isDelivery = (how: TimedEvent[0]): boolean => how === "given" || how === "late"
+const isDelivery = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
 /**
  * Removes the events of the failed work that an operator's resume has *forgotten* (deleted from the journal), so that
  * this work runs again. A forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are
  * removed, too.
  */
-const withoutForgotten = (events: ReadonlyArray<TimedEvent>, labels: ReadonlyArray<string>): Array<TimedEvent> => {
-  const isForgotten = ([how, path]: TimedEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
+const withoutForgotten = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
+  const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = events.findIndex(isForgotten)
   if (first < 0) return [...events]
   const kept = events.slice(first).filter((event) => event[0] !== "dropped" && !isForgotten(event))
-  return [
-    ...events.slice(0, first),
-    ...kept.map(([how, ...rest]): TimedEvent => [how === "late" ? "given" : how, ...rest])
-  ]
+  return [...events.slice(0, first), ...kept.map(([how, path]): HistoryEvent => [how === "late" ? "given" : how, path])]
 }
 
 export class History {
@@ -68,18 +63,18 @@ export class History {
   /** The position of the last event that this run has taken. `Infinity` once it has added one. */
   private lastPosition = -1
 
-  constructor(stored: Iterable<TimedEvent>) {
-    let events: Array<TimedEvent> = []
+  constructor(stored: Iterable<HistoryEvent>) {
+    let events: Array<HistoryEvent> = []
     for (const event of stored) {
       if (event[0] === "forgotten") events = withoutForgotten(events, event[1])
       else events.push(event)
     }
-    for (const [how, path, runMillis = 0] of events) if (how !== "forgotten") this.add(how, path, runMillis)
+    for (const [how, path] of events) if (how !== "forgotten") this.add(how, path)
   }
 
-  private add(how: StoredEvent["how"], path: Path, runMillis: number): void {
+  private add(how: StoredEvent["how"], path: Path): void {
     const state = isInsideStep(path) ? "passed" : "pending"
-    const event: StoredEvent = { id: idOf(path), path, how, position: this.events.length, runMillis, state }
+    const event: StoredEvent = { id: idOf(path), path, how, position: this.events.length, state }
     // A wait may have two stored events, if new code has needed a wait that old code had dropped. The later event
     // counts.
     const byId = how === "asked" ? this.asked : this.byId

@@ -53,7 +53,6 @@ export interface RunState {
   readonly history: History
   readonly coroutines: Coroutines
   readonly waits: ReadonlyMap<string, Wait>
-  readonly startMillis: number
   readonly nowMillis: number
   state: State
   /** Wakes the run's main loop. */

@@ -7,11 +7,13 @@
  * the next move, `beforeWork` before any work starts or the run waits, and `later` with some later commit. So nothing
  * outside the process can depend on a change that a crash would lose.
  */
+import { Clock } from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { LendSlot } from "../../jobs/worker/LentSlots.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
@@ -129,12 +131,12 @@ const watchInbox = ({ storage }: WorkflowRun): Action => {
   return Effect.forkScoped(storage.watchInbox)
 }
 
-/** Returns when the oldest timer or promise that the function waits for will have lasted `settleTime`. */
-const timerOverdueMillis = ({ coroutines, nowMillis, shared }: WorkflowRun): number =>
-  coroutines
-    .absent()
-    .filter((it) => it.isAwaited && wakesByItself(it))
-    .reduce((first, it) => Math.min(first, (it.absentSinceMillis ??= nowMillis) + shared.settleMillis), Infinity)
+/** Returns how soon the oldest timer or promise that the function waits for will have lasted `settleTime`. */
+const millisUntilOverdue = ({ coroutines, shared }: WorkflowRun, clock: Clock): number => {
+  const timers = coroutines.absent().filter((it) => it.isAwaited && wakesByItself(it))
+  const sinceMillis = timers.reduce((first, it) => Math.min(first, it.blockedAtMillis), Infinity)
+  return sinceMillis + shared.settleMillis - monotonicMillis(clock)
+}
 
 const longTimerWarning =
   "has spent settleTime in an Effect.sleep, an Effect.timeout or a promise outside a step. That holds a slot of its worker, and each replay waits for it again. Use DurableClock.sleep, and for a timeout Effect.raceFirst with DurableClock.sleep"
@@ -157,7 +159,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
       : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
   if ((isLongWait || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
   if (storage.inbox === "read") storage.inbox = "unknown"
-  const overdueMillis = timerOverdueMillis(run)
+  const overdueMillis = nowMillis + millisUntilOverdue(run, fiber.getRef(Clock))
   const isOverdue = nowMillis >= overdueMillis
   const endMillis = Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis, isOverdue ? Infinity : overdueMillis)
   const change = run.nextChange(fiber, endMillis - nowMillis)

@@ -192,7 +192,9 @@ const finalize = Effect.fnUntraced(function* (
       if (pause._tag === "Halted") return mergeHalts([...halts, pause])
       // After a shutdown, a sleep or a child, the next run finds the earlier failures again, and runs the other
       // compensations. A signal or data may never come, and must not hide those failures.
-      return run.mustLeave || waitsOnlyForOwnWork(run) ? pause : (mergeHalts(halts) ?? pause)
+      if (!run.mustLeave && !waitsOnlyForOwnWork(run)) return mergeHalts(halts) ?? pause
+      for (const { text } of halts) yield* Effect.logWarning(`${run.label} runs its other compensations. ${text}`)
+      return pause
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
     else run.compensationLog.recordDone(finalizer)

@@ -12,8 +12,7 @@ import {
   labelOf,
   splitLabel,
   type Stored,
-  type HistoryEvent,
-  type TimedEvent
+  type HistoryEvent
 } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
@@ -47,6 +46,8 @@ const bytesOf = (entry: Entry | undefined): number => {
 export class Journal {
   /** The entries that earlier runs have stored. */
   readonly loaded: Stored
+  /** The most time that one of these runs has spent in timers and promises (`Coroutines.timerMillis`). */
+  readonly timerMillis: number
   private readonly kinds = new Map<Kind, Map<string, Entry>>()
   private readonly unsavedChanges = new Map<string, Change>()
   private readonly urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
@@ -57,6 +58,7 @@ export class Journal {
   constructor(stored: Stored) {
     this.loaded = stored
     for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
+    this.timerMillis = [...this.all("events").values()].reduce((max, { took = 0 }) => Math.max(max, took), 0)
   }
 
   /** Returns the entries of a kind by their names. */
@@ -82,10 +84,9 @@ export class Journal {
     return this.totalBytes
   }
 
-  get events(): ReadonlyArray<TimedEvent> {
+  get events(): ReadonlyArray<HistoryEvent> {
     const chunks = this.all("events")
-    const eventsIn = ({ took = 0, value }: Entry<"events">) => value.map(([how, path]) => [how, path, took] as const)
-    return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!).flatMap(eventsIn), ...this.newEvents]
+    return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!.value).flat(), ...this.newEvents]
   }
 
   /** For each label, when `forget` last deleted its outcome. The time is `Infinity` if this run has just done so. */
@@ -174,9 +175,9 @@ export class Journal {
    * Returns the unsaved changes, the oldest first. Before that, it packs the new events into entries. So each event
    * comes after the outcome that it refers to, and the caller may store only the first part of the list.
    */
-  unsaved(nowMillis: number, runMillis = 0): ReadonlyArray<Change> {
+  unsaved(nowMillis: number, timerMillis = 0): ReadonlyArray<Change> {
     while (this.newEvents.length > 0) {
-      const entry = { at: nowMillis, took: Math.ceil(runMillis), value: this.newEvents.splice(0, maxEvents) }
+      const entry = { at: nowMillis, took: Math.ceil(timerMillis), value: this.newEvents.splice(0, maxEvents) }
       this.put("events", `${this.all("events").size}`, entry, this.eventsUrgency)
     }
     this.eventsUrgency = "later"

@@ -89,9 +89,6 @@ export type Path = ReadonlyArray<string>
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
 export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
-/** An event as a run reads it: with the `took` of its entry, unless the run has just added it. */
-export type TimedEvent = readonly [...HistoryEvent, runMillis?: number]
-
 /**
  * A call of `patched` that has returned `true`, so that the execution runs the step which a deploy has added. `next`
  * has the wait names (`WaitNames.ts`) of what follows it, and `within` names the step, race or compensation around the
@@ -205,7 +202,7 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** Only in `start`: the idempotency prefix that the store had at the first start (`idempotencyPrefix.ts`). */
   prefix: Schema.optionalKey(Schema.String),
-  /** How many milliseconds a step has run before `at`. In `events`, the same for the run that has added them. */
+  /** How many milliseconds a step has run before `at`. In `events`, the run's `timerMillis` by then. */
   took: Schema.optionalKey(Schema.Finite),
   /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */
   patches: Schema.optionalKey(Schema.Int),

@@ -3,15 +3,19 @@
  * their waits, so the next run would fail with the next of them. Their outcomes may arrive after the run has ended, so
  * it can't list them as it does steps (`WorkflowRun.drop`). Pure.
  */
-import { type Entry, labelIn, labelOf, type Stored } from "./entries.ts"
+import { hasProperty } from "effect/Predicate"
+import { type Entry, isFailure, labelIn, labelOf, type Stored } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
 import { resultOf } from "./timeline.ts"
 
-/** A child that was cancelled must not start again. Nor must one that has failed because of that (`awaitChild`). */
-const hasFailedByItself = (entry: Entry): boolean => {
-  const { outcome, value } = resultOf(entry.value)
-  return outcome === "defect" ? !JSON.stringify(value).includes('\\" was interrupted') : outcome === "failure"
-}
+/** Whether a child has ended after a cancel (`followsCancel`), other than that by which this execution stops it. */
+const wasCancelled = (journal: Journal, name: string, { value }: Entry): boolean =>
+  (resultOf(value).outcome === "interrupted" || hasProperty(value, "followsCancel")) &&
+  journal.get("owned", name)?.value.state !== "stopping"
+
+/** Whether an execution was cancelled, or a child of it. Its parent then never repeats it as a sibling. */
+export const followsCancel = (journal: Journal): boolean =>
+  journal.has("interrupt") || [...journal.all("signal")].some(([name, entry]) => wasCancelled(journal, name, entry))
 
 /** Returns the labels of the failed siblings. Once these are forgotten, `OwnedWork.endsStop` drops their outcomes. */
 export const failedSiblings = (journal: Journal, failures: ReadonlyArray<string>, inbox: Stored): Array<string> => {
@@ -24,6 +28,6 @@ export const failedSiblings = (journal: Journal, failures: ReadonlyArray<string>
   return [...journal.loaded, ...inbox].flatMap(([[, , kind, name], entry]) => {
     const label = labelOf(kind, name)
     const isUnseen = kind === "signal" && journal.has("owned", name) && dropped.has(label) && !given.has(label)
-    return isUnseen && hasFailedByItself(entry) ? label : []
+    return isUnseen && isFailure(entry) && !wasCancelled(journal, name, entry) ? label : []
   })
 }

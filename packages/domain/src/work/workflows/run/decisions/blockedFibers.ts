@@ -16,21 +16,16 @@ export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
   run.coroutines.absent(step).some((it) => it.isAwaited)
 
 /**
- * How long a replay waits for a fiber that it needs. Each replay starts a timer anew, so it must outlast the run that
- * has stored the next event. It can't wait indefinitely, because the code may have changed.
- */
-export const patienceMillis = ({ coroutines, history, shared }: WorkflowRun): number =>
-  shared.settleMillis + (coroutines.absent().some(wakesByItself) ? (history.next?.runMillis ?? 0) : 0)
-
-/**
- * Waits for the fibers that are blocked in memory, usually for `fiberWaitMillis`. Waits longer if the run needs such a
- * fiber: for the next event of the history, or for a compensation that is still missing.
+ * Waits for the fibers that are blocked in memory, usually for `fiberWaitMillis`. Waits up to `settleTime` if the run
+ * needs such a fiber: for the next event of the history, or for a compensation that is still missing. Each replay starts
+ * its timers anew, so it also waits as long as those of the earlier runs took.
  */
 export const waitForFibers = (run: WorkflowRun): Move | undefined => {
   const isAwaitedByHistory = (run.history.next?.how ?? "given") !== "given"
   if (isAwaitedByHistory ? run.coroutines.absent().length === 0 : !waitsInMemory(run)) return undefined
   const isNeeded = isAwaitedByHistory || run.compensationLog.missing.length > 0
-  return waitUntil(run, run.lastEventMillis + (isNeeded ? patienceMillis(run) : fiberWaitMillis))
+  const millis = isNeeded ? run.shared.settleMillis + run.journal.timerMillis : fiberWaitMillis
+  return waitUntil(run, run.lastEventMillis + millis)
 }
 
 /**

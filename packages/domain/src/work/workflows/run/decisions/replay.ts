@@ -9,7 +9,7 @@ import { labelOf, type Path } from "../../stored/entries.ts"
 import { idOf, type StoredEvent } from "../History.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
-import { patienceMillis, waitForFibers } from "./blockedFibers.ts"
+import { waitForFibers } from "./blockedFibers.ts"
 import { cancelWaits } from "./cancellation.ts"
 import { deliver, deliverStepOutcome, earliest } from "./delivery.ts"
 import { skipNewStep } from "./interruptExecution.ts"
@@ -43,7 +43,7 @@ const replayEvent = (run: WorkflowRun, event: StoredEvent): Move | undefined => 
   // `Effect.timeout`. In this replay it is not interrupted yet. So wait for that timer, instead of giving the outcome
   // first.
   const isEarly = event.how === "late" && !isCancelled(wait) && run.coroutines.absent().length > 0
-  const latestMillis = run.lastEventMillis + (entry.took ?? 0) + patienceMillis(run)
+  const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.journal.timerMillis + run.shared.settleMillis
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? deliver(wait, entry, true)
 }
 
