@@ -2,11 +2,13 @@
 import { readdirSync, readFileSync, readlinkSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Array, Effect, Fiber, Result } from "effect"
-import { expect } from "vitest"
+import { expect, onTestFinished, vi } from "vitest"
 import * as CephBackend from "../../src/CephBackend.ts"
 import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
+import { Connection } from "../../src/internal/ceph/Connection.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
+import { load } from "../../src/internal/ceph/librados.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
 import { MayCreate } from "../../src/internal/shared/creation.ts"
 import { Client } from "../redis/support.ts"
@@ -183,6 +185,23 @@ onCeph("Ceph without a monitor", ({ cluster, fresh }) => {
       const further = yield* open({ ...fresh(), ...longTimeout })
       expect(further.store.capabilities.warning).toContain("only one copy")
       expect((yield* further.set("a", "1"))._tag).toBe("Committed")
+    })
+  )
+
+  it.live("opening gives a monitor more time in its retries, whichever code librados reports for its timeout", () =>
+    Effect.gen(function* () {
+      const lib = yield* Effect.promise(load)
+      const [connect, native] = [vi.spyOn(Connection, "open"), lib.connect]
+      const results = [1, codes.timedOut]
+      const slow = (handle: unknown, done: (error: null, code: number) => void) =>
+        results.length > 0 ? done(null, results.shift()!) : native.async(handle, done)
+      Object.assign(lib, { connect: { async: slow } })
+      onTestFinished(() => {
+        Object.assign(lib, { connect: native })
+        connect.mockRestore()
+      })
+      yield* open({ ...fresh(), responseTimeout: "70 seconds" })
+      expect(connect.mock.calls.map(([, , monitorSeconds]) => monitorSeconds)).toEqual([70, 140, 140])
     })
   )
 

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { expect, onTestFinished } from "vitest"
+import { codes } from "../../src/internal/ceph/radosError.ts"
 import { untilTrue } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { clientOf, hang, openScoped, openStore, pause, setWrites } from "./support.ts"
@@ -56,6 +57,35 @@ onCeph("a shutdown on Ceph", ({ address, cluster, fresh }) => {
       const options = { ...fresh(), responseTimeout: "1 second", retries: 1000 } as const
       const opening = openStore(options, AbortSignal.timeout(500))
       expect(yield* Effect.promise(() => opening.catch((error) => error))).toMatchObject({ reason: { _tag: "Closed" } })
+    })
+  )
+
+  it.live.each(["osd.0", "mon.a"])("an aborted opening ends before its call to the hung %s", (daemon) =>
+    Effect.gen(function* () {
+      const options = { ...fresh(), ...longTimeout }
+      yield* openScoped(options)
+      yield* hang(cluster(), daemon)
+      // A pool that is not open needs a monitor.
+      const further = { ...options, name: "further", ...(daemon === "mon.a" && { pool: "other" }) }
+      const opening = openStore(further, AbortSignal.timeout(200))
+      expect(yield* Effect.promise(() => opening.catch((error) => error))).toMatchObject({ reason: { _tag: "Closed" } })
+    })
+  )
+
+  it.live("closing gives up a commit whose client the cluster has shut out", () =>
+    Effect.gen(function* () {
+      const store = yield* openScoped({ ...fresh(), ...longTimeout, retries: 1_000_000 })
+      const { set } = clientOf(store)
+      yield* set("a", "0")
+      let calls = 0
+      store.cluster["send"] = async () => {
+        calls++
+        return store.cluster["isClosed"] ? codes.closed : codes.shutDown
+      }
+      const commit = yield* Effect.forkChild(Effect.catchDefect(set("a", "1"), Effect.succeed))
+      yield* untilTrue("a retry", () => calls > 1)
+      yield* Effect.promise(() => store.close())
+      expect(yield* Fiber.join(commit)).toMatchObject({ reason: { _tag: "CommitUnknown" } })
     })
   )
 

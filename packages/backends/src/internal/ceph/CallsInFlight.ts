@@ -4,7 +4,7 @@
  * The limit is for each object. In a partial outage, the calls to an unavailable object would use up a common limit,
  * and the calls to healthy objects would wait behind them.
  */
-import { codes } from "./radosError.ts"
+import { codes, outcomeOf } from "./radosError.ts"
 
 /**
  * The maximum number of calls to one object in flight. Only a commit and a flush write much, and each makes one write
@@ -29,7 +29,7 @@ export class CallsInFlight {
   private readonly byObject = new Map<string, ObjectCalls>()
   /** The calls that have not ended, with the oldest first. */
   private readonly calls = new Set<{ readonly beganAt: number }>()
-  private lastTimeoutAt = -Infinity
+  private lastFailureAt = -Infinity
   /** Keeps the process alive while calls are in flight. */
   private readonly keepAlive = setInterval(() => {}, 2 ** 30).unref()
 
@@ -37,12 +37,12 @@ export class CallsInFlight {
     this.timeoutMillis = timeoutMillis
   }
 
-  /** Whether a call has waited for too long, or has timed out so recently that its retry may still be waiting. */
+  /** Whether a call has waited for too long, or has failed so recently that its retry may still be waiting. */
   get isSilent(): boolean {
     const now = performance.now()
     const [oldest] = this.calls
     return (
-      now - this.lastTimeoutAt < this.timeoutMillis ||
+      now - this.lastFailureAt < this.timeoutMillis ||
       (oldest !== undefined && now - oldest.beganAt >= maxSilenceMillis)
     )
   }
@@ -61,7 +61,7 @@ export class CallsInFlight {
       isTooLate = before === codes.timedOut && performance.now() - call.beganAt >= this.timeoutMillis
     }
     const code = isTooLate ? codes.timedOut : await send()
-    if (code === codes.timedOut) this.lastTimeoutAt = performance.now()
+    if (outcomeOf(code) === "unknown") this.lastFailureAt = performance.now()
     this.calls.delete(call)
     if (this.calls.size === 0) this.keepAlive.unref()
     const next = own.queue.shift()

@@ -132,9 +132,10 @@ export class CephStore {
     )
     const store = new CephStore(cluster, options, storeLabel)
     try {
-      await store.logReader.open(mayCreate).catch(async (error: unknown) => {
+      const open = () => cluster.unlessClosed(store.logReader.open(mayCreate))
+      await open().catch(async (error: unknown) => {
         if (!isDenial(error) || !(await cluster.renewCapabilities())) throw error
-        await store.logReader.open(mayCreate)
+        await open()
       })
       return store
     } catch (error) {

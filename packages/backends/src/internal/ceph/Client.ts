@@ -51,6 +51,12 @@ type Listing = ReadonlyArray<ListedPool> | number
 /** How many times opening retries a step that needs a monitor, because several monitors may have to be tried. */
 const monitorRetries = 2
 
+/**
+ * These retries wait this many times `responseTimeout`. A slow monitor needs that, because each try begins anew. With
+ * more, a shutdown during an opening would take too long.
+ */
+const retryTimeoutFactor = 2
+
 /** How long a further store in an open pool waits for a monitor, in milliseconds. */
 const monitorWaitMillis = 500
 
@@ -135,11 +141,11 @@ export class Client {
   }
 
   private connectAndList(): Promise<Listing> {
-    return retry(monitorRetries, async () => {
+    return retry(monitorRetries, async (tries) => {
       const { connection } = this
       // A connection keeps the capabilities that its user had when it was made. After a denial, the user may have more.
       const isUsable = connection !== undefined && !connection.wasDenied && !connection.isMonitorSilent
-      const connected = isUsable ? 0 : await this.connect()
+      const connected = isUsable ? 0 : await this.connect(tries === 0 ? 1 : retryTimeoutFactor)
       return this.connection === undefined ? connected : this.listPools()
     })
   }
@@ -195,15 +201,19 @@ export class Client {
   }
 
   /** Makes a new connection, or joins the attempt in progress. If that fails, the old one stays. */
-  connect(): Promise<number> {
-    return (this.connecting ??= this.runSerially(() => this.replaceConnection()).finally(
+  connect(timeoutFactor = 1): Promise<number> {
+    return (this.connecting ??= this.runSerially(() => this.replaceConnection(timeoutFactor)).finally(
       () => (this.connecting = undefined)
     ))
   }
 
-  private async replaceConnection(): Promise<number> {
+  private async replaceConnection(timeoutFactor = 1): Promise<number> {
     if (this.storeCount === 0) return codes.closed
-    const connection = await Connection.open(this.lib, this.options)
+    const connection = await Connection.open(
+      this.lib,
+      this.options,
+      timeoutFactor * this.options.responseTimeoutSeconds
+    )
     if (typeof connection === "number") return connection
     for (const [name, identity] of this.pools) {
       const opened = await connection.openPool(name, identity)

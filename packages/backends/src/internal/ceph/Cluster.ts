@@ -14,7 +14,7 @@ import { CallsInFlight } from "./CallsInFlight.ts"
 import { Client, type OpenPool } from "./Client.ts"
 import type { Connection, Location, Options as ClientOptions, StartCall } from "./Connection.ts"
 import { checkCredentials } from "./credentials.ts"
-import { codes } from "./radosError.ts"
+import { codes, toStoreError } from "./radosError.ts"
 import { load, type Librados } from "./librados.ts"
 import { within } from "./within.ts"
 
@@ -112,6 +112,7 @@ export class Cluster {
   private endWatch: () => void = () => {}
   private closing: Promise<void> | undefined
   private isClosed = false
+  private readonly whenClosed = Promise.withResolvers<void>()
   private stopListening: () => void = () => {}
 
   private constructor(lib: Librados, options: Options) {
@@ -138,7 +139,7 @@ export class Cluster {
         void cluster.read(probedObject, [{ after: "", max: 1, onlyNames: true }], locking.skip)
     }, probeMillis)
     try {
-      cluster.pool = await cluster.client.openPool(options.pool, options.storeLabel)
+      cluster.pool = await cluster.unlessClosed(cluster.client.openPool(options.pool, options.storeLabel))
       return cluster
     } catch (error) {
       await cluster.close()
@@ -146,6 +147,12 @@ export class Cluster {
     } finally {
       clearTimeout(probe)
     }
+  }
+
+  /** Resolves like `work`, but rejects as soon as the store closes. The call that `work` has in flight continues. */
+  unlessClosed<A>(work: Promise<A>): Promise<A> {
+    const closed = this.whenClosed.promise.then(() => Promise.reject(toStoreError(this.storeLabel, codes.closed)))
+    return Promise.race([work, closed])
   }
 
   /** Rejects if the pool was replaced. A read can't tell that from a missing object. */
@@ -302,6 +309,7 @@ export class Cluster {
 
   private async release(): Promise<void> {
     this.isClosed = true
+    this.whenClosed.resolve()
     this.stopListening()
     this.endWatch()
     this.calls.close()

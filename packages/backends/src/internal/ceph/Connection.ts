@@ -4,7 +4,7 @@
  *
  * No call waits on the event loop's thread. The library responds by a callback, and its thread waits until JavaScript
  * has taken the response. The methods that *block* wait in a thread of libuv's pool. Run only one of these at a time.
- * Even `process.exit` waits for such a thread, so none waits longer than `responseTimeoutSeconds` for a monitor.
+ * Even `process.exit` waits for such a thread, so each wait for a monitor is short.
  */
 import { codes } from "./radosError.ts"
 import { askMonitor, inThread, type Librados } from "./librados.ts"
@@ -80,19 +80,18 @@ export class Connection {
     ]
   }
 
-  /** Connects, or resolves to a negative code. Blocks. */
-  static async open(lib: Librados, options: Options): Promise<Connection | number> {
+  /** Connects, or resolves to a negative code. Blocks. Each wait for a monitor ends after `monitorSeconds`. */
+  static async open(lib: Librados, options: Options, monitorSeconds: number): Promise<Connection | number> {
     const out = Buffer.alloc(8)
     let code: number = lib.create(out, "ceph", `client.${options.client}`, 0n)
     if (code < 0) return code
     const handle = out.readBigUInt64LE()
-    const seconds = String(options.responseTimeoutSeconds)
     const settings = {
       mon_host: options.monitors,
       ...(options.key === undefined ? {} : { key: options.key }),
-      client_mount_timeout: seconds,
-      rados_mon_op_timeout: seconds,
-      rados_osd_op_timeout: seconds,
+      client_mount_timeout: String(monitorSeconds),
+      rados_mon_op_timeout: String(monitorSeconds),
+      rados_osd_op_timeout: String(options.responseTimeoutSeconds),
       objecter_inflight_ops: noLimit,
       objecter_inflight_op_bytes: noLimit,
       log_to_stderr: "false",
@@ -103,7 +102,8 @@ export class Connection {
     code ||= await inThread(lib.connect, handle)
     if (code === 0) return new Connection(lib, handle)
     await inThread(lib.shutdown, handle)
-    return code
+    // If a slow monitor lets the time run out, librados may return 1 instead of an error.
+    return code > 0 ? codes.timedOut : code
   }
 
   /** Sends a command to a monitor. Resolves to its parsed response, or to a negative code. Blocks. */
