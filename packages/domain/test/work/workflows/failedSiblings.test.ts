@@ -5,10 +5,11 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Activity, Workflow } from "effect/workflow"
+import * as inspect from "../../../src/work/workflows/inspect.ts"
 import type { Entry, Kind, Stored } from "../../../src/work/workflows/stored/entries.ts"
 import { failedSiblings } from "../../../src/work/workflows/stored/failedSiblings.ts"
 import { Journal } from "../../../src/work/workflows/stored/Journal.ts"
-import { scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { executeChild, inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
 
 /** Children that log their keys if they succeed. Those from "0" to "19" fail during the outage, at various times. */
@@ -72,6 +73,19 @@ law("a resume does not restart a cancelled child whose last step has failed", fu
   yield* Effect.all([parcel.work, app.work, app.start, wait3s, parcel.interrupt, wait3s, wait3s])
   yield* Effect.all([outage.end, app.resume, wait3s])
   assert.deepStrictEqual([yield* app.state, log], ["failed", ["pack", "unpack"]])
+})
+
+law("a resume does not restart an aborted child, and the parent can finish without it", function* ({ does, log }) {
+  const outage = makeOutage()
+  const parcel = yield* scenario(() => inOrder(does("pack"), signal("paid")), { workflow: "Parcel" })
+  const optional = Effect.catchDefect(executeChild(parcel), () => does("skip"))
+  const invoice = step("invoice", inOrder(Effect.sleep(2_000), outage.call))
+  const app = yield* scenario(() => inParallel(optional, invoice), { halts: true })
+  yield* Effect.all([parcel.work, app.work, app.start, wait3s])
+  yield* inspect.stop(inspect.of(executions, "Parcel"), parcel.id, "abort")
+  yield* Effect.all([outage.end, app.resume, wait3s])
+  assert.deepStrictEqual(log, ["pack", "skip"])
+  yield* app.result
 })
 
 /** An invoice fails after 2 seconds. The mail beside it takes 4, so the execution is not failed before then. */
