@@ -2,11 +2,10 @@
 import { readdirSync, readFileSync, readlinkSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Array, Effect, Fiber, Result } from "effect"
-import { expect, onTestFinished, vi } from "vitest"
+import { expect, onTestFinished } from "vitest"
 import * as CephBackend from "../../src/CephBackend.ts"
 import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
-import { Connection } from "../../src/internal/ceph/Connection.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { load } from "../../src/internal/ceph/librados.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
@@ -191,17 +190,22 @@ onCeph("Ceph without a monitor", ({ cluster, fresh }) => {
   it.live("opening gives a monitor more time in its retries, whichever code librados reports for its timeout", () =>
     Effect.gen(function* () {
       const lib = yield* Effect.promise(load)
-      const [connect, native] = [vi.spyOn(Connection, "open"), lib.connect]
+      const { connect, set } = lib
+      onTestFinished(() => void Object.assign(lib, { connect, set }))
       const results = [1, codes.timedOut]
-      const slow = (handle: unknown, done: (error: null, code: number) => void) =>
-        results.length > 0 ? done(null, results.shift()!) : native.async(handle, done)
-      Object.assign(lib, { connect: { async: slow } })
-      onTestFinished(() => {
-        Object.assign(lib, { connect: native })
-        connect.mockRestore()
+      const timeouts: Array<string> = []
+      Object.assign(lib, {
+        connect: {
+          async: (handle: unknown, done: (error: null, code: number) => void) =>
+            results.length > 0 ? done(null, results.shift()!) : connect.async(handle, done)
+        },
+        set: (handle: unknown, name: string, value: string) => {
+          if (name === "client_mount_timeout") timeouts.push(value)
+          return set(handle, name, value)
+        }
       })
       yield* open({ ...fresh(), responseTimeout: "70 seconds" })
-      expect(connect.mock.calls.map(([, , monitorSeconds]) => monitorSeconds)).toEqual([70, 140, 140])
+      expect(timeouts).toEqual(["70", "140", "140"])
     })
   )
 

@@ -6,6 +6,7 @@
  * a wait lists the labels of the races and steps around it.
  */
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import { type AnyFiber, isInterruptible } from "../../../stm/interop/fibers.ts"
 import type { Path } from "../stored/entries.ts"
 import { ReceivedSignals } from "./ReceivedSignals.ts"
@@ -133,3 +134,9 @@ export class Coroutine {
  * `Effect.never`, so `Coroutines.ts` does not count it as blocked in memory.
  */
 export const onRun = { blockedOn: Effect.never }
+
+/**
+ * Whether a fiber that is blocked in memory will wake up by itself, as after a timer or a promise. One that waits for a
+ * semaphore or a queue may depend on another fiber, which in turn waits days for a signal.
+ */
+export const wakesByItself = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)

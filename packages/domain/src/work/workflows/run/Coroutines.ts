@@ -16,8 +16,7 @@ import * as Supervisor from "effect/Supervisor"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { type AnyFiber, interceptInterruptions, isInterrupted, isInterruptible } from "../../../stm/interop/fibers.ts"
-import { Coroutine, type Compensation, type Interruption, type OuterStep } from "./Coroutine.ts"
-import { wakesByItself } from "./decisions/blockedFibers.ts"
+import { Coroutine, type Compensation, type Interruption, type OuterStep, wakesByItself } from "./Coroutine.ts"
 
 interface Listener {
   readonly changed: () => void

@@ -2,9 +2,8 @@
  * Decides how long a run waits for fibers that are blocked in memory: on a promise, a timer or a semaphore. The journal
  * knows nothing of these waits, and such a fiber may wake up at any time. `Coroutines.absent` lists them.
  */
-import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../../../stm/interop/fibers.ts"
-import type { Coroutine, OuterStep } from "../Coroutine.ts"
+import { type Coroutine, type OuterStep, wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { type Move, waitUntil } from "./Move.ts"
 
@@ -27,12 +26,6 @@ export const waitForFibers = (run: WorkflowRun): Move | undefined => {
   const millis = isNeeded ? run.shared.settleMillis + run.journal.timerMillis : fiberWaitMillis
   return waitUntil(run, run.lastEventMillis + millis)
 }
-
-/**
- * Whether a fiber that is blocked in memory will wake up by itself, as after a timer or a promise. One that waits for a
- * semaphore or a queue may depend on another fiber, which in turn waits days for a signal.
- */
-export const wakesByItself = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
 /**
  * Whether a fiber that is blocked in memory keeps the run from suspending. It does if it will wake up by itself. It

@@ -4,8 +4,9 @@
  */
 import type { Entry } from "../../stored/entries.ts"
 import type { Wait } from "../Wait.ts"
+import { wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
-import { fiberWaitMillis, preventsSuspension, waitsInMemory, wakesByItself } from "./blockedFibers.ts"
+import { fiberWaitMillis, preventsSuspension, waitsInMemory } from "./blockedFibers.ts"
 import { type Move, waitUntil } from "./Move.ts"
 import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 
