@@ -43,13 +43,11 @@ const whenFull = Effect.fnUntraced(function* (fill: Effect.Effect<unknown, unkno
   const store = Store.layer(RedisBackend.layer({ url: redis.url }))
   const server = yield* Layer.build(Layer.provideMerge(StoreServer.layerWith(api, { port: 0 }), store))
   yield* Effect.provide(Tx.transact(fill), server)
-  // The checks read as another process. In the server's, a read can share the error of a commit that Redis refuses.
-  const observer = yield* Layer.build(Layer.fresh(store))
   yield* ask(redis, "CONFIG", "SET", "maxmemory", 1)
   const { port } = Context.get(server, SocketServer).address as { readonly port: number }
   yield* use.pipe(
     Effect.provide(Client.layer(api, `weft://127.0.0.1:${port}`, { retry: Schedule.recurs(0) })),
-    Effect.provide(observer)
+    Effect.provide(server)
   )
 })
 

@@ -61,6 +61,21 @@ withRedis("a full Redis server", () => {
     })
   )
 
+  it.live("lets a process read what its refused producers were about to change", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      yield* Effect.gen(function* () {
+        yield* queue.offer("a")
+        yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+        for (let i = 0; i < 10; i++) {
+          const [error, size] = yield* Effect.all([Effect.flip(queue.offer("b")), queue.size], { concurrency: 2 })
+          assert.match(error.message, outOfMemory)
+          assert.strictEqual(size, 1)
+        }
+      }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url: server.url }))))
+    })
+  )
+
   it.live("refuses metrics reports, which would use up the reserve that sessions need", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()

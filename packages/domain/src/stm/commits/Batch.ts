@@ -9,9 +9,11 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { type CommitRequest, type Reply, rejectsOnlyThisCopy, type Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
+import { conflictOn } from "../kernel/AbortReason.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import {
   isBatchRefused,
@@ -77,6 +79,20 @@ export class Batch {
       if (response._tag === "Committed" && (this.commits[i]!.takesVersion || hasTakenCells(response.taken))) return true
     }
     return responses.some((response) => response._tag === "Failed" && response.error.isOutage) ? false : undefined
+  }
+
+  /**
+   * Returns the responses for a batch that has failed as a whole, and of which nothing was applied. The reason may be a
+   * write, as when the store is full. So beside a writer, a commit without writes gets a conflict instead of the error.
+   * Its transaction runs again, and soon reads from the store alone (`contention/readers.ts`).
+   */
+  failWith(error: StoreError): ReadonlyArray<Resolution> {
+    const hasWriter = this.commits.some(({ writes }) => writes.length > 0)
+    return this.commits.map(({ writes }) =>
+      hasWriter && writes.length === 0
+        ? { _tag: "Stale", stale: conflictOn({ keys: [], ranges: [] }, true) }
+        : { _tag: "Failed", error }
+    )
   }
 
   /** Sends the batch again after its reply was lost, until every outcome is known or `commitGracePeriod` is over. */
