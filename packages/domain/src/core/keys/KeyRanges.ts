@@ -2,7 +2,7 @@
  * A set of keys, kept as disjoint ranges. Adjacent ranges are merged. Each call costs O(log n). Journals and caches use
  * it to remember which parts of the key space they have deleted or read.
  */
-import type { Key, KeySpan } from "./Key.ts"
+import { type Key, type KeySpan, prefixEnd } from "./Key.ts"
 import { OrderedKeys } from "./OrderedKeys.ts"
 
 export class KeyRanges {
@@ -35,6 +35,11 @@ export class KeyRanges {
   find(key: Key): KeySpan | undefined {
     const found = this.before(`${key}\0`)
     return found !== undefined && key < found.end ? found : undefined
+  }
+
+  /** The first range that has `key` or a later key. */
+  from(key: Key): KeySpan | undefined {
+    return this.find(key) ?? this.byStart.first(key, prefixEnd(""))
   }
 
   /** The range that contains the keys just before `end`. */

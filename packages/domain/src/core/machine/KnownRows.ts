@@ -8,7 +8,8 @@
  */
 import type { Entry, Range } from "../commits/Commit.ts"
 import { readPartOf } from "../commits/Reads.ts"
-import type { Key, KeySpan } from "../keys/Key.ts"
+import { type Channel, channelOf, everything } from "../keys/Channels.ts"
+import { type Key, type KeySpan, prefixEnd } from "../keys/Key.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { OrderedKeys } from "../keys/OrderedKeys.ts"
 
@@ -117,6 +118,29 @@ export class KnownRows {
     this.delete(key)
     this.knownRanges.cut(key)
     this.knownRanges.add(`${key}\0`, knownRange.end)
+  }
+
+  /**
+   * Marks a key as unknown, and the rest of its known range. Unlike `forget`, it never splits a range, so one read
+   * restores what any number of calls have dropped. Returns whether the key was known.
+   */
+  forgetFrom(key: Key): boolean {
+    const knownRange = this.knownRanges.find(key)
+    if (knownRange === undefined) return false
+    for (let row; (row = this.rows.first(key, knownRange.end)) !== undefined;) this.delete(row.key)
+    this.knownRanges.cut(key)
+    return true
+  }
+
+  /** Returns channels that cover all known ranges, or `undefined` if there would be more than `max`. Cost: O(max log n). */
+  channels(max: number): ReadonlyArray<Channel> | undefined {
+    const channels: Array<Channel> = []
+    for (let range = this.knownRanges.from(""); range !== undefined;) {
+      const channel = channelOf(range)
+      if (channels.push(channel) > max) return undefined
+      range = channel === everything ? undefined : this.knownRanges.from(prefixEnd(channel))
+    }
+    return channels
   }
 
   /** Call it after writes. Clears the cache if they have added too much since the last read. */

@@ -15,6 +15,7 @@ import type {
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { makeCell } from "../../core/commits/shortLived.ts"
+import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -26,13 +27,13 @@ import { invariant } from "../../core/invariant.ts"
 import { type Abort, conflictOn, type OutdatedRead } from "../kernel/AbortReason.ts"
 
 /**
- * A series of commits of this process without a foreign or failed commit in between. Transactions in one lineage can
- * read each other's unacknowledged writes.
+ * A series of commits of this process, between which no commit has failed, and no other process has changed what they
+ * use. Transactions in one lineage can read each other's unacknowledged writes.
  */
 export interface Lineage {
-  /** The store's version after the newest acknowledged commit of the lineage, or at its beginning. */
+  /** The newest version of the store that the lineage has reached. */
   version: Version
-  /** Set when a commit of this lineage fails, or another process commits in between. */
+  /** Set when a commit of this lineage fails, or comes after a gap that the lineage can't pass. */
   isBroken: boolean
 }
 
@@ -89,6 +90,8 @@ export class PendingCommit {
    * state. Other transactions can't read its writes then.
    */
   lineage: Lineage | undefined = undefined
+  /** Set by `ForeignCommits.ts`, until the commit has its outcome. */
+  channels: ReadonlySet<Channel> | undefined = undefined
   /** Whether the transaction has read unacknowledged writes. */
   isChained = false
   /**
@@ -182,6 +185,7 @@ export class PendingCommit {
     this.resolution = resolution
     this.reads = none
     this.ranges = none
+    this.channels = undefined
     if (resolution._tag === "Committed") {
       this.status = "committed"
       this.version = resolution.version

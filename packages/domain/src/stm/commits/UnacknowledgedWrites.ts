@@ -26,8 +26,11 @@ export class UnacknowledgedWrite {
   isKnown: boolean
   /** The key's new cell, or `undefined` for a deletion. The cell's version is 0 until the commit takes effect. */
   cell: Cell | undefined
-  /** The amount, if this write is an addition. The sum also depends on the `earlier` writes and on the stored cell. */
-  readonly delta: number | undefined
+  /**
+   * The amount, if this write is an addition. The sum also depends on the `earlier` writes and on the stored cell. `NaN`
+   * if only the store can tell the sum.
+   */
+  delta: number | undefined
   /** If the sum of this addition can't be computed, the pending commit whose outcome a reader must wait for. */
   obstacle: PendingCommit | undefined = undefined
   /** The previous pending write of the key. That write counts again if this commit is withdrawn or rejected. */
@@ -152,6 +155,17 @@ export class UnacknowledgedWrites {
     if (earlier === undefined || pending.position % commitsPerCleanup !== 0) return
     for (let at: UnacknowledgedWrite | undefined = earlier; at !== undefined; at = at.earlier) {
       at.earlier = firstUnresolved(at.earlier)
+    }
+  }
+
+  /**
+   * Makes the readers of a counter wait for its pending additions, after the store has changed it. The sums so far lack
+   * that change. New sums could be wrong, too: the change may be one of these additions, which would then count twice.
+   */
+  forgetSums(key: Key): void {
+    for (let write = this.get(key); write?.delta !== undefined; write = firstUnresolved(write.earlier)) {
+      write.isKnown = false
+      write.delta = Number.NaN
     }
   }
 

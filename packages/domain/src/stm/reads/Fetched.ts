@@ -56,6 +56,9 @@ export class Fetched {
    */
   overflows: number | undefined = undefined
   private losses: Map<string, number> | undefined = undefined
+  /** The value of `SpeculativeReads.rowLosses` at the attempt's last load of rows, and how often it has differed. */
+  private lastRowLosses: number | undefined = undefined
+  private loadsAfterLoss = 0
   private cachedChannels: Set<Channel> | undefined = undefined
 
   /**
@@ -111,6 +114,18 @@ export class Fetched {
       return count > maxLosses ? [readPartOf(range, entries)] : []
     })
     return ranges.length > 0 ? { keys: [], ranges } : undefined
+  }
+
+  /**
+   * The same for the speculative rows, which other processes may change faster than the attempt loads them. Call it
+   * before each load. Returns `true` if the attempt should read from the store instead.
+   */
+  keepsLosingRows(rowLosses: number): boolean {
+    if (rowLosses !== (this.lastRowLosses ?? rowLosses)) this.loadsAfterLoss++
+    this.lastRowLosses = rowLosses
+    if (this.loadsAfterLoss <= maxLosses) return false
+    this.loadsAfterLoss = 0
+    return true
   }
 
   /**

@@ -42,7 +42,7 @@ it("mayHaveChanged and findOverwritten agree with a linear search for later writ
   const random = Prng.make(seed)
   let found = 0
   for (let round = 0; round < 100; round++) {
-    const reads = new SpeculativeReads()
+    const reads = new SpeculativeReads(undefined, () => [])
     reads.restart(100)
     const key = () => `${random.pick(["a", "ab", "b"])}${random.below(30)}`
     const write = (): Write => {
@@ -103,7 +103,7 @@ it("mayHaveChanged and findOverwritten agree with a linear search for later writ
 })
 
 it("many transactions on different keys commit concurrently without being compared with each other", () => {
-  const reads = new SpeculativeReads()
+  const reads = new SpeculativeReads(undefined, () => [])
   reads.restart(1)
   let looks = 0
   const transactions = 2_000
@@ -133,7 +133,7 @@ it("many transactions on different keys commit concurrently without being compar
 })
 
 it("rows fetched many commits ago are cached unless overwritten since, without a scan of these commits", () => {
-  const reads = new SpeculativeReads()
+  const reads = new SpeculativeReads(undefined, () => [])
   reads.restart(1)
   let looks = 0
   const count = 1_000
@@ -158,7 +158,7 @@ it("rows fetched many commits ago are cached unless overwritten since, without a
 })
 
 it("rows fetched before one large commit are cached unless it wrote them, without a scan of its writes", () => {
-  const reads = new SpeculativeReads()
+  const reads = new SpeculativeReads(undefined, () => [])
   reads.restart(1)
   let looks = 0
   const count = 1_000

@@ -21,7 +21,7 @@ export interface Link {
   /** How long the next message travels, in milliseconds. Default 1. */
   readonly millis?: () => number
   /** What else happens to the calls of the process. */
-  readonly faults?: Faults
+  readonly faults?: Faults | undefined
   readonly options?: StoreOptions
   /** Changes the store as the process sees it. */
   readonly wrap?: (backend: Backend["Service"]) => Backend["Service"]
