@@ -326,6 +326,15 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([(yield* mails.counts).waiting, yield* t.cells], [0, 0])
   })
 
+  test("remove reaches a refused row, although a speculative read has found no row with its id before", function* (t) {
+    const remove = Tx.transact(Effect.andThen(filler.get(0), mails.remove("wrong")))
+    const speculatively = Effect.map(Effect.all([filler.set(0, 0), remove], { concurrency: 2 }), ([, found]) => found)
+    for (const _ of [1, 2]) assert.isFalse(yield* speculatively)
+    yield* t.add("mails", "1", '{"id": "wrong"}')
+    yield* Effect.andThen(mails.add("right"), mails.process(Effect.succeed))
+    assert.deepStrictEqual([yield* speculatively, yield* t.cells], [true, 0])
+  })
+
   test("drop removes a queue's rows from the inbox, even if the queue has no other data", function* (t) {
     yield* Effect.all([mails.add("a"), t.addMany("mails", 300), t.add("mials", "1"), t.add("mails2", "1")])
     for (const name of ["mails", "mials"]) assert.isTrue((yield* Migrations.drop(name)).existed)

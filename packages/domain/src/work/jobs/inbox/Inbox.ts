@@ -243,9 +243,12 @@ export class Inbox {
         deleteRow(tx, this.name, key, job.success.id)
         continue
       }
-      const refusedKey = InboxCells.rowKey(this.name, "refused", InboxCells.positionOf(this.name, key))
+      const position = InboxCells.positionOf(this.name, key)
+      const refusedKey = InboxCells.rowKey(this.name, "refused", position)
       tx.delete(key)
       tx.set(refusedKey, InboxCells.withError(cell.value, job.failure))
+      // The id cell has appeared without a commit, so speculative rows may lack it. No probe looks for a refused row.
+      tx.set(InboxCells.idKey(this.name, rowOf(cell.value).id, position), InboxCells.idValue())
       if (refusedKey !== key) firstError ??= job.failure
     }
     if (jobs.some(({ at, delay }) => (at ?? delay) === undefined)) listener?.expectJobs?.()
