@@ -52,6 +52,9 @@ const features = {
 it("all data operations of several processes are strictly serializable", async ({ signal }) => {
   const situations = new Situations([
     ...Object.entries(features).flatMap(([group, names]) => names.map((name) => `${group} ${name}`)),
+    ...["other", "shared"].flatMap((keys) =>
+      ["cached", "file"].map((link) => `a speculation meets a commit of ${keys} keys: ${link}`)
+    ),
     "a transaction reads a view",
     "a discarded attempt is checked",
     "an unknown outcome was a commit",

@@ -8,6 +8,14 @@ import { Prng } from "../../../packages/domain/testing/Prng.ts"
 import { someOf } from "../../ownWrites/subject.ts"
 import { type Key, type Schemas, textOf, type Value } from "./schemas.ts"
 
+/** The data that a busy process mostly uses. */
+export interface Home {
+  readonly on: string
+  readonly keys: ReadonlyArray<number>
+  /** The chance that an operation may use any collection, and that an argument may be any key. */
+  readonly strayChance: number
+}
+
 /** The random numbers of one plan. */
 export class Dice extends Prng {
   /** With few keys, operations collide. With many, they reach limits. */
@@ -16,6 +24,20 @@ export class Dice extends Prng {
   /** Whether the Schema of the values has `null`. That value is not unique. */
   readonly hasNulls = this.chance(0.12)
   private lastNumber = 99
+  private home: Home | undefined
+
+  /** Draws operations that mostly stay in `home`. */
+  within<A>(home: Home, draw: () => A): A {
+    this.home = home
+    const drawn = draw()
+    this.home = undefined
+    return drawn
+  }
+
+  /** Returns the home in which the next choice must stay, if there is one. */
+  confinement(): Home | undefined {
+    return this.home === undefined || this.chance(this.home.strayChance) ? undefined : this.home
+  }
 
   /** Returns a number that the plan does not have yet. */
   fresh(): number {
@@ -46,7 +68,10 @@ export const oneOf = <const A>(...choices: Array<A>) => plain((dice) => dice.pic
 export const small = between(0, 3)
 
 export const key: Argument<number, Key> = {
-  draw: (dice) => dice.below(dice.keys),
+  draw: (dice) => {
+    const home = dice.confinement()
+    return home === undefined ? dice.below(dice.keys) : dice.pick(home.keys)
+  },
   pass: (number, { makeKey }) => makeKey(number)
 }
 

@@ -59,7 +59,7 @@ export class Programs {
     return { is: "operation", id: this.dice.fresh(), on, row, args }
   }
 
-  operation(test: Test, rowsByKind = this.rowsByKind): Operation {
+  operation(test: Test, rowsByKind = this.reachableRows()): Operation {
     const { dice } = this
     // Only a read that is repeated finds its range in a cache, or in its own transaction.
     const recent = this.drawn.slice(-4).filter((each) => isQuery(rowOf(each)) && test(rowOf(each)))
@@ -75,7 +75,7 @@ export class Programs {
 
   /** Reads one collection in all ways that need no argument: its contents, its size, its indexes and so on. */
   survey(): Steps {
-    const { on } = this.dice.pick(this.rowsByKind)[0]!
+    const { on } = this.dice.pick(this.reachableRows())[0]!
     return possibleRows(this.dice, on)
       .filter((row) => isQuery(rowOf({ on, row })) && rowOf({ on, row }).args.length === 0)
       .map((row) => this.operationOf(on, row))
@@ -85,9 +85,14 @@ export class Programs {
     return this.dice.times(min, max, () => this.step(test, depth))
   }
 
+  private reachableRows(): RowsByKind {
+    const home = this.dice.confinement()
+    return home === undefined ? this.rowsByKind : this.rowsByKind.filter(([row]) => row!.on === home.on)
+  }
+
   /** Two branches on one collection. */
   private rivals(test: Test): Steps {
-    const rows = this.dice.pick(this.rowsByKind)
+    const rows = this.dice.pick(this.reachableRows())
     const staples = rows.filter(({ on, row }) => row === "contents" || kinds[on].staples.includes(row))
     const chosen = [this.dice.pick([rows, staples])]
     return [this.branch(test, chosen), this.branch(test, chosen)]

@@ -12,6 +12,7 @@ import { keySchemas, valueSchemas } from "../kinds/schemas.ts"
 import {
   type Call,
   type Event,
+  kindsOf,
   type Link,
   mayWait,
   mayWrite,
@@ -225,8 +226,63 @@ const withBursts = (dice: Dice, programs: Programs, names: ReadonlyArray<KindNam
   return { ...plan, calls, constants: [...plan.constants, ["Batcher.minInFlight", dice.pick([0, 0, 1])]] }
 }
 
+/**
+ * Replaces the calls by those of busy processes, whose transactions read pending writes. Each has a read cache or a
+ * server, and mostly uses a collection or a few keys of its own. So its speculation meets commits that seldom concern it.
+ */
+const withBusyProcesses = (dice: Dice, names: ReadonlyArray<KindName>, among: ReadonlyArray<KindName>, plan: Plan) => {
+  const processes = plan.processes.map((process): Process => {
+    if (process.link !== "memory" && process.link !== "uncached") return process
+    const link = dice.pick(["cached", "file", "raw", "typed"] as const)
+    return { ...process, link, lacks: link === "typed" ? [] : process.lacks }
+  })
+  const keysEach = Math.min(3, Math.ceil(dice.keys / processes.length))
+  const strayChance = dice.pick([0.05, 0.15, 0.3])
+  const homes = processes.map((_, i) => ({
+    on: i === 0 || dice.chance(0.5) ? names[0]! : dice.pick(among),
+    keys: Array.from({ length: keysEach }, (_, n) => (i * keysEach + n) % dice.keys),
+    strayChance
+  }))
+  const used = [...new Set(homes.map(({ on }) => on))]
+  const programs = new Programs(dice, used, false)
+  const drawCall = callsOf(dice, programs, dice.pick([0, 2, 4]), used)
+  const calls = processes.flatMap(({ name }, i) => {
+    const fibers = dice.between(4, 8)
+    return dice.within(homes[i]!, () => dice.times(20, 40, (n) => drawCall(name, n % fibers, dice.chance(0.1))))
+  })
+  const setup = [...plan.setup, ...used.flatMap((on) => (names.includes(on) ? [] : drawSetup(dice, programs, on)))]
+  return withBursts(dice, programs, used, { ...plan, serverLink: "cached", processes, setup, calls })
+}
+
+const unrelatedWrites = [
+  { on: "ref", row: "DRef.set" },
+  { on: "map", row: "DMap.set" }
+] as const
+
+/** Adds a process that only writes a collection that no other uses. Its commits take no time, so it keeps its pace. */
+const withUnrelatedWriter = (dice: Dice, programs: Programs, plan: Plan): Plan => {
+  const used = kindsOf(plan)
+  const write = unrelatedWrites.find(({ on }) => !used.includes(on))
+  if (write === undefined) return plan
+  const paceMillis = dice.pick([3, 8, 20])
+  const calls = dice.times(20, 40, (): Call => ({
+    process: "unrelated",
+    fiber: 0,
+    delayMillis: dice.between(1, paceMillis),
+    form: "alone",
+    modifiers: [],
+    limitMillis: 0,
+    steps: [programs.operationOf(write.on, write.row)]
+  }))
+  return {
+    ...plan,
+    processes: [...plan.processes, { name: "unrelated", link: "memory", lacks: [] }],
+    calls: [...plan.calls, ...calls]
+  }
+}
+
 export interface Focus {
-  /** Limits the kinds of collection. */
+  /** Limits the kinds of collection, except that of an unrelated writer. */
   readonly kinds?: ReadonlyArray<KindName> | undefined
   /** Draws only plans for the laws of promptness: undisturbed, in rounds, not solo, and more often with a server. */
   readonly promptness?: boolean
@@ -279,5 +335,10 @@ export const drawPlan = (seed: number, focus: Focus = {}): Plan => {
   const callsPerRound = dice.pick([2, 4, 8])
   if (promptness) return { ...undisturbed(drawn), callsPerRound }
   // Calls in rounds race less, so most plans have none.
-  return dice.chance(0.25) ? { ...drawn, callsPerRound } : drawn
+  if (dice.chance(0.25)) return { ...drawn, callsPerRound }
+  if (isSolo) return drawn
+  const isBusy = dice.chance(0.3)
+  const racing = isBusy ? withBusyProcesses(dice, names, among, plan) : drawn
+  const hasWriter = (isBusy && processes.length === 1) || dice.chance(isBusy ? 0.5 : 0.25)
+  return hasWriter ? withUnrelatedWriter(dice, programs, racing) : racing
 }

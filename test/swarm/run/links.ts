@@ -7,8 +7,9 @@
  * - `uncached`: over the same network without these, as a store of a user's own may be.
  */
 import { Context, Effect, Layer, Stream } from "effect"
-import { Backend } from "@weft/domain/Backend"
+import { Backend, type CommitRequest, type Reply } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { farConnections, turnsOf } from "../../../packages/domain/test/stm/verify/support/farStore.ts"
 import type { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
 import { withStoreClock } from "../../../packages/domain/testing/internal/withStoreClock.ts"
@@ -17,6 +18,19 @@ import type { History } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
 import { hasEvent, type Link, type Plan } from "../plan/Plan.ts"
 import { withGroupCommit } from "./withGroupCommit.ts"
+
+/** Notes if a request has read a pending write, and another process has committed since the request's snapshot. */
+const noteForeignCommits = (history: History, link: Link, { base, id, ranges, reads }: CommitRequest, reply: Reply) => {
+  if (id === undefined || reply._tag === "Refused" || reads.every(({ after }) => after === undefined)) return
+  const keys = history.commits
+    .filter(({ record }) => record.version > base && record.version <= reply.version && record.id.client !== id.client)
+    .flatMap(({ record }) => record.changes.map(({ key }) => key))
+    .filter((key) => !isSystemKey(key))
+  const isRead = (key: string) =>
+    reads.some((read) => read.key === key) || ranges.some(({ end, start }) => start <= key && key < end)
+  if (keys.length > 0)
+    history.situations.add(`a speculation meets a commit of ${keys.some(isRead) ? "shared" : "other"} keys: ${link}`)
+}
 
 /** Makes a store whose commits go into the history. */
 export const simulatedStore = Effect.fnUntraced(function* (plan: Plan, history: History, faults: Faults, prng: Prng) {
@@ -46,7 +60,14 @@ export const simulatedStore = Effect.fnUntraced(function* (plan: Plan, history: 
   const connect = Effect.fnUntraced(function* (link: Link) {
     if (link === "memory" && !hasEvent(plan, "move")) return store
     const { backend: prompt } = yield* open({ hasCache: link === "cached", millis })
-    const far = Backend.of({ ...prompt, changes: (request) => Stream.mapArrayEffect(prompt.changes(request), lag) })
+    const far = Backend.of({
+      ...prompt,
+      changes: (request) => Stream.mapArrayEffect(prompt.changes(request), lag),
+      commit: (requests) =>
+        Effect.tap(prompt.commit(requests), (replies) =>
+          Effect.sync(() => requests.forEach((request, i) => noteForeignCommits(history, link, request, replies[i]!)))
+        )
+    })
     if (link === "memory" || link === "file") {
       let confirmations = 0
       return Backend.of({
@@ -55,6 +76,7 @@ export const simulatedStore = Effect.fnUntraced(function* (plan: Plan, history: 
           version: () => sync.version,
           cell: (key) => sync.cell(key),
           range: (range) => sync.range(range),
+          recentKeys: (from, to) => sync.recentKeys!(from, to),
           confirmations: () => confirmations++
         }
       })
