@@ -25,14 +25,14 @@ type Step = (group: Group, ownGroup: Group, process: number) => Effect.Effect<un
 /** The transactions that belong to one invariant. Each seed runs only some of these families, and so runs them often. */
 const families: ReadonlyArray<ReadonlyArray<Step>> = [
   [(g) => g.transfer(), (g) => g.transfer(), (g) => g.sumByKeys(), (g) => g.sumByRanges()],
-  [(g, _, process) => g.toggleFlag(process)],
+  [(g, _, process) => g.toggleFlag(process), (g) => g.compareFlags()],
   [(g) => g.takeOrLeaveSeat()],
-  [(g) => g.setTwins(), (g) => g.compareTwins()],
+  [(g) => g.writeTwins(), (g) => g.compareTwins()],
   [(g) => g.addToken(), (g) => g.offerItem(), (g) => g.removeTokens(), (g) => g.compareTally()],
   [(g) => g.addMark(), (g, own) => g.findMark(own), (_, own) => own.transfer(), (g) => g.removeNothing()]
 ]
 
-const callsPerFiber = 30
+const callsPerFiber = 60
 const unrelated = DMap.make("unrelated", { key: Schema.Int, value: Schema.Int })
 
 /** Lets some calls of a process leave out channels that its read cache subscribes to. */
@@ -63,10 +63,10 @@ const simulate = Effect.fnUntraced(function* (seed: number) {
   const prng = new Prng(seed)
   const run: Run = { prng, problems: new Set(), lastId: 0 }
   const groups = [new Group(run, 0), new Group(run, 1)]
-  const steps = [families[seed % families.length]!, ...families.filter(() => prng.chance(0.25))].flat()
+  const steps = [families[seed % families.length]!, ...families.filter(() => prng.chance(0.1))].flat()
   const faults = prng.chance(0.2) ? FaultyBackend.make({ seed, rates: FaultyBackend.badNetwork }) : undefined
   const missedShare = prng.pick([0, 0.05, 0.4])
-  const millis = () => 0.5 + (prng.chance(0.3) ? 4 * prng.unit() : 0)
+  const millis = () => 0.5 + prng.pick([0, 0, 0, 0, 2, 8]) * prng.unit()
   const open = farStore()
 
   const writeUnrelated = Effect.andThen(unrelated.set(0, 0), Effect.sleep(prng.pick([0, 5, 20])))
@@ -77,10 +77,14 @@ const simulate = Effect.fnUntraced(function* (seed: number) {
     const process = yield* open({ hasCache: true, millis, faults, wrap: missingChannels(prng, missedShare) })
     faults?.resume()
     noteGaps(process.engine)
-    const otherShare = prng.pick([0.04, 0.12, 0.4])
-    const call = Effect.suspend(() => prng.pick(steps)(groups[prng.chance(otherShare) ? 1 - i : i]!, ownGroup, i))
+    const otherShare = prng.pick([0.04, 0.12, 0.3])
+    const step = Effect.suspend(() => prng.pick(steps)(groups[prng.chance(otherShare) ? 1 - i : i]!, ownGroup, i))
+    // Calls that are in step would seldom begin while a commit is pending.
+    const call = Effect.suspend(() => Effect.delay(step, 2 * prng.unit()))
     const fiber = Effect.replicateEffect(faults === undefined ? call : Effect.ignore(call), callsPerFiber)
-    yield* process.run(Effect.replicateEffect(fiber, prng.pick([3, 6]), { concurrency: "unbounded" }))
+    // Each reply tells the process of a gap, also while all its other fibers wait for their commits.
+    yield* Effect.forkScoped(process.run(Effect.forever(Effect.ignore(Effect.delay(unrelated.get(0), 2)))))
+    yield* process.run(Effect.replicateEffect(fiber, 8, { concurrency: "unbounded" }))
   })
   yield* Effect.timeout(Effect.forEach(groups, runProcess, { concurrency: "unbounded" }), "1 minute")
   if (faults === undefined) yield* (yield* open()).run(Effect.forEach(groups, (group) => group.checkBalances()))
@@ -89,7 +93,7 @@ const simulate = Effect.fnUntraced(function* (seed: number) {
 
 it("beside processes that mostly use other keys, no body sees a broken invariant, and no update is lost", async () => {
   const first = seedOf(1)
-  for (let seed = first; seed < first + scale(36, 600); seed++) {
+  for (let seed = first; seed < first + scale(24, 200); seed++) {
     const problems = await new Sim({ seed, idleIterations: 1 }).run(
       Effect.catchCause(Effect.scoped(simulate(seed)), (cause) => Effect.succeed([String(cause)]))
     )

@@ -6,7 +6,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as DCounter from "../../../../src/data/collections/DCounter.ts"
-import * as DRef from "../../../../src/data/collections/DRef.ts"
 import * as DMap from "../../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../../src/data/collections/queue/DQueue.ts"
 import * as Tx from "../../../../src/stm/Tx.ts"
@@ -16,6 +15,11 @@ const inGroups = (name: string) => DMap.make(name, { key: Schema.Tuple([Schema.I
 const banks = [inGroups("bank 0"), inGroups("bank 1")] as const
 const [tokens, seats, marks] = [inGroups("tokens"), inGroups("seats"), inGroups("marks")]
 const twins = [inGroups("twin 0"), inGroups("twin 1")] as const
+/** A flag is down while it has an entry. */
+const flags = [inGroups("flags 0"), inGroups("flags 1")] as const
+
+/** With only one key, the processes would soon take turns on it, and no longer race. */
+const keysOf = (group: number) => [0, 1, 2, 3].map((n) => [group, n] as const)
 
 const accounts = [0, 1, 2, 3]
 const maxSeats = 2
@@ -32,7 +36,6 @@ export interface Run {
 export class Group {
   private readonly run: Run
   private readonly id: number
-  private readonly flags
   /** Counts the group's tokens and the items of its `list`. */
   private readonly tally
   private readonly list
@@ -43,7 +46,6 @@ export class Group {
   constructor(run: Run, id: number) {
     this.run = run
     this.id = id
-    this.flags = [0, 1].map((side) => DRef.make(`flag ${id} ${side}`, { value: Schema.Int, initial: 1 }))
     this.tally = DCounter.make(`tally ${id}`)
     this.list = DQueue.make(`list ${id}`, { value: Schema.Int })
   }
@@ -56,6 +58,10 @@ export class Group {
   private readonly pause = Effect.suspend(() =>
     this.run.prng.chance(0.15) ? Effect.sleep(6 * this.run.prng.unit()) : Effect.void
   )
+
+  private pickKey() {
+    return this.run.prng.pick(keysOf(this.id))
+  }
 
   private balanceOf(account: number) {
     return Effect.map(
@@ -101,16 +107,23 @@ export class Group {
     return Effect.map(Tx.transact(read), (all) => this.must(`${all}` === `${this.balances}`, "a transfer was lost"))
   }
 
-  /** Write skew: each side lowers its flag only while the other flag is up. */
+  /** Write skew: of each pair of flags, a side lowers its own only while the other is up. */
   toggleFlag(side: number) {
+    const key = this.pickKey()
     const body = Effect.gen({ self: this }, function* () {
-      const own = yield* this.flags[side]!.get
+      const isOwnDown = yield* flags[side]!.has(key)
       yield* this.pause
-      const other = yield* this.flags[1 - side]!.get
-      this.must(own + other > 0, "a body saw both flags down")
-      if (other === 1) yield* this.flags[side]!.set(1 - own)
+      if (isOwnDown) yield* flags[side]!.remove(key)
+      else if (!(yield* flags[1 - side]!.has(key))) yield* flags[side]!.set(key, 0)
     })
     return Tx.transact(body)
+  }
+
+  compareFlags() {
+    const read = Effect.forEach(keysOf(this.id), (key) => Effect.forEach(flags, (side) => side.has(key)))
+    const compare = (pairs: ReadonlyArray<ReadonlyArray<boolean>>) =>
+      this.must(!pairs.some(([a, b]) => a && b), "a body saw both flags down")
+    return Tx.transact(Effect.map(read, compare))
   }
 
   /** Write skew by phantoms: a new seat is taken only if the range has room for it. */
@@ -125,9 +138,9 @@ export class Group {
   }
 
   /** Blind writes of two keys, which always have the same value. */
-  setTwins() {
-    const value = ++this.run.lastId
-    return Tx.transact(Effect.forEach(twins, (twin) => twin.set([this.id, 0], value)))
+  writeTwins() {
+    const [key, value] = [this.pickKey(), ++this.run.lastId]
+    return Tx.transact(Effect.forEach(twins, (twin) => (value % 3 === 0 ? twin.remove(key) : twin.set(key, value))))
   }
 
   compareTwins() {
