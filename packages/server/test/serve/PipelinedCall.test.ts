@@ -153,7 +153,8 @@ it("a call is woken although the call before it has ended while its fiber yielde
       last: undefined,
       failed: undefined,
       waiting: undefined,
-      jobTimes: undefined
+      jobTimes: undefined,
+      followsBurst: false
     }
     const [first, second] = [1, 2].map(
       (number) => new PipelinedCall({ pipeline: "p", number, previous: 0, followsUnknown: false }, pipeline, undefined)
@@ -162,7 +163,7 @@ it("a call is woken although the call before it has ended while its fiber yielde
     let wait = second!.afterEarlier(Effect.void) as Effect.Effect<void>
     for (let i = 0; i < steps; i++) wait = Effect.andThen(Effect.void, wait)
     const fiber = Effect.runForkWith(Scheduler.MaxOpsBeforeYield.context(8))(wait)
-    first!.end(fiber)
+    first!.end()
     await Effect.runPromise(Effect.repeat(Effect.yieldNow, { times: 10 }))
     expect(fiber.pollUnsafe(), `after ${steps} steps`).toBeDefined()
   }

@@ -104,9 +104,9 @@ it.effect("a call runs if its client has given up the failed calls, although a f
     const start = (run: Effect.Effect<unknown, unknown, any>) => Effect.forkChild(run, { startImmediately: true })
     const failing = yield* start(call(1, () => Effect.andThen(first.await, outage)))
     yield* start(
-      call(2, (waiter, fiber) =>
+      call(2, (waiter) =>
         Effect.andThen(
-          Effect.sync(() => waiter.noteWait(fiber)),
+          Effect.sync(() => waiter.noteWait()),
           Effect.never
         )
       )
@@ -164,7 +164,7 @@ it.effect("a call does not wait for an interrupted one, once the call before tha
     const committed = Latch.makeUnsafe()
     yield* call(1, (first) =>
       Effect.andThen(
-        Effect.map(Effect.fiber, (fiber) => first.noteWrite(fiber)),
+        Effect.sync(() => first.noteWrite()),
         committed.await
       )
     )
@@ -176,6 +176,29 @@ it.effect("a call does not wait for an interrupted one, once the call before tha
     yield* committed.open
     assert.isTrue(hasPassed)
   })
+)
+
+it.effect(
+  "the calls that wait for each other's writes of the entry all continue in one iteration of the event loop",
+  () =>
+    Effect.gen(function* () {
+      const [pipelines, client, begin] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]
+      let writes = 0
+      for (let previous = 0; previous < 64; previous++) {
+        const order = { pipeline: "line", number: previous + 1, previous, followsUnknown: false }
+        const called = pipelines.call(client, order, (call) =>
+          Effect.flatMap(previous === 0 ? begin.await : call.untilEarlierWrite(), () => {
+            call.noteWrite()
+            writes++
+            return Effect.never
+          })
+        )
+        yield* Effect.forkChild(called as Effect.Effect<never>, { startImmediately: true })
+      }
+      begin.openUnsafe()
+      yield* Effect.yieldNow
+      assert.strictEqual(writes, 64)
+    })
 )
 
 it.effect("if a whole burst fails, only the first failure is reported to the later calls", () =>

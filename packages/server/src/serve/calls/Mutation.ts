@@ -113,10 +113,10 @@ export class Mutation {
   }
 
   private write(entry: PipelineEntry, waits: boolean): AnyEffect {
-    return Effect.withFiber((fiber) => {
+    return Effect.suspend(() => {
       const { number } = this.call.order
       const waiting = waits ? [...this.otherWaiters(entry), number] : this.otherWaiters(entry)
-      this.call.noteWrite(fiber)
+      this.call.noteWrite()
       return writeEntry(this.store, { ...entry, last: Math.max(entry.last, number), waiting }, keepMutationMillis)
     })
   }

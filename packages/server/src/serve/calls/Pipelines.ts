@@ -70,7 +70,7 @@ const noteFailure = (pipeline: Pipeline, number: number, reason: RetryReason): v
   pipeline.last?.refuseDownTo(number, reason)
 }
 
-const newPipeline = (pipelines: Map<string, Pipeline>, name: string): Pipeline => {
+const newPipeline = (pipelines: Map<string, Pipeline>, name: string, followsBurst: boolean): Pipeline => {
   if (pipelines.size % maxPipelines === 0) evictIdle(pipelines)
   const pipeline: Pipeline = {
     last: undefined,
@@ -80,25 +80,39 @@ const newPipeline = (pipelines: Map<string, Pipeline>, name: string): Pipeline =
     highest: 0,
     failed: undefined,
     waiting: undefined,
-    jobTimes: undefined
+    jobTimes: undefined,
+    followsBurst
   }
   pipelines.set(name, pipeline)
   return pipeline
 }
 
+interface Connection {
+  /** The pipelines that have an open call, or a failed one. */
+  readonly pipelines: Map<string, Pipeline>
+  /** The functions whose pipeline has had several calls before it last became empty. */
+  readonly bursts: Set<string>
+}
+
 /** The pipelines of a server. */
 export class Pipelines {
-  private readonly connections = new WeakMap<ServerClient, Map<string, Pipeline>>()
+  private readonly connections = new WeakMap<ServerClient, Connection>()
 
-  /** Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. */
+  /**
+   * Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. `functionName` is set
+   * for the call of a server function.
+   */
   call<A>(
     client: ServerClient,
     order: Order,
-    run: (call: PipelinedCall, fiber: Fiber.Fiber<unknown, unknown>) => AnyEffect<A>
+    run: (call: PipelinedCall, fiber: Fiber.Fiber<unknown, unknown>) => AnyEffect<A>,
+    functionName?: string
   ): AnyEffect<A> {
-    const pipelines = this.pipelinesOf(client)
+    const { bursts, pipelines } = this.connectionOf(client)
     return Effect.withFiber((fiber) => {
-      const pipeline = pipelines.get(order.pipeline) ?? newPipeline(pipelines, order.pipeline)
+      const pipeline =
+        pipelines.get(order.pipeline) ??
+        newPipeline(pipelines, order.pipeline, functionName !== undefined && bursts.has(functionName))
       const call = new PipelinedCall(order, pipeline, noteArrival(pipeline, order))
       pipeline.open++
       return Effect.onExitPrimitive(run(call, fiber), (exit) => {
@@ -109,14 +123,19 @@ export class Pipelines {
           call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(call, exit) : undefined
         if (reason !== undefined) noteFailure(pipeline, order.number, reason)
         if (--pipeline.open === 0 && pipeline.failed === undefined) pipelines.delete(order.pipeline)
-        return void call.end(fiber)
+        if (pipeline.open === 0 && functionName !== undefined) {
+          if (pipeline.arrivals > 1) bursts.add(functionName)
+          else bursts.delete(functionName)
+        }
+        return void call.end()
       })
     })
   }
 
-  private pipelinesOf(client: ServerClient): Map<string, Pipeline> {
-    let pipelines = this.connections.get(client)
-    if (pipelines === undefined) this.connections.set(client, (pipelines = new Map()))
-    return pipelines
+  private connectionOf(client: ServerClient): Connection {
+    let connection = this.connections.get(client)
+    if (connection === undefined)
+      this.connections.set(client, (connection = { pipelines: new Map(), bursts: new Set() }))
+    return connection
   }
 }

@@ -198,7 +198,7 @@ const asFunction = <A, E, R>(
   // its pipeline, because a call behind it may bring that data.
   return Effect.provideService(run, OnWait, () => {
     lane.leave(permit, fiber)
-    pipelined?.noteWait(fiber)
+    pipelined?.noteWait()
   })
 }
 
@@ -213,6 +213,7 @@ export const guards = (limits: WorkLimits): Guards => {
     call: (name, target, handler) => {
       const lane = laneOf(target)
       const isRepeatable = target?.isRepeatable === true
+      const functionName = target?.kind === "function" ? name : undefined
       const mayBeWithdrawn = lane === "write" && target?.kind === "function"
       const guarded = (payload: unknown, call: Call, withdraws = false) => {
         let isUnderLoad = true
@@ -251,10 +252,15 @@ export const guards = (limits: WorkLimits): Guards => {
         const response =
           order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
             ? guarded(payload, call, withdraws)
-            : pipelines.call(client, order, (pipelined, fiber) => {
-                target?.onArrival?.(payload, pipelined, fiber)
-                return guarded(payload, { client, headers, pipelined })
-              })
+            : pipelines.call(
+                client,
+                order,
+                (pipelined, fiber) => {
+                  target?.onArrival?.(payload, pipelined, fiber)
+                  return guarded(payload, { client, headers, pipelined })
+                },
+                functionName
+              )
         if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, response)
         return lane === "keepAlive" ? untraced(response) : response
       }
