@@ -2,7 +2,7 @@
  * A write that takes several calls, such as `removeRange` or a bulk action on jobs, keeps its position in its client's
  * order. The client holds later writes to that collection until it ends.
  */
-import { Array, Effect, Fiber, Schema } from "effect"
+import { Array, Effect, Fiber, Option, Scheduler, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DMap, DSet } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
@@ -69,6 +69,37 @@ it("writes behind removeRange keep their order, also under a lock, and their tim
     yield* use(locks.write("/").withLock(together(...removals, ...Array.makeBy(10, (value) => map.set(0, value)))))
     expect(sim.elapsedMillis).toBeGreaterThan(3000)
     expect(yield* use(map.entries())).toEqual([[0, 9]])
+  }))
+
+it("a write that begins as removeRange ends blocks no later write, wherever its fiber yields", () =>
+  withClient(function* ({ use }) {
+    for (let steps = 3; steps < 30; steps++) {
+      const write = Effect.provideService(map.setMany([[1, steps]]), Scheduler.MaxOpsBeforeYield, steps)
+      yield* use(Effect.andThen(map.removeRange({ from: 0 }), write))
+      const later = yield* use(Effect.timeoutOption(map.set(2, 2), 10_000))
+      expect(Option.isSome(later), `with a yield every ${steps} steps`).toBe(true)
+    }
+  }))
+
+it("writes behind removeRange keep their order, although the fiber of one yields when it is resumed", () =>
+  withClient(function* ({ start, use }) {
+    // As the scheduler of a handler does, if its time slice is over.
+    const inner = yield* Scheduler.Scheduler
+    let isSliceOver = false
+    const scheduler: Scheduler.Scheduler = {
+      executionMode: "async",
+      makeDispatcher: () => inner.makeDispatcher(),
+      shouldYield: (fiber) => isSliceOver && fiber.currentOpCount === 1
+    }
+    const writes: Array<Write> = [
+      map.removeRange({ from: 0 }),
+      Effect.provideService(map.set(0, 1), Scheduler.Scheduler, scheduler),
+      map.set(0, 2)
+    ]
+    const fibers = yield* Effect.forEach(writes, start)
+    isSliceOver = true
+    yield* Fiber.joinAll(fibers)
+    expect(yield* use(map.entries())).toEqual([[0, 2]])
   }))
 
 it("removeRange delays no read and no other collection", () =>

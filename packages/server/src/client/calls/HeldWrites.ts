@@ -4,21 +4,28 @@
  *
  * So while such a multi-step write runs, the later writes of its pipeline wait here, in the order in which they began.
  * They reach the send queue only afterwards, so a long removal does not use up their `timeout`.
+ *
+ * A multi-step write leaves its queue when it ends, and any other write when it has reached the send queue. To leave
+ * when it is resumed would be too early: its fiber may yield then, and the next write would overtake it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
+import type * as Types from "effect/Types"
 import { isOutage } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../callTimeouts.ts"
 import type { Call, Connected } from "./connection.ts"
 import { noResponse } from "./retry.ts"
 
+/** Takes a write out of its queue, which lets the next one continue. Idempotent. */
+type Leave = (isInOutage?: boolean) => void
+
 /** The state of one multi-step write. */
 export interface Steps {
   /** Set by the write's first step. Call it when the write has ended, to let the later writes continue. */
-  end?: (isInOutage: boolean) => void
+  end?: Leave
 }
 
 export const CurrentSteps = Context.Reference<Steps | undefined>("@weft/server/CurrentSteps", {
@@ -35,13 +42,7 @@ export const inSteps = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A,
     )
   })
 
-interface Write extends Pick<Call, "cutOff" | "isMutation"> {
-  readonly steps?: Steps | undefined
-}
-
 interface Waiter {
-  /** Whether it is a multi-step write, which stays in the queue until it ends. */
-  readonly holds: boolean
   /** Idempotent. */
   readonly resume: () => void
   readonly failIfLate: () => void
@@ -56,50 +57,52 @@ export class HeldWrites {
     this.connection = connection
   }
 
-  /** Runs a call once the earlier multi-step writes of its pipeline have ended. */
+  /** Runs a call once the earlier multi-step writes of its pipeline have ended. `callEffect` must send `call`. */
   inOrder<A>(
     pipeline: string,
-    tag: string,
-    write: Write,
+    call: Types.Mutable<Call>,
+    steps: Steps | undefined,
     callEffect: Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
-    if (write.steps === undefined && !this.queues.has(pipeline)) return callEffect
-    return Effect.andThen(this.untilFirst(pipeline, tag, write), callEffect)
+    if (steps !== undefined)
+      return Effect.andThen(
+        Effect.suspend(() =>
+          steps.end === undefined ? this.untilFirst(pipeline, call, (leave) => (steps.end = leave)) : Effect.void
+        ),
+        callEffect
+      )
+    if (!this.queues.has(pipeline)) return callEffect
+    const turn = this.untilFirst(pipeline, call, (leave) => (call.onQueued = leave))
+    return Effect.onExitPrimitive(Effect.andThen(turn, callEffect), () => void call.onQueued?.())
   }
 
-  private untilFirst(pipeline: string, tag: string, { cutOff, isMutation, steps }: Write) {
+  /** Joins the queue of a pipeline, and waits until all before it have left. `onJoin` gets the function to leave. */
+  private untilFirst(pipeline: string, { cutOff, isMutation, tag }: Call, onJoin: (leave: Leave) => void) {
     const { clock, later, timeoutMillis } = this.connection
     const notSent = Effect.failSync(() => noResponse(tag, "it could not be sent in time"))
     const turn = Effect.callback<void, StoreError>((resume) => {
-      if (steps?.end !== undefined) return resume(Effect.void)
       const sinceMillis = steadyMillis(clock)
       const waiter: Waiter = {
-        holds: steps !== undefined,
         resume: () => resume(Effect.void),
         failIfLate: () => !isMutation && steadyMillis(clock) - sinceMillis >= timeoutMillis() && resume(notSent)
       }
       const queue = this.queues.get(pipeline) ?? new Set()
-      if (!this.queues.has(pipeline)) waiter.resume()
       this.queues.set(pipeline, queue.add(waiter))
-      if (steps !== undefined)
-        steps.end = (isInOutage) => {
-          queue.delete(waiter)
-          later(() => this.advance(pipeline, isInOutage))
-        }
-      return Effect.sync(() => queue.delete(waiter))
+      onJoin((isInOutage = false) => {
+        if (queue.delete(waiter)) later(() => this.advance(pipeline, isInOutage))
+      })
+      if (queue.size === 1) waiter.resume()
     })
     return cutOff === undefined ? turn : Effect.raceFirst(turn, Effect.andThen(cutOff, notSent))
   }
 
   /**
-   * Resumes the waiting writes, up to the next multi-step one. Each reaches the send queue before `resume` returns. In
-   * an outage, the writes that have waited for their whole `timeout` fail. Otherwise each would have to wait until all
-   * earlier writes have timed out.
+   * Resumes the waiting writes, until one stays in the queue. In an outage, the writes that have waited for their whole
+   * `timeout` fail. Otherwise each would have to wait until all earlier writes have timed out.
    */
   private advance(pipeline: string, isInOutage: boolean): void {
     const queue = this.queues.get(pipeline) ?? new Set()
     for (const waiter of queue) {
-      if (!waiter.holds) queue.delete(waiter)
       if (isInOutage) waiter.failIfLate()
       waiter.resume()
       if (queue.has(waiter)) return
