@@ -5,6 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
+import * as Scheduler from "effect/Scheduler"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as SubscriptionRef from "effect/SubscriptionRef"
@@ -201,6 +202,20 @@ describe("the age of a view", () => {
         expect(yield* Effect.delay(View.current(view), "11 seconds")).toEqual(expected)
       }
       expect(runs).toBe(3)
+    }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+  it("a reader of an old view gets the new value, wherever the fiber that renews the view yields", () =>
+    Effect.gen(function* () {
+      for (let steps = 3; steps < 40; steps++) {
+        const server = MemoryBackend.make()
+        const reader = yield* FarStore.openProcess({ ...FarStore.remote(server), changes: () => Stream.never })
+        const writer = yield* FarStore.openProcess(server)
+        const view = yield* reader.run(
+          Effect.provideService(View.make(raw.keys("a", "b"), { maxAge: 100 }), Scheduler.MaxOpsBeforeYield, steps)
+        )
+        yield* writer.run(raw.set("a1", 1))
+        expect(yield* Effect.delay(View.current(view), 200), `with a yield every ${steps} steps`).toEqual(["a1"])
+      }
     }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
   it("a view that reads for longer than maxAge fails its readers only while its data keeps changing", () =>

@@ -32,8 +32,8 @@ export class CopyAge {
   private isAsking = false
   /** Set when a reader has failed. Later readers then fail without a wait, so that they don't pile up in an outage. */
   private error: StoreError | undefined = undefined
-  /** Released when a read or the wait for a confirmation has ended. */
-  private readonly stateChanged = Latch.makeUnsafe()
+  /** Opens when a read or the wait for a confirmation has ended, and is then replaced. */
+  private nextChange = Latch.makeUnsafe()
 
   constructor(confirm: Effect.Effect<boolean, StoreError>, maxMillis: number, clock: Clock.Clock, scope: Scope.Scope) {
     this.confirm = confirm
@@ -54,7 +54,7 @@ export class CopyAge {
       return Effect.tap(read, () => {
         this.lastRead = {}
         this.renew(startMillis)
-        return this.stateChanged.release
+        return this.noteChange()
       })
     })
   }
@@ -67,9 +67,13 @@ export class CopyAge {
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
     const isRecent = () =>
       this.lastCurrentMillis >= startMillis - this.maxMillis && this.lastCurrentMillis <= this.now()
-    const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.askStore, () => {
-      if (isRecent()) return Effect.void
-      return this.error === undefined ? Effect.andThen(this.stateChanged.await, wait) : Effect.fail(this.error)
+    const wait: Effect.Effect<void, StoreError> = Effect.suspend(() => {
+      // The fiber may yield at each of the next steps, and must not miss a change meanwhile.
+      const { nextChange } = this
+      return Effect.flatMap(this.askStore, () => {
+        if (isRecent()) return Effect.void
+        return this.error === undefined ? Effect.andThen(nextChange.await, wait) : Effect.fail(this.error)
+      })
     })
     if (isRecent()) return wait
     const orElse = () => Effect.fail((this.error = this.tooOld()))
@@ -90,10 +94,16 @@ export class CopyAge {
         if (response.success) this.renew(startMillis)
         else this.markOutdated()
       }
-      yield* this.stateChanged.release
+      yield* this.noteChange()
     })
     return Effect.forkIn(asked, this.scope, { startImmediately: true })
   })
+
+  private noteChange(): Effect.Effect<unknown> {
+    const { nextChange } = this
+    this.nextChange = Latch.makeUnsafe()
+    return nextChange.open
+  }
 
   private now(): number {
     return this.clock.currentTimeMillisUnsafe()
