@@ -12,6 +12,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -81,8 +82,8 @@ export class GroupTake<A> {
   private taken = 0
   /** Number of fibers for which the running attempt tries to take. */
   private fibers = 0
-  /** Callbacks of fibers that were interrupted while an item was being taken for them. */
-  private interrupted: Array<() => void> = []
+  /** Set while fibers wait that were interrupted when an item was being taken for them. */
+  private delivered: Deferred.Deferred<void> | undefined = undefined
 
   constructor(storeService: StoreShape, store: StoreKey<any>) {
     this.storeService = storeService
@@ -145,15 +146,15 @@ export class GroupTake<A> {
         this.waiting.remove(position)
         // `grace.wait` ends this wait at the deadline of the interruption. Without that limit it could take very long,
         // because the first fiber keeps retrying during an outage.
-        return isTakenFor ? this.storeService.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
+        return isTakenFor ? this.storeService.engine.grace.wait(this.untilAllDelivered(), Effect.void) : Effect.void
       })
     })
   }
 
   /** Waits until each item that was taken has reached a fiber or is back in the collection. */
-  private readonly allDelivered: Effect.Effect<void> = Effect.callback((resume) => {
-    this.interrupted.push(() => resume(Effect.void))
-  })
+  private untilAllDelivered(): Effect.Effect<void> {
+    return Deferred.await((this.delivered ??= Deferred.makeUnsafe()))
+  }
 
   private takeForAll(source: Source<A>): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
     const presentFibers = () => Math.min(this.maxFibers, 1 + this.waiting.length)
@@ -165,7 +166,7 @@ export class GroupTake<A> {
       // A new attempt begins, so the previous attempt has taken nothing. Interrupted fibers need not wait for its
       // items.
       this.taken = 0
-      if (this.interrupted.length > 0) queueMicrotask(() => this.taken === 0 && this.notifyInterrupted())
+      if (this.delivered !== undefined) queueMicrotask(() => this.taken === 0 && this.notifyInterrupted())
       return this.fibers
     }
     this.fibers = 0
@@ -224,7 +225,9 @@ export class GroupTake<A> {
   }
 
   private notifyInterrupted(): void {
-    for (const notify of this.interrupted.splice(0)) notify()
+    const { delivered } = this
+    this.delivered = undefined
+    if (delivered !== undefined) Deferred.doneUnsafe(delivered, Effect.void)
   }
 }
 
