@@ -81,11 +81,12 @@ export class LocalPriority {
   }
 
   /**
-   * Waits until a transaction loses or changes its priority. Ends immediately if the last one has ended since `blocks`.
+   * Waits until a transaction loses or changes its priority, from now on. Get it in the same step as the result of
+   * `blocks`, because the fiber may yield before it runs the wait.
    */
-  readonly changed: Effect.Effect<void> = Effect.suspend(() =>
-    this.isInUse ? Deferred.await((this.change ??= Deferred.makeUnsafe())) : Effect.void
-  )
+  get changed(): Effect.Effect<void> {
+    return this.isInUse ? Deferred.await((this.change ??= Deferred.makeUnsafe())) : Effect.void
+  }
 
   /**
    * Gives a transaction priority, unless it has that already. If an earlier transaction with priority has read one of
