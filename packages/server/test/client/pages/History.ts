@@ -180,7 +180,7 @@ export const play = (plan: Plan): Promise<Pick<World, "counts" | "log" | "violat
   const prng = new Prng(plan.seed)
   const sim = new Sim({ seed: prng.chance(0.5) ? plan.seed : undefined, idleIterations: 1 })
   const played = Effect.gen(function* () {
-    const world = new World(sim, prng, yield* Effect.context<never>())
+    const world = new World(sim, prng, yield* Effect.context<never>(), plan.meanYieldBudget)
     const history = new History(world, plan)
     const direct = Effect.flatMap(FarStore.openProcess(history.cluster.store), ({ run }) => run(history.play))
     const exit = yield* Fiber.await(world.addHost("director").start(Effect.scoped(direct)))

@@ -1,5 +1,6 @@
 /** A history as plain data, so that a failure can shrink. Any of its steps can be left out. */
 import { Prng } from "@weft/domain/testing/Prng"
+import { drawYieldBudget } from "../simulation/World.ts"
 import { type FaultName, faultNames } from "./faults.ts"
 import type { Mutation } from "./Ledger.ts"
 import * as Model from "./model.ts"
@@ -26,6 +27,8 @@ export type Step = Action & { readonly atMillis: number; readonly page: number }
 export interface Plan {
   /** Decides the times of messages and the order of tasks. */
   readonly seed: number
+  /** See `World`. */
+  readonly meanYieldBudget?: number | undefined
   /** See `Cluster`. */
   readonly storeFaultRate: number | undefined
   readonly hasReplicas: boolean
@@ -102,6 +105,7 @@ export const planOf = (seed: number): Plan => {
   const has = (word: string) => steps.some((step) => step.kind === "fault" && step.name.includes(word))
   return {
     seed,
+    meanYieldBudget: drawYieldBudget(seed),
     storeFaultRate: has("store") || prng.chance(0.15) ? prng.pick([0, 0, 0.015]) : undefined,
     hasReplicas: has("replica"),
     messageFaultRate: prng.pick([0, 0, 0, 0.02]),
@@ -120,6 +124,7 @@ export const shrink = async (failing: Plan, fails: (plan: Plan) => Promise<boole
   }
   for (let before = Number.POSITIVE_INFINITY; plan.steps.length < before;) {
     before = plan.steps.length
+    if (plan.meanYieldBudget !== undefined) await attempt({ meanYieldBudget: undefined })
     if (plan.messageFaultRate > 0) await attempt({ messageFaultRate: 0 })
     if (plan.storeFaultRate !== undefined) await attempt({ storeFaultRate: undefined })
     if (plan.loginMillis < calmLoginMillis) await attempt({ loginMillis: calmLoginMillis })

@@ -82,6 +82,7 @@ class History implements FaultContext {
     const activities: Array<Activity> = [isOfOrder ? "pay" : prng.pick(["note", "pay", "pay"] as const)]
     if (!isOfOrder && prng.chance(0.6)) activities.push(prng.pick(["lock", "lock", "queue"] as const))
     if (!isOfOrder && prng.chance(0.3)) activities.push(prng.pick(["note", "pay", "queue"] as const))
+    if (world.meanYieldBudget !== undefined && prng.chance(0.6)) activities.push("rows")
     const version = () => this.cluster.machine.version
     const burstMillis = isOfOrder ? 300 : 4000
     const shared = { ledger: this.ledger, version, activities, burstMillis, running: this.running }
@@ -138,6 +139,10 @@ class History implements FaultContext {
         from: cluster.machine.version
       })
       const record = Stream.runForEach(changes, (change) => {
+        if (change._tag === "Deleted" && cell === "cells") {
+          this.ledger.removed.push({ op: change.oldValue.op, version: change.version })
+          return Effect.sync(() => world.note("store: removed a row", change.oldValue.op))
+        }
         if (!("value" in change)) return Effect.sync(() => world.violate(`the store has reported ${change._tag}`))
         const { value, version } = change
         this.ledger.writes[cell as Cell].push({
@@ -220,9 +225,10 @@ class History implements FaultContext {
     const { payload, tag } = request
     const text = payload instanceof Uint8Array ? Buffer.from(payload).toString() : JSON.stringify(payload)
     const ops = text.match(/[a-z]+\.[a-z]+\d+;/g) ?? []
-    // A take has no name in its payload.
-    const polls = this.ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
-    for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : ops) this.ledger.doubled.add(each)
+    // A take or a removal has no name in its payload.
+    const kind = { "inbox.pollUpTo": "poll", "cells.removeFirst": "removal" }[tag]
+    const open = this.ledger.calls.filter((call) => call.op.startsWith(`${user}.${kind}`) && call.outcome === undefined)
+    for (const each of kind === undefined ? ops : open.map((call) => call.op)) this.ledger.doubled.add(each)
     const [millis, server] = [maxMillis ** world.prng.unit(), world.prng.pick(serverNames)]
     world.note("fault: doubled request", `${tag} ${ops[0] ?? user}, to ${server} in ${Math.round(millis)} ms`)
     this.doubling++

@@ -6,12 +6,20 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
+import { Prng } from "@weft/domain/testing/Prng"
 import type { Sim } from "@weft/domain/testing/Sim"
 
 type Task = () => void
 
 /** A timer that is due within this time fires, in milliseconds. Sums of times have rounding errors. */
 const roundingMillis = 1e-4
+
+/** The smallest yield budget, in steps of a fiber. It lets a fiber that was resumed reach its `withoutYields`. */
+const minYieldBudget = 4
+
+/** About once in this many steps, a yield lasts long enough for a message or a commit to arrive meanwhile. */
+const stepsPerLongYield = 300
+const maxYieldMillis = 4
 
 export class Host {
   readonly name: string
@@ -20,6 +28,8 @@ export class Host {
   /** The time of the simulation at which it last resumed after a stop. */
   wokeMillis = Number.NEGATIVE_INFINITY
   isRunning = true
+  /** The fibers that have used up their yield budget, and have not continued yet. */
+  readonly yielded = new Set<Fiber.Fiber<unknown, unknown>>()
   private readonly sim: Sim
   private readonly context: Context.Context<never>
   private readonly seed: number
@@ -28,19 +38,12 @@ export class Host {
   private suspendedAt: number | undefined
   private suspendedMillis = 0
 
-  /** `context` is that of the simulation. */
-  constructor(sim: Sim, context: Context.Context<never>, name: string, seed: number) {
+  /** `context` is that of the simulation. `World` explains `meanYieldBudget`. */
+  constructor(sim: Sim, context: Context.Context<never>, name: string, seed: number, meanYieldBudget?: number) {
     this.name = name
     this.sim = sim
     this.seed = seed
-    const { flush, scheduleTask } = sim.makeDispatcher()
-    const dispatcher = { flush, scheduleTask: (task: Task) => scheduleTask(() => this.whenRunning(task), 0) }
-    const scheduler: Scheduler.Scheduler = {
-      executionMode: sim.executionMode,
-      // A commit of another host can resume a fiber. It must not run either.
-      shouldYield: (fiber) => !this.isRunning || sim.shouldYield(fiber),
-      makeDispatcher: () => dispatcher
-    }
+    const scheduler = this.makeScheduler(meanYieldBudget)
     this.context = context.pipe(Context.add(Clock.Clock, this.makeClock()), Context.add(Scheduler.Scheduler, scheduler))
   }
 
@@ -71,6 +74,40 @@ export class Host {
   whenRunning(task: Task): void {
     if (this.isRunning) task()
     else this.parked.push(task)
+  }
+
+  private makeScheduler(meanYieldBudget: number | undefined): Scheduler.Scheduler {
+    const { sim, yielded } = this
+    const { flush, scheduleTask } = sim.makeDispatcher()
+    const prng = new Prng(this.seed)
+    /** The next task that is scheduled continues this fiber. */
+    let yielding: Fiber.Fiber<unknown, unknown> | undefined
+    const dispatcher = {
+      flush,
+      scheduleTask: (task: Task) => {
+        const fiber = yielding
+        yielding = undefined
+        const run = () => {
+          if (fiber !== undefined) yielded.delete(fiber)
+          task()
+        }
+        if (fiber !== undefined && prng.below(stepsPerLongYield) < meanYieldBudget!)
+          sim.after(maxYieldMillis * prng.unit(), () => this.whenRunning(run))
+        else scheduleTask(() => this.whenRunning(run), 0)
+      }
+    }
+    return {
+      executionMode: sim.executionMode,
+      shouldYield: (fiber) => {
+        // A commit of another host can resume a fiber. It must not run either.
+        if (!this.isRunning || sim.shouldYield(fiber)) return true
+        if (meanYieldBudget === undefined || fiber.currentOpCount < minYieldBudget) return false
+        if (prng.below(meanYieldBudget) > 0) return false
+        yielded.add((yielding = fiber))
+        return true
+      },
+      makeDispatcher: () => dispatcher
+    }
   }
 
   private get steadyMillis(): number {

@@ -20,6 +20,11 @@ export interface Call {
   readonly pipeline: string
   /** Rises with the start of each call. */
   readonly number: number
+  /**
+   * The number of the last call that began while the fiber of this call had yielded. That call may come first, because
+   * no code can tell a yield within the first steps of a call from one just before them.
+   */
+  lastNumber: number
   /** `ok`, `Overdrawn`, `NotUnique`, `interrupted`, or the reason of a `StoreError`. `undefined` until the call has ended. */
   outcome?: string
   result?: unknown
@@ -56,6 +61,8 @@ export interface Following {
 
 export class Ledger {
   readonly writes: Record<Cell, Array<Write>> = { note: [], guarded: [], account: [], cells: [] }
+  /** The values that were removed from the map, each with the version of its removal. */
+  readonly removed: Array<Pick<Write, "op" | "version">> = []
   readonly calls: Array<Call> = []
   readonly holds: Array<Hold> = []
   readonly streams: Array<Following> = []

@@ -25,7 +25,10 @@ const crowd = 5
 /** All writes of a user share that lane, which is busy with this many calls (`Lane.ts`). */
 const busyCalls = 8
 
-export type Activity = "note" | "pay" | "lock" | "queue"
+export type Activity = "note" | "pay" | "lock" | "queue" | "rows"
+
+/** Each user also has a range of the map for itself, its *rows*. It begins at a multiple of this key. */
+const firstRow = 100
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
 
@@ -72,6 +75,9 @@ export class User {
   private count = 0
   /** Its payments that have not ended. */
   private readonly paying = new Set<Call>()
+  /** The fibers of its calls that have not ended. */
+  private readonly fibers = new Map<Call, Fiber.Fiber<unknown, unknown>>()
+  private readonly rows: { readonly from: number; readonly until: number }
 
   constructor(world: World, host: Host, shared: Shared) {
     this.host = host
@@ -81,6 +87,8 @@ export class User {
     this.activities = shared.activities
     this.burstMillis = shared.burstMillis
     this.running = shared.running
+    const from = firstRow * world.hosts.length
+    this.rows = { from, until: from + firstRow }
   }
 
   /** Opens the streams, and waits for `begin`. */
@@ -101,13 +109,14 @@ export class User {
     this.repeat(bursts, this.burstMillis)
     if (this.activities.includes("lock")) this.repeat(this.holdLock, 700)
     if (this.activities.includes("queue")) this.repeat(this.handleItem, 1500)
+    if (this.activities.includes("rows")) this.repeat(this.replaceRows, 300)
   }
 
   /** Starts a few calls. None waits for the one before. */
   burst(): void {
     const { prng } = this.world
     if (prng.chance(0.1)) return this.crowd()
-    const kinds = this.activities.filter((activity) => activity !== "lock")
+    const kinds = this.activities.filter((activity) => activity !== "lock" && activity !== "rows")
     let kind = prng.pick(kinds)
     for (let left = prng.between(1, 4); left > 0; left--) {
       if (prng.chance(0.2)) kind = prng.pick(kinds)
@@ -172,16 +181,20 @@ export class User {
     hold?: Hold,
     onStart?: (call: Call) => void
   ): Effect.Effect<Call, never, Remote> {
-    return Effect.suspend(() => {
+    return Effect.withFiber((fiber) => {
       const { calls } = this.ledger
-      const call: Call = { op, pipeline: `${this.host.name} ${member}`, number: calls.length, hold }
+      const number = calls.length
+      const call: Call = { op, pipeline: `${this.host.name} ${member}`, number, lastNumber: number, hold }
       calls.push(call)
+      for (const [earlier, itsFiber] of this.fibers) if (this.host.yielded.has(itsFiber)) earlier.lastNumber = number
+      this.fibers.set(call, fiber)
       onStart?.(call)
       const open = calls.filter((each) => each.outcome === undefined && each.op.startsWith(`${this.host.name}.`))
       if (this.paying.size >= crowd || open.length >= busyCalls) for (const each of this.paying) each.isCrowded = true
       this.world.trace(`call ${op}`)
       const recorded = Effect.onExit(send, (exit) =>
         Effect.sync(() => {
+          this.fibers.delete(call)
           call.outcome = outcomeOf(exit)
           call.endVersion = this.version()
           if (Exit.isSuccess(exit)) call.result = exit.value
@@ -253,6 +266,26 @@ export class User {
   private setCell(balance: number): Work {
     const op = this.name("cell")
     return this.call("cells", op, remote.cells.set(this.world.prng.below(12), { op, balance }))
+  }
+
+  /** Writes and removes its rows. Each call begins when the one before has ended, or without waiting for that. */
+  private readonly replaceRows: Work = Effect.gen({ self: this }, function* () {
+    const { prng } = this.world
+    for (let left = prng.between(2, 6); left > 0; left--) {
+      const call = prng.chance(0.4) ? this.removeRows() : this.setRow()
+      const work = prng.chance(0.1) ? Effect.timeoutOption(call, prng.between(1, 12)) : call
+      if (prng.chance(0.5)) yield* work
+      else this.start(work)
+    }
+  })
+
+  private setRow(): Work {
+    const op = this.name("row")
+    return this.call("cells", op, remote.cells.set(this.rows.from + this.world.prng.below(12), { op, balance: 0 }))
+  }
+
+  private removeRows(): Work {
+    return this.call("cells", this.name("removal"), remote.cells.removeRange(this.rows))
   }
 
   private offer(): Work {

@@ -14,12 +14,14 @@ const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
 const isWithdrawnBefore = ({ version }: Write, call: Call, { doubled }: Ledger): boolean =>
   call.isWithdrawn === true && call.endVersion! < version && !(call.isCrowded === true && doubled.has(call.op))
 
+const isRemoval = ({ op }: Call): boolean => op.includes("removal")
+
 const cellOf = ({ pipeline }: Call): Cell | undefined =>
   ({ note: "note", guarded: "guarded", pay: "account", cells: "cells" } as const)[pipeline.split(" ")[1]!]
 
 function* outcomes(ledger: Ledger): Generator<string> {
   const writes = Map.groupBy(Object.values(ledger.writes).flat(), ({ op }) => op)
-  const calls = ledger.calls.filter((call) => cellOf(call) !== undefined)
+  const calls = ledger.calls.filter((call) => cellOf(call) !== undefined && !isRemoval(call))
   for (const [op, copies] of Map.groupBy(calls, (call) => call.op)) {
     const [write, ...more] = writes.get(op) ?? []
     if (more.length > 0) yield `outcome: ${op} has taken effect ${more.length + 1} times`
@@ -53,9 +55,24 @@ function* order(ledger: Ledger): Generator<string> {
     if (copies === undefined || copies.some((call) => !isOpen(call) && mayHaveWritten(call, ledger))) continue
     if (copies[0]!.mayWait === true) continue
     const last = lastOf.get(copies[0]!.pipeline)
-    const call = copies.find(({ number }) => number >= (last?.number ?? 0))
+    const call = copies.find(({ lastNumber }) => lastNumber >= (last?.number ?? 0))
     if (call === undefined) yield `order: ${op} has taken effect after ${last!.op}`
-    else lastOf.set(call.pipeline, call)
+    else if (call.number >= (last?.number ?? 0)) lastOf.set(call.pipeline, call)
+  }
+}
+
+/** A removal removes the rows that its user has written before, and none that it writes afterwards. */
+function* removals(ledger: Ledger): Generator<string> {
+  const { calls, removed, writes } = ledger
+  for (const row of calls.filter(({ op, outcome }) => op.includes("row") && outcome === "ok")) {
+    const own = calls.filter((call) => isRemoval(call) && call.pipeline === row.pipeline)
+    const removedAt = removed.find(({ op }) => op === row.op)?.version
+    const mayFollow = (call: Call) =>
+      call.lastNumber >= row.number || (ledger.doubled.has(call.op) && refusals.has(call.outcome!))
+    if (removedAt !== undefined && !own.some(mayFollow)) yield `order: an earlier removal has removed ${row.op}`
+    const goneAt = removedAt ?? writes.cells.find(({ after }) => after === row.op)?.version ?? Infinity
+    const next = own.find(({ number, outcome }) => number > row.lastNumber && outcome === "ok")
+    if (next !== undefined && goneAt > next.endVersion!) yield `order: ${next.op} has left ${row.op}`
   }
 }
 
@@ -136,6 +153,7 @@ export const checkStreams = (ledger: Ledger, recentCommits: number): ReadonlyArr
 export const checkCalls = (ledger: Ledger): ReadonlyArray<string> => [
   ...outcomes(ledger),
   ...order(ledger),
+  ...removals(ledger),
   ...fences(ledger),
   ...items(ledger)
 ]

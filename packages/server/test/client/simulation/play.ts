@@ -10,7 +10,7 @@ import { Sim } from "@weft/domain/testing/Sim"
 import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import type { Cluster } from "./Cluster.ts"
 import type { Network } from "./Network.ts"
-import { World } from "./World.ts"
+import { drawYieldBudget, World } from "./World.ts"
 
 interface Playable {
   readonly cluster: Cluster
@@ -25,7 +25,7 @@ export const playHistory = (seed: number, make: (world: World) => Playable): Pro
   // With a seed, tasks that are ready run in any order. Without one, they run as Effect's own scheduler has them.
   const sim = new Sim({ seed: prng.chance(0.5) ? seed : undefined, idleIterations: 1 })
   const played = Effect.gen(function* () {
-    const world = new World(sim, prng, yield* Effect.context<never>())
+    const world = new World(sim, prng, yield* Effect.context<never>(), drawYieldBudget(seed))
     const history = make(world)
     const { cluster, network } = history
     const direct = Effect.gen(function* () {

@@ -13,7 +13,8 @@ import { count, expectNoViolations, first, kindsOf, timeout } from "./play.ts"
 const mustOccur = [
   ...kindsOf("fault", faultNames),
   ...kindsOf("fault", ["delayed request", "delayed response", "lost request", "lost response", "doubled request"]),
-  ...kindsOf("fault", ["call to the store", "wrong clock", "reconnect in a busy store"]),
+  ...kindsOf("fault", ["call to the store", "wrong clock", "reconnect in a busy store", "small yield budgets"]),
+  "store: removed a row",
   ...kindsOf("call", ["ok", "Overdrawn", "NotUnique", "CommitUnknown", "Unavailable", "Denied", "interrupted"]),
   ...kindsOf("call", ["withdrawn", "withdrawn in a crowd"]),
   ...kindsOf("batch", ["sent", "sent again"]),
