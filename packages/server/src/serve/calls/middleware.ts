@@ -18,7 +18,7 @@ import { needsOf, permitted, permittedStream, type Target } from "../../auth/per
 import { refusals } from "../../auth/refusals.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
 import { isWithdrawal } from "../../protocol/calls/callId.ts"
-import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
+import { type Order, orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { respondWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
@@ -83,6 +83,15 @@ const laneOf = (target: Target | undefined): LaneName => {
   if (target?.isKeepAlive === true) return "keepAlive"
   if (target === undefined || target.waits) return "wait"
   return target.isWrite ? "write" : "read"
+}
+
+/** Returns the position of a call in its pipeline, or `undefined` if the call may take effect in any order. */
+const orderToKeep = (target: GuardedTarget | undefined, lane: LaneName, headers: Headers): Order | undefined => {
+  if (target?.isRepeatable === true || lane === "wait" || lane === "keepAlive") return undefined
+  const order = orderOf(headers[orderHeader])
+  // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the last
+  // committed call (`pipelineEntries.ts`), and partitions share no cell.
+  return target?.circuitBreakerOf === undefined || order?.isMutation === true ? order : undefined
 }
 
 /**
@@ -243,14 +252,9 @@ export const guards = (limits: WorkLimits): Guards => {
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
         const withdraws = mayBeWithdrawn && isWithdrawal(headers)
-        const order =
-          withdraws || isRepeatable || lane === "wait" || lane === "keepAlive"
-            ? undefined
-            : orderOf(headers[orderHeader])
-        // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the
-        // last committed call (`pipelineEntries.ts`), and partitions share no cell.
+        const order = withdraws ? undefined : orderToKeep(target, lane, headers)
         const response =
-          order === undefined || (target?.circuitBreakerOf !== undefined && !order.isMutation)
+          order === undefined
             ? guarded(payload, call, withdraws)
             : pipelines.call(
                 client,
