@@ -3,7 +3,7 @@
  * calls still run. Before a call commits, a check refuses it if it would overtake an earlier call.
  */
 import { assert, it } from "@effect/vitest"
-import { Cause, Effect, Fiber, identity, Latch, Layer, Schema } from "effect"
+import { Cause, Effect, Fiber, identity, Latch, Layer, Scheduler, Schema } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
 import { TestClock } from "effect/testing"
 import { DCounter, DRef, Store } from "@weft/domain"
@@ -199,6 +199,22 @@ it.effect(
       yield* Effect.yieldNow
       assert.strictEqual(writes, 64)
     })
+)
+
+it.effect("a call that is interrupted as it arrives holds up no later call, wherever its fiber has yielded", () =>
+  Effect.gen(function* () {
+    for (let steps = 1; steps < 10; steps++) {
+      const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
+      const call = (number: number, work: Effect.Effect<void>) =>
+        pipelines.call(client, { pipeline: "a", number, previous: number - 1, followsUnknown: false }, (pipelined) =>
+          pipelined.afterEarlier(work)
+        ) as Effect.Effect<void>
+      Effect.runForkWith(Scheduler.MaxOpsBeforeYield.context(steps))(call(1, Effect.never)).interruptUnsafe()
+      yield* Effect.replicateEffect(Effect.yieldNow, 20)
+      const later = yield* Effect.forkChild(call(2, Effect.void), { startImmediately: true })
+      assert.isDefined(later.pollUnsafe(), `with a yield every ${steps} steps`)
+    }
+  })
 )
 
 it.effect("if a whole burst fails, only the first failure is reported to the later calls", () =>

@@ -99,8 +99,8 @@ export class Pipelines {
   private readonly connections = new WeakMap<ServerClient, Connection>()
 
   /**
-   * Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. `functionName` is set
-   * for the call of a server function.
+   * Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive, and run the
+   * result once. `functionName` is set for the call of a server function.
    */
   call<A>(
     client: ServerClient,
@@ -109,26 +109,31 @@ export class Pipelines {
     functionName?: string
   ): AnyEffect<A> {
     const { bursts, pipelines } = this.connectionOf(client)
-    return Effect.withFiber((fiber) => {
-      const pipeline =
-        pipelines.get(order.pipeline) ??
-        newPipeline(pipelines, order.pipeline, functionName !== undefined && bursts.has(functionName))
-      const call = new PipelinedCall(order, pipeline, noteArrival(pipeline, order))
+    let call: PipelinedCall | undefined
+    const started = Effect.withFiber((fiber) => {
+      const followsBurst = functionName !== undefined && bursts.has(functionName)
+      const pipeline = pipelines.get(order.pipeline) ?? newPipeline(pipelines, order.pipeline, followsBurst)
+      call = new PipelinedCall(order, pipeline, noteArrival(pipeline, order))
       pipeline.open++
-      return Effect.onExitPrimitive(run(call, fiber), (exit) => {
-        if (Exit.isSuccess(exit)) pipeline.successes++
-        // A call behind a failure is in the failed range already. Failed mutations need not be remembered: the
-        // pipeline's entry in the store tells which one is next.
-        const reason =
-          call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(call, exit) : undefined
-        if (reason !== undefined) noteFailure(pipeline, order.number, reason)
-        if (--pipeline.open === 0 && pipeline.failed === undefined) pipelines.delete(order.pipeline)
-        if (pipeline.open === 0 && functionName !== undefined) {
-          if (pipeline.arrivals > 1) bursts.add(functionName)
-          else bursts.delete(functionName)
-        }
-        return void call.end()
-      })
+      return run(call, fiber)
+    })
+    // The handler is installed before the call joins its pipeline. If the fiber could yield and be interrupted in
+    // between, the later calls would wait for this one forever.
+    return Effect.onExitPrimitive(started, (exit) => {
+      if (call === undefined) return undefined
+      const { pipeline } = call
+      if (Exit.isSuccess(exit)) pipeline.successes++
+      // A call behind a failure is in the failed range already. Failed mutations need not be remembered: the
+      // pipeline's entry in the store tells which one is next.
+      const reason =
+        call.earlierFailure === undefined && order.isMutation !== true ? retryReasonOf(call, exit) : undefined
+      if (reason !== undefined) noteFailure(pipeline, order.number, reason)
+      if (--pipeline.open === 0 && pipeline.failed === undefined) pipelines.delete(order.pipeline)
+      if (pipeline.open === 0 && functionName !== undefined) {
+        if (pipeline.arrivals > 1) bursts.add(functionName)
+        else bursts.delete(functionName)
+      }
+      return void call.end()
     })
   }
 
