@@ -12,6 +12,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as RpcServer from "effect/rpc/RpcServer"
+import * as Scheduler from "effect/Scheduler"
 import * as Scope from "effect/Scope"
 import type * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
@@ -89,6 +90,16 @@ const onDemand = Effect.fnUntraced(function* <A>(start: Effect.Effect<A>) {
   return Effect.andThen(isNeeded.open, Fiber.join(fiber))
 })
 
+/**
+ * Opens `isRunning` when the `RpcServer` takes the messages of a protocol. Until then, `effect/rpc` buffers them, and
+ * loses one if its fiber yields on the way to that buffer. So no connection may begin earlier.
+ */
+const reportingRun = (protocol: RpcServer.Protocol["Service"], isRunning: Latch.Latch): typeof protocol => ({
+  ...protocol,
+  run: (receive) =>
+    Effect.provideService(Effect.andThen(isRunning.open, protocol.run(receive)), Scheduler.PreventSchedulerYield, true)
+})
+
 /** Runs until the scope ends. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
@@ -122,11 +133,15 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
     ])
     // This uses `RpcServer.make`, because `RpcServer.layer` does not take `onRequest`.
     const made = RpcServer.make(group, { ...options, onRequest })
+    const isRunning = Latch.makeUnsafe()
     const running = Layer.effectDiscard(
-      Effect.forkScoped(Effect.updateService(made, RpcServer.Protocol, options.wrapProtocol))
+      Effect.forkScoped(
+        Effect.updateService(made, RpcServer.Protocol, (own) => options.wrapProtocol(reportingRun(own, isRunning)))
+      )
     )
     const layer = Layer.fresh(Layer.provide(running, [protocol, Layer.succeedContext(options.handlers)]))
     yield* Layer.buildWithScope(layer, yield* Scope.fork(calls))
+    yield* isRunning.await
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
