@@ -96,6 +96,9 @@ export class Cluster {
   /** Starts any server. */
   launch(name: string, served: Layer.Layer<never, unknown, Backend>): void {
     const host = this.world.addHost(name)
+    // `effect/rpc` starts a fiber for each call, and a server takes the order in which these reach it for their order of
+    // arrival. No application code runs in these first steps, so none can use up their budget.
+    host.minFirstBudget = 32
     const server = Layer.provide(served, this.storeOf(host))
     const fiber = host.start(Effect.provideService(Layer.launch(server), OpenPort, () => this.network.listen(host)))
     this.servers.set(name, { host, fiber })

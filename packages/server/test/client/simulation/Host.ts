@@ -30,6 +30,8 @@ export class Host {
   isRunning = true
   /** The fibers that have used up their yield budget, and have not continued yet. */
   readonly yielded = new Set<Fiber.Fiber<unknown, unknown>>()
+  /** The smallest yield budget of a fiber that has just been started. */
+  minFirstBudget = minYieldBudget
   private readonly sim: Sim
   private readonly context: Context.Context<never>
   private readonly seed: number
@@ -80,6 +82,8 @@ export class Host {
     const { sim, yielded } = this
     const { flush, scheduleTask } = sim.makeDispatcher()
     const prng = new Prng(this.seed)
+    /** Whether each fiber is in its first run. */
+    const isNew = new WeakMap<Fiber.Fiber<unknown, unknown>, boolean>()
     /** The next task that is scheduled continues this fiber. */
     let yielding: Fiber.Fiber<unknown, unknown> | undefined
     const dispatcher = {
@@ -101,8 +105,11 @@ export class Host {
       shouldYield: (fiber) => {
         // A commit of another host can resume a fiber. It must not run either.
         if (!this.isRunning || sim.shouldYield(fiber)) return true
-        if (meanYieldBudget === undefined || fiber.currentOpCount < minYieldBudget) return false
+        if (meanYieldBudget === undefined) return false
+        if (fiber.currentOpCount === 1) isNew.set(fiber, !isNew.has(fiber))
+        if (fiber.currentOpCount < (isNew.get(fiber) === true ? this.minFirstBudget : minYieldBudget)) return false
         if (prng.below(meanYieldBudget) > 0) return false
+        isNew.set(fiber, false)
         yielded.add((yielding = fiber))
         return true
       },
