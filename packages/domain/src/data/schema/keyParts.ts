@@ -74,3 +74,7 @@ export const boundsOf = (ast: AST): Schema.Codec<unknown, unknown> => {
   )
   return members.length > 1 ? Schema.Union(members) : members[0]!
 }
+
+/** Whether the key of a record accepts all strings, and stores them as they are. */
+export const isEveryString = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined

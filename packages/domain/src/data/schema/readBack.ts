@@ -19,6 +19,7 @@ import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Exit from "effect/Exit"
 import * as Formatter from "effect/Formatter"
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Redacted from "effect/Redacted"
@@ -28,7 +29,8 @@ import type * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../core/values/Shape.ts"
 import { Layouts } from "../../core/values/ShapeLayout.ts"
 import { rewriteAll } from "./astCopies.ts"
-import { isStamp, typeIdOf } from "./keyParts.ts"
+import { isPlain } from "./json/unknownJson.ts"
+import { isEveryString, isStamp, typeIdOf } from "./keyParts.ts"
 import { unlessWriteOnly } from "./writeOnly.ts"
 
 /** A part of a value that reads back as something else. */
@@ -65,32 +67,22 @@ export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
   )
 }
 
-const memoize = <A>(make: (ast: SchemaAST.AST) => A): ((ast: SchemaAST.AST) => A) => {
-  const known = new WeakMap<SchemaAST.AST, A>()
-  return (ast) => {
-    if (!known.has(ast)) known.set(ast, make(ast))
-    return known.get(ast)!
-  }
-}
-
 const isJson = (ast: SchemaAST.AST): boolean =>
-  ast._tag === "Declaration"
-    ? /^effect\/schema\/(Mutable)?Json$/.test((ast.annotations?.["representation"] as { id?: string })?.id ?? "")
-    : ast._tag === "Unknown" || ast._tag === "Any" || ast._tag === "ObjectKeyword"
+  ["Unknown", "Any", "ObjectKeyword"].includes(ast._tag) || /^effect\/schema\/(Mutable)?Json$/.test(typeIdOf(ast))
 
 /** `Schema.Defect` keeps the name and message of an error, and is meant to lose the rest. */
 const isDefect = (ast: SchemaAST.AST): boolean =>
   ast._tag === "Unknown" && ast.encoding !== undefined && isJson(ast.encoding[0].to)
 
 /** Whether a value of one member of a union may be taken for a value of another. */
-export const hasOverlap = memoize((union) => {
+export const hasOverlap = memoize((union: SchemaAST.AST) => {
   const shape = Shape.of({ ast: union })
   return new Layouts(shape).hasOverlap(shape)
 })
 
-const equivalenceOf = memoize((ast) => Schema.toEquivalence(Schema.make<Schema.Top>(ast)))
+const equivalenceOf = memoize((ast: SchemaAST.AST) => Schema.toEquivalence(Schema.make<Schema.Top>(ast)))
 
-const guardOf = memoize((ast) => Schema.is(Schema.make<Schema.Top>(ast)))
+const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(Schema.make<Schema.Top>(ast)))
 
 /** Whether some values of a Schema would not read back. Then each value must be checked by `findRoundTripDiff`. */
 export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
@@ -160,9 +152,6 @@ export const readableEncoder = <E, RD, RE>(schema: Schema.Constraint, codec: Sch
   const tryDecode = (encoded: E) => unlessWriteOnly(decode(encoded) as Effect.Effect<unknown, Schema.SchemaError>)
   return (value: unknown) => Effect.tap(encode(value), tryDecode)
 }
-
-const isEveryString = (ast: SchemaAST.AST): boolean =>
-  ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined
 
 /**
  * Compares a value with what was read back from its bytes. Returns the first difference, or `undefined`.
@@ -294,9 +283,6 @@ const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [nu
   if (parameters === 1) return items.map((item) => [0, item])
   return items.every(Array.isArray) ? items.flatMap((entry) => [...entry.slice(0, parameters).entries()]) : undefined
 }
-
-const isPlain = (value: unknown): value is Fields =>
-  Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
 
 const jsonDiff = (written: unknown, read: unknown): RoundTripDiff | undefined => {
   if (Object.is(written, read)) return undefined

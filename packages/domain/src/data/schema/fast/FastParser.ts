@@ -19,7 +19,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaParser from "effect/SchemaParser"
 import { dateFromString } from "effect/SchemaTransformation"
 import { copy } from "../astCopies.ts"
-import { typeIdOf } from "../keyParts.ts"
+import { isEveryString, typeIdOf } from "../keyParts.ts"
 import { functionOf } from "./declarations.ts"
 import { decline } from "./decline.ts"
 import { checksOf } from "./NodeCodec.ts"
@@ -264,8 +264,7 @@ class Compiler {
 
   private record({ indexSignatures, propertySignatures }: SchemaAST.Objects): Parser {
     const { parameter, type } = indexSignatures[0]!
-    const isOfAnyString = parameter._tag === "String" && (parameter.checks ?? parameter.encoding) === undefined
-    if (propertySignatures.length + indexSignatures.length > 1 || !isOfAnyString) return decline()
+    if (propertySignatures.length + indexSignatures.length > 1 || !isEveryString(parameter)) return decline()
     const parse = this.parserOf(type)
     return (input) => {
       if (!Predicate.isObject(input)) return mismatch

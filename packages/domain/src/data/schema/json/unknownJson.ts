@@ -17,7 +17,7 @@ const [bigints, dates, bytes] = [Schema.BigInt, Schema.Date, Schema.Uint8Array].
 })
 
 /** Whether a value is an object without a class. */
-export const isPlain = (value: unknown): boolean =>
+export const isPlain = (value: unknown): value is Readonly<Record<PropertyKey, unknown>> =>
   typeof value === "object" && value !== null && [Object.prototype, null].includes(Object.getPrototypeOf(value))
 
 // `fromEntries` is safe for a field named "__proto__". An assignment would set the object's prototype instead.
