@@ -307,6 +307,22 @@ describe("value codec", () => {
     }
   })
 
+  it("a custom check of a record's keys applies neither to its fields, nor to the other side of a transformation", () => {
+    const Lower = Schema.String.check(Schema.makeFilter((text) => text === text.toLowerCase()))
+    const Shouted = Lower.pipe(
+      Schema.decodeTo(Schema.String, {
+        decode: SchemaGetter.transform((text) => text.toUpperCase()),
+        encode: SchemaGetter.transform((text) => text.toLowerCase())
+      })
+    )
+    const withField = Schema.StructWithRest(Schema.Struct({ A: Schema.Int }), [Schema.Record(Lower, Schema.Int)])
+    for (const schema of [withField, Schema.Record(Shouted, Schema.Int)]) {
+      const codec = new Codec<unknown>(schema, true)
+      const { bytes } = codec.encode({ A: 1 }, 1, key, Context.empty())
+      expect(codec.decode(new Value(bytes), key, Context.empty())).toEqual({ A: 1 })
+    }
+  })
+
   it("rejects a key that would not round-trip, because it would collide with another key", () => {
     const keys = new KeyOf(Schema.Union([Schema.Int, Schema.Date]), "users")
     expect(keys.decode(keys.encodeOwn(key, 7), key.length, Context.empty())).toBe(7)

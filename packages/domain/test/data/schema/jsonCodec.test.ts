@@ -8,6 +8,7 @@ import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import * as Headers from "effect/http/Headers"
 import { describe, expect, it } from "vitest"
 import * as JsonCodec from "../../../src/data/schema/json/JsonCodec.ts"
 import * as Prng from "../../../testing/Prng.ts"
@@ -41,6 +42,8 @@ const IdSchema = Schema.instanceOf(Id, {
 
 const Tree: AnyCodec = Union([Text, Big, Schema.Array(Schema.suspend(() => Tree))])
 const lookalike = { $weft: "bigint", value: "7" }
+const AnyRecord = Schema.Record(Text, Schema.Unknown)
+const TwoRecords = Union([Schema.Record(Text, Num), Schema.Record(Text, Schema.Json)])
 
 /** A union of two containers. The first holds a struct without required fields, and the second holds `other`. */
 const orOpen = (container: (item: AnyCodec) => AnyCodec, other: AnyCodec) =>
@@ -86,6 +89,18 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["an option or a record", Union([Schema.Option(Text), Schema.Record(Text, Text)]), Option.none(), { _tag: "None" }],
   ["a record like a type tag", Union([Schema.Record(Text, Text), Text, Big]), lookalike, 7n],
   ["such a record in a union without type tags", Union([Schema.Record(Text, Text), Schema.Date]), lookalike],
+  ["a record like an escaped one", Schema.NullishOr(AnyRecord), { $weft: "literal", value: lookalike }, undefined],
+  ["such a record in a record", Schema.Record(Text, AnyRecord), { $weft: lookalike, value: lookalike }],
+  ["such a record in a secret", Union([Schema.Redacted(AnyRecord), Text, Big]), Redacted.make(lookalike), 7n],
+  ["headers like a type tag", Union([Schema.Headers, Text, Big]), Headers.fromInput(lookalike), 7n],
+  ["two records", TwoRecords, { $weft: 1 }, { $weft: "object", value: {} }, { a: "a" }],
+  ["a record with the fields of a struct", Union([Schema.Record(Text, Num), Struct({ a: Text })]), { a: 1 }, { a: "" }],
+  [
+    "two records with a check, or a struct",
+    Union([TwoRecords.check(Schema.makeFilter(() => true)), Struct({ at: Schema.Date })]),
+    { at: date },
+    { at: date.toISOString() }
+  ],
   ["a struct that accepts a type tag", Union([Struct({ value: Text }), Text, Big]), { value: "7" }, 7n],
   ["such a struct in an option", Schema.Option(Union([Struct({ value: Text }), Text, Big])), Option.some(7n)],
   ["a field like a type tag", Union([Struct({ $weft: Text }), Text, Big]), { $weft: "bigint" }, 7n],
@@ -121,6 +136,55 @@ describe.each(Object.entries(codecs))("%s", (_, codecOf) => {
     cycle.push(cycle)
     for (const value of [new Map(), () => 1, [new Id("a")], cycle]) {
       expect(() => jsonOf(codecOf(Schema.Unknown), value)).toThrow("JSON can't hold")
+    }
+  })
+})
+
+describe.each(Object.entries(codecs))("a record in %s", (_, codecOf) => {
+  const [Lower, Upper] = [/^[a-z]+$/, /^[A-Z]+$/].map((pattern) => Text.check(Schema.isPattern(pattern)))
+  const Prefixed = Schema.TemplateLiteral(["x-", Text])
+  const shout = SchemaTransformation.transform<string, string>({
+    decode: (key) => key.toUpperCase(),
+    encode: (key) => key.toLowerCase()
+  })
+  const recordOf = <K extends Schema.Record.Key>(key: K) => Schema.Record(key, Text)
+  const Labels = recordOf(Lower!)
+
+  it.for<[string, AnyCodec, object]>([
+    ["a check", Labels, { a: "" }],
+    ["a template", recordOf(Prefixed), { "x-a": "" }],
+    ["numbers", recordOf(Num), { 1.5: "" }],
+    ["symbols", recordOf(Schema.Symbol), { [Symbol.for("a")]: "" }],
+    ["a literal or a check", recordOf(Union([Schema.Literal("A"), Lower!])), { A: "", a: "" }],
+    [
+      "fields and two signatures",
+      Schema.StructWithRest(Struct({ Name: Text }), [Labels, recordOf(Prefixed)]),
+      { Name: "", a: "", "x-a": "" }
+    ],
+    ["other keys on its encoded side", recordOf(Lower!.pipe(Schema.decodeTo(Upper!, shout))), { A: "" }]
+  ])("skips no entry, in either direction: %s", ([, schema, valid]) => {
+    const codec = codecOf(schema)
+    expect(throughJson(codec, valid)).toStrictEqual(valid)
+    const failure = /The key fails its check\s+at \["no good"\]/
+    expect(() => jsonOf(codec, { ...valid, "no good": "" })).toThrow(failure)
+    expect(() => Schema.decodeSync(codec)({ ...JSON.parse(jsonOf(codec, valid)), "no good": "" })).toThrow(failure)
+  })
+
+  it.for<[string, AnyCodec, unknown]>([
+    ["a record", Schema.Record(Text, Labels), { a: { B: "" } }],
+    ["an option", Schema.Option(Labels), Option.some({ B: "" })],
+    ["a union with type tags", Schema.NullishOr(Labels), { B: "" }],
+    ["a recursive Schema", Schema.suspend(() => Labels), { B: "" }],
+    ["JSON text", Schema.fromJsonString(Labels), { B: "" }]
+  ])("skips no entry inside %s", ([, schema, value]) => {
+    expect(() => jsonOf(codecOf(schema), value)).toThrow('["B"]')
+  })
+
+  it("has the same JSON whatever else its field allows", () => {
+    expect(jsonOf(codecOf(Schema.Redacted(AnyRecord)), Redacted.make(lookalike)).match(/"literal"/g)).toHaveLength(1)
+    for (const wrap of [Schema.UndefinedOr, Schema.NullishOr, (record: AnyCodec) => Union([record, Text, Big])]) {
+      expect(jsonOf(codecOf(wrap(AnyRecord)), { a: 1 })).toBe('{"a":1}')
+      expect(jsonOf(codecOf(wrap(AnyRecord)), lookalike)).toBe(jsonOf(codecOf(AnyRecord), lookalike))
     }
   })
 })

@@ -73,6 +73,9 @@ const withTags = (member: Member): Tagged => ({
 const textOfTag = (value: unknown) =>
   typeof value === "bigint" ? `"${value}"` : Predicate.isObjectOrArray(value) ? "" : JSON.stringify(value)
 
+/** Whether some JSON wraps a record, because that has the key `$weft`. */
+const isEscaped = (json: any): boolean => json.$weft === "literal" && Predicate.hasProperty(json.value, "$weft")
+
 const matchingOf = (all: ReadonlyArray<Tagged>, json: object): ReadonlyArray<Tagged> =>
   all.filter(({ tags }) => tags.every(([name, tag]) => textOfTag((json as Schema.JsonObject)[name]) === tag))
 
@@ -115,6 +118,7 @@ export class ValueReader {
     const object = value as Schema.JsonObject
     if (isMask(object)) return hidden
     if (this.onlyStruct !== undefined) return this.readFields(object, this.onlyStruct, "", only)
+    if (isEscaped(object)) return this.readObject(object["value"] as Schema.JsonObject)
     const hasTypeTag = typeof object["$weft"] === "string" && "value" in object && !this.isOnlyStruct()
     return hasTypeTag ? this.readTagged(object["$weft"] as string, object["value"]!) : this.readObject(object, only)
   }
@@ -147,7 +151,9 @@ export class ValueReader {
     // If two members have the same name, the type tag of the second one ends with a number, as in "Date 2".
     const name = typeTag.replace(/ \d+$/, "")
     if (typeof value === "string") return fromText(typeOfTag(name), value)
-    return Predicate.isObject(value) ? this.readObject(value as Schema.JsonObject) : this.read(value)
+    return Predicate.isObject(value) && !isEscaped(value)
+      ? this.readObject(value as Schema.JsonObject)
+      : this.read(value)
   }
 
   private readArray(array: Schema.JsonArray): Plain {

@@ -7,6 +7,7 @@
  *
  * It does so by rewriting the Schema. Effect still validates and converts values, and formats the errors.
  */
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
@@ -15,7 +16,8 @@ import * as SchemaTransformation from "effect/SchemaTransformation"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import { changed, copy, mapOrSame, rewriteAll } from "../astCopies.ts"
 import { secretsOf } from "../redacted.ts"
-import { type Form, formOf, formsOf, isMistakenFor, typeTagForm, typeTagKey } from "./forms.ts"
+import { withAllRecordsStrict } from "../strictRecords.ts"
+import { type Form, formOf, formsOf, isMistakenFor, isRecord, typeTagForm, typeTagKey } from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
 import { zonedJson } from "./zonedJson.ts"
 
@@ -63,25 +65,20 @@ export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> =>
 export const unambiguous = <S extends Schema.Constraint>(
   schema: S
 ): Schema.Codec<S["Type"], unknown, S["DecodingServices"], S["EncodingServices"]> =>
-  Schema.make(opaque(forText.rewrite(schema.ast)))
+  Schema.make(opaque(forText.rewrite(withAllRecordsStrict(schema.ast))))
 
 const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): JsonCodec<S> =>
-  Schema.toCodecJson(Schema.make<Schema.Codec<S["Type"], unknown>>(rewriter.rewrite(schema.ast)))
+  Schema.toCodecJson(Schema.make<Schema.Codec<S["Type"], unknown>>(rewriter.rewrite(withAllRecordsStrict(schema.ast))))
 
 /** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
 class Rewriter {
   private readonly purpose: "text" | "storage" | "sql"
-  private readonly done = new WeakMap<AST, AST>()
 
   constructor(purpose: "text" | "storage" | "sql") {
     this.purpose = purpose
   }
 
-  readonly rewrite = (ast: AST): AST => {
-    const rewritten = this.done.get(ast) ?? this.node(ast)
-    this.done.set(ast, rewritten)
-    return rewritten
-  }
+  readonly rewrite = memoize((ast: AST): AST => this.node(ast))
 
   private node(ast: AST): AST {
     const date = this.purpose === "sql" && effectTypeOf(ast) === "Date" ? dateInUtc(ast) : undefined
@@ -96,11 +93,13 @@ class Rewriter {
     switch (ast._tag) {
       case "Number":
         return encodedAs(ast, NumberJson.ast, numberFromJson)
-      case "Objects":
-        return changed(ast, {
+      case "Objects": {
+        const struct = changed(ast, {
           propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.typeOf(field))),
           indexSignatures: mapOrSame(ast.indexSignatures, (entry) => changed(entry, this.typeOf(entry)))
         })
+        return ast.indexSignatures.length === 0 ? struct : escaped(struct)
+      }
       case "Arrays":
         return changed(ast, {
           elements: mapOrSame(ast.elements, this.rewrite),
@@ -133,7 +132,9 @@ class Rewriter {
 
   private declaration(ast: SchemaAST.Declaration): AST {
     if (ast.typeParameters.length > 0 || effectTypeOf(ast) !== undefined) {
-      return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
+      const declared = changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
+      // A type such as `Headers` is a record only in JSON. A secret is written as its value, which is escaped already.
+      return effectTypeOf(ast) !== "Redacted" && formsOf(ast).some(isRecord) ? escaped(declared) : declared
     }
     // A declared type of the user's own may encode to a union, which may need type tags. So its encoded side is
     // rewritten, too.
@@ -219,7 +220,7 @@ const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) 
     else plain.push(...forms)
   }
   if (ambiguous.size === 0) return ambiguous
-  // Once the union has type tags, the JSON of a record could be taken for one. Such a member needs a type tag itself.
+  // Once the union has type tags, a member whose JSON could be taken for one needs a type tag itself.
   return new Set([...ambiguous, ...others.filter((member) => overlap(formsOf(member), [typeTagForm]))])
 }
 
@@ -280,12 +281,9 @@ const withoutInstances = (root: AST): AST =>
     ast._tag === "Objects" ? encodedAs(ast, PlainObject.ast, SchemaTransformation.passthrough()) : ast
   )
 
-const classGuards = new WeakMap<AST, (value: unknown) => boolean>()
+const classGuardOf = memoize((ast: AST) => exactGuardOf(withoutInstances(ast)))
 
-const keepsClasses = (ast: AST, value: unknown): boolean => {
-  if (!classGuards.has(ast)) classGuards.set(ast, exactGuardOf(withoutInstances(ast)))
-  return classGuards.get(ast)!(value)
-}
+const keepsClasses = (ast: AST, value: unknown): boolean => classGuardOf(ast)(value)
 
 /**
  * Restricts a member of a union to the values that it keeps completely. A value with further fields then falls through
@@ -307,10 +305,27 @@ const exactly = (ast: AST, later: ReadonlyArray<AST>): AST => {
  * Hides the parts of a Schema, so that its encoded side is just JSON. Containers such as `Option` convert the encoded
  * side a second time. If they saw the members of a union, they would choose one again, perhaps another.
  */
-const opaque = (ast: AST, encoded: Schema.Top = Schema.Json): AST => {
-  const json = Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast
-  return SchemaAST.decodeTo(inPlaceOf(ast, encoded.ast), json, SchemaTransformation.passthrough())
-}
+const opaque = (ast: AST, encoded: Schema.Top = Schema.Json, link = SchemaTransformation.passthrough<any>()): AST =>
+  SchemaAST.decodeTo(inPlaceOf(ast, encoded.ast), Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast, link)
+
+/**
+ * Gives a record a type tag if it has the key `$weft`, and makes it refuse all other type tags, even outside a union.
+ * So its JSON stays the same when it joins one, and it never reads another member's type tag as its entries.
+ */
+const escaped = (record: AST): AST => opaque(record, RecordJson, recordFromJson)
+
+const hasTagKey = Predicate.hasProperty(typeTagKey)
+
+/** Counts as `Schema.Json`, but leaves the entries to the record's parser. Testing them twice would double its time. */
+const RecordJson = Schema.declare((json): json is Schema.Json => !hasTagKey(json) || json[typeTagKey] === "literal", {
+  ...Schema.Json.ast.annotations,
+  expected: `a record, with the type tag "literal" if it has the key ${typeTagKey}`
+})
+
+const recordFromJson = SchemaTransformation.transform<Schema.Json, Schema.Json>({
+  decode: (json) => (hasTagKey(json) ? (json as Schema.JsonObject)["value"]! : json),
+  encode: (record) => (hasTagKey(record) ? { [typeTagKey]: "literal", value: record } : record)
+})
 
 const overlap = (written: ReadonlyArray<Form>, read: ReadonlyArray<Form>): boolean =>
   written.some((form) => read.some((other) => isMistakenFor(form, other)))

@@ -30,13 +30,16 @@ export const typeTagForm: Form = {
   fields: new Map([typeTagKey, "value"].map((key) => [key, anyField]))
 }
 
+export const isRecord = ({ isOpen, type }: Form): boolean => type === "object" && isOpen === true
+
 /** The forms of the JSON of a Schema. */
 export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {
   const forms = formsOfJson(SchemaAST.toEncoded(Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast), new Set())
   // If two forms have the same type, such as two kinds of string, the Schema contains a union whose members may get
   // type tags. Its JSON can then also look like a type tag, so that form is added.
   const mayHaveTypeTags = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
-  return mayHaveTypeTags && forms.some(({ type }) => type !== "object") ? [...forms, typeTagForm] : forms
+  const areStructs = forms.every((form) => form.type === "object" && !isRecord(form))
+  return mayHaveTypeTags && !areStructs ? [...forms, typeTagForm] : forms
 }
 
 /** The form of one JSON object. */
@@ -97,6 +100,8 @@ const literalsOf = (ast: SchemaAST.AST): ReadonlyArray<unknown> | undefined => {
 export const isMistakenFor = (written: Form, read: Form): boolean => {
   if (written.type === "any" || read.type === "any") return true
   if (written.type !== read.type) return false
+  // A record escapes the key `$weft` (`JsonCodec.ts`).
+  if ([written, read].includes(typeTagForm) && [written, read].some(isRecord)) return false
   return [...(read.fields ?? [])].every(([name, { isRequired, literals }]) => {
     if (!isRequired) return true
     const field = written.fields?.get(name)
