@@ -25,6 +25,11 @@ export interface Change {
   readonly contentsOf: (value: any) => Contents
   /** Which writes over a value can't keep its field, and so must be refused. */
   readonly refuses?: "local edits" | "edits" | "all"
+  /**
+   * Whether a local write encodes an unchanged object differently than it is stored. The merge sees only encoded forms,
+   * so it takes a moved object for a changed copy, as the guide says.
+   */
+  readonly looksChanged?: boolean
   /** Whether all programs run after this change even without `WEFT_SCALE=full`. */
   readonly isSample?: boolean
 }
@@ -118,7 +123,11 @@ export const changes: Readonly<Record<string, Change>> = {
     make: (name, x) => ({ _tag: "A", ...flat.make(name, x) }),
     edit: (value) => ({ ...flat.edit(value), _tag: "B" })
   },
-  "a field beside a cipher": { ...flat, declare: adding((more) => Schema.Struct({ name: Salted, edits, ...more })) },
+  "a field beside a cipher": {
+    ...flat,
+    looksChanged: true,
+    declare: adding((more) => Schema.Struct({ name: Salted, edits, ...more }))
+  },
   "a field in an array to which an edit appends": {
     ...inArray,
     edit: (value) => ({ ...value, lines: [...value.lines, { edits: 7 }] }),
@@ -134,6 +143,7 @@ export const changes: Readonly<Record<string, Change>> = {
     ...nested,
     // A server has the new Schema, so it can merge what the text decodes to.
     refuses: "local edits",
+    looksChanged: true,
     declare: adding((more) => Schema.Struct({ name, part: Schema.fromJsonString(Schema.Struct({ edits, ...more })) }))
   },
   "a required field, which a reverse migration cuts": migrated(false),

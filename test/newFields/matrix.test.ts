@@ -18,10 +18,11 @@ import { type Outcome, type Row, rows } from "./programs.ts"
 
 type Via = "local" | "typed"
 
-const expectedOf = ({ overwrites, ...row }: Row, { refuses }: Change, via: Via): Outcome => {
+const expectedOf = ({ overwrites, ...row }: Row, { looksChanged, refuses }: Change, via: Via): Outcome => {
   const refusesEdits = refuses === "edits" || (refuses === "local edits" && via === "local")
   const isRefused = refuses === "all" ? overwrites !== undefined : refusesEdits && overwrites === "with an edit"
-  return isRefused ? "refused" : row[via]!
+  if (isRefused) return "refused"
+  return (looksChanged === true && via === "local" ? row.ifChanged : undefined) ?? row[via]!
 }
 
 /** Each cell has collections of its own. */

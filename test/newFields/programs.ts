@@ -24,11 +24,13 @@ export interface Row {
   /** The outcome with local handles, and in a typed client. The program does not run where it has none. */
   readonly local?: Outcome
   readonly typed?: Outcome
+  /** For a move within one value: the outcome if the moved object counts as a changed copy. */
+  readonly ifChanged?: Outcome
   /** Set if the program writes over a stored value. */
   readonly overwrites?: "with an edit" | "with another value"
 }
 
-type Rule = Pick<Row, "local" | "typed" | "overwrites">
+type Rule = Pick<Row, "local" | "typed" | "ifChanged" | "overwrites">
 
 const rowOf =
   (rule: Rule) =>
@@ -106,8 +108,17 @@ const replacements: ReadonlyArray<Row> = [
     "B1 A1",
     ({ map }, { edit }) =>
       Tx.transact(Effect.flatMap(map.values(), ([a, b]) => map.setMany(Object.entries({ a: edit(b), b: edit(a) }))))
+  )
+]
+
+const within = (ifChanged: Outcome) =>
+  rowOf({ local: "refused", typed: "refused", ifChanged, overwrites: "with another value" })
+
+const movesWithinValue: ReadonlyArray<Row> = [
+  within("inherited")(doc, "document: swap two parts", "B0 A0", ({ doc }) =>
+    doc.update(({ a, b }) => ({ a: b, b: a }))
   ),
-  replace(doc, "document: swap two parts", "B0 A0", ({ doc }) => doc.update(({ a, b }) => ({ a: b, b: a })))
+  within("lost")(doc, "document: rename an entry", "B0 A0", ({ doc }) => doc.update(({ a, b }) => ({ b, c: a })))
 ]
 
 const keep = rowOf({ local: "kept", typed: "kept" })
@@ -227,9 +238,6 @@ const copies: ReadonlyArray<Row> = [
       Effect.flatMap(space.take(template), ([, a]) => space.out(["t", edit(a)]))
     )
   ].map(atomic),
-  rowOf({ local: "lost", overwrites: "with another value" })(doc, "document: rename an entry", "B0 A0", ({ doc }) =>
-    doc.update(({ a, b }) => ({ b, c: a }))
-  ),
   rowOf({ typed: "lost" })(
     form,
     "function: the new release stores the whole argument",
@@ -241,6 +249,7 @@ const copies: ReadonlyArray<Row> = [
 export const rows: ReadonlyArray<Row> = [
   ...editsInPlace,
   ...replacements,
+  ...movesWithinValue,
   ...removals,
   ...movesByWeft,
   ...moves,

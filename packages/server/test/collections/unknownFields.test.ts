@@ -1,6 +1,6 @@
 /** The writes of a client that lacks a field of the server's Schema, and how the server learns of that. */
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
-import { Effect, Exit, Layer, Option, Schedule, Schema } from "effect"
+import { Effect, Exit, Layer, Option, Schedule, Schema, SchemaGetter } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import { RpcClient, RpcSerialization, RpcServer } from "effect/rpc"
 import { expect, it } from "vitest"
@@ -136,6 +136,46 @@ it("an edit of a list's item or an array's element is refused, and the error nam
         [withX, edited],
         [[withX]]
       ])
+    })
+  ))
+
+it("a write is refused if an unknown field would become one that the client knows", () =>
+  run(
+    Effect.gen(function* () {
+      const x = optionalKey(String)
+      const apiOf = (more: {}) => {
+        const value = Schema.Union([Schema.TaggedStruct("A", more), Schema.TaggedStruct("B", { x })])
+        return { map: DMap.make("map", { key: String, value: value as Schema.Codec<any> }) }
+      }
+      const [old, next] = [apiOf({}), apiOf({ x })]
+      const { local, serve } = yield* oneStore()
+      const use = yield* clientOf(old, yield* serve(next))
+      yield* local(next.map.set("k", { _tag: "A", x: "of A" }))
+      const exit = yield* use(Effect.exit(Collections.remote(old).map.set("k", { _tag: "B" })))
+      expect([outcomeOf(exit), yield* local(next.map.values())]).toEqual(["Undecodable", [{ _tag: "A", x: "of A" }]])
+    })
+  ))
+
+it("an edit keeps a field beside an encrypted envelope, which differs each time", () =>
+  run(
+    Effect.gen(function* () {
+      let iv = 0
+      const secret = Struct({ iv: Int, data: String }).pipe(
+        Schema.decodeTo(Schema.Date, {
+          decode: SchemaGetter.transform(({ data }) => new Date(data)),
+          encode: SchemaGetter.transform((date) => ({ iv: iv++, data: date.toISOString() }))
+        })
+      )
+      const apiOf = (more: {}) => ({ map: DMap.make("map", { key: String, value: Struct({ secret, ...more }) }) })
+      const [old, next] = [apiOf({}), apiOf({ x: optionalKey(String) })]
+      const { local, serve } = yield* oneStore()
+      const use = yield* clientOf(old, yield* serve(next))
+      const stored = { secret: new Date(1), x: "kept" }
+      yield* Effect.andThen(
+        local(next.map.set("k", stored)),
+        use(Collections.remote(old).map.set("k", { secret: new Date(2) }))
+      )
+      expect(yield* local(next.map.values())).toEqual([{ secret: new Date(2), x: "kept" }])
     })
   ))
 

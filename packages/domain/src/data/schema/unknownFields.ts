@@ -9,7 +9,7 @@ import { fromBytes, type Key } from "../../core/keys/Key.ts"
 import { hasCustomCheck, type Shape } from "../../core/values/Shape.ts"
 import { childrenOf } from "../../core/values/ShapeLayout.ts"
 import { withoutNewFields } from "../../core/values/ShapeOrder.ts"
-import type { Value } from "../../core/values/Value.ts"
+import { hasSameBytes, type Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { findHidden, merge, type Path } from "./merge.ts"
 import { decodeAs, encodeAs } from "./newerValues.ts"
@@ -49,15 +49,12 @@ const checked = memoize((own: Shape) => memoize((newer: Shape) => hasChangedChec
  * Whether two values have the same bytes, in any order. `SchemaBinary` sorts the fields of a struct, except where a
  * tagged struct contains itself (Effect 4.2). There it keeps the declared order, which a stored shape does not have.
  */
-const isReordering = (a: Value, b: Value): boolean => {
-  const isEqual = (x: Uint8Array, y: Uint8Array) => fromBytes(x) === fromBytes(y)
-  return isEqual(a.bytes, b.bytes) || isEqual(a.bytes.toSorted(), b.bytes.toSorted())
-}
+const isReordering = (a: Value, b: Value): boolean =>
+  hasSameBytes(a, b) || fromBytes(a.bytes.toSorted()) === fromBytes(b.bytes.toSorted())
 
 /**
- * Returns `next` with the unknown fields of `stored`. Fails without `mayMerge`, if the merge needs a guess, if the newer
- * Schema rejects its result, or if this process would not read back what it has written. The failure has the path of an
- * unknown field, or is empty if that can't be told.
+ * Returns `next` with the unknown fields of `stored`. Fails without `mayMerge`, if the merge needs a guess, or if the
+ * newer Schema rejects its result. The failure has the path of an unknown field, or is empty if that can't be told.
  */
 export const withUnknownFields = (write: Write, mayMerge: boolean): Result.Result<Value, Path> => {
   const { isInText, key, newer, own } = write
@@ -67,13 +64,8 @@ export const withUnknownFields = (write: Write, mayMerge: boolean): Result.Resul
     const [seen, next] = [decodeAs(own, write.seen, key), decodeAs(own, write.next, key)]
     const refusal = () => Result.fail(findHidden(stored, seen, isInText) ?? [])
     if (!mayMerge || !isReordering(encodeAs(newer, stored, number, key), write.stored)) return refusal()
-    return Result.flatMap(merge(stored, seen, next, isInText), (merged) => {
-      const value = Result.getOrUndefined(Result.try(() => encodeAs(newer, merged, number, key)))
-      if (value === undefined) return refusal()
-      const readBack = decodeAs(own, value, key)
-      const differs = findHidden(readBack, next, false) ?? findHidden(next, readBack, false)
-      return differs === undefined ? Result.succeed(value) : Result.fail(differs)
-    })
+    const encode = (merged: unknown) => Result.try(() => encodeAs(newer, merged, number, key))
+    return Result.flatMap(merge(stored, seen, next, isInText), (merged) => Result.orElse(encode(merged), refusal))
   })
   return Result.getOrElse(tried, () => Result.fail([]))
 }

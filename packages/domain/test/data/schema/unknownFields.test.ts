@@ -242,6 +242,78 @@ it("refuses to move an unknown field into a member of a union where the writer k
     expect(yield* messageOf(mapOf(unionOf({})).set("a", { _tag: "B" }))).toContain("would lose")
   }))
 
+describe("an array that its Schema sorts", () => {
+  const teamsOf = (member: typeof Old) => {
+    const decode = SchemaGetter.transform((all: ReadonlyArray<typeof Old.Type>) => all.toSorted((a, b) => a.n - b.n))
+    const members = Schema.Array(member).pipe(Schema.decode({ decode, encode: SchemaGetter.passthrough() }))
+    return mapOf(Schema.Struct({ members, leader: n }))
+  }
+  const [old, next] = [teamsOf(Old), teamsOf(New)]
+  const membersOf = (...all: Array<number>) => all.map((each) => ({ n: each, x: `of ${each}` }))
+
+  it("loses the element that an update removes, or the update fails", () =>
+    run(function* () {
+      const removeFirst = old.update("a", (team) => ({ ...team, members: team.members.slice(1) }))
+      yield* next.set("a", { members: membersOf(3, 1, 2), leader: 1 })
+      expect(yield* messageOf(removeFirst)).toContain("would lose")
+      expect(yield* next.values()).toEqual([{ members: membersOf(1, 2, 3), leader: 1 }])
+      yield* Effect.andThen(next.set("a", { members: membersOf(1, 2, 3), leader: 1 }), removeFirst)
+      expect(yield* next.values()).toEqual([{ members: membersOf(2, 3), leader: 1 }])
+    }))
+
+  it("prevents no other edit, although it is stored in another order", () =>
+    run(function* () {
+      yield* next.set("a", { members: membersOf(3, 1, 2), leader: 1 })
+      yield* old.update("a", ({ members }) => ({ members: [...members, { n: 0 }], leader: 2 }))
+      expect(yield* next.values()).toEqual([{ members: [{ n: 0 }, ...membersOf(1, 2, 3)], leader: 2 }])
+    }))
+})
+
+it("an update succeeds although a decoder returns another value each time", () =>
+  run(function* () {
+    let reads = 0
+    const Loaded = key.pipe(
+      Schema.decodeTo(Schema.Struct({ text: key, read: n }), {
+        decode: SchemaGetter.transform((text) => ({ text, read: reads++ })),
+        encode: SchemaGetter.transform(({ text }) => text)
+      })
+    )
+    const [old, next] = [mapOf(Schema.Struct({ n, note: Loaded })), mapOf(Schema.Struct({ n, note: Loaded, x }))]
+    yield* next.set("a", { n: 0, note: { text: "", read: 0 }, x: "kept" })
+    yield* old.update("a", (value) => ({ ...value, n: 1 }))
+    expect(yield* next.values()).toMatchObject([{ n: 1, x: "kept" }])
+  }))
+
+describe("a document", () => {
+  const docOf = (fields: Record<string, Schema.Codec<unknown, unknown>>, initial: {}) =>
+    DDoc.make("d", { value: Schema.Struct(fields), initial }) as DDoc.DDoc<any>
+
+  it("refuses a move within a part, and writes none of its leaves even if the transaction goes on", () =>
+    run(function* () {
+      const value = { trip: { from: { n: 1, x: "of 1" }, to: { n: 2, x: "of 2" } } }
+      const [old, next] = [Old, New].map((stop) => docOf({ trip: Schema.Struct({ from: stop, to: stop }) }, value))
+      yield* next!.set(value)
+      const error = yield* Tx.transact(Effect.flip(old!.at("trip").set({ from: { n: 2 }, to: { n: 1 } })))
+      expect(error.reason).toMatchObject({ _tag: "Undecodable", newerSchema: 1 })
+      expect(error.message).toMatch(/"d".*"trip".* at value\.from\.x\./)
+      expect(yield* next!.get).toEqual(value)
+    }))
+
+  it("is edited beside empty objects and transformed leaves, and loses a part that is removed", () =>
+    run(function* () {
+      const empty = Schema.optionalKey(Schema.Struct({ inner: Schema.Struct({ x }) }))
+      const renamed = (item: typeof Old) => item.pipe(Schema.encodeKeys({ n: "stored" }))
+      const value = { known: { inner: {} }, unknown: { inner: {} }, item: { n: 1, x: "kept" } }
+      const old = docOf({ known: empty, item: Schema.optionalKey(renamed(Old)) }, {})
+      const next = docOf({ known: empty, unknown: empty, item: Schema.optionalKey(renamed(New)) }, {})
+      yield* next.set(value)
+      yield* old.update((before) => ({ ...before, item: { n: 2 } }))
+      expect(yield* next.get).toEqual({ ...value, item: { n: 2, x: "kept" } })
+      yield* old.at("item").set(undefined)
+      expect(yield* next.get).toEqual({ ...value, item: undefined })
+    }))
+})
+
 it("merges a recursive leaf of a document, and getAndSet discards all unknown fields of a part", () =>
   run(function* () {
     const docOf = (more: {}): DDoc.DDoc<any> => {

@@ -175,9 +175,11 @@ const keyLaws: ReadonlyArray<Law> = [
       yield* Tx.transact(Effect.andThen(old.get, old.at("c").set(rename())))
       yield* old.at("d").set(rename())
       yield* gives(next.get, { a: renamed, c: renamed, d: renamed })
-      yield* old.update(({ a, c, d }) => ({ b: a!, c: c!, d: d! }))
+      const moveEntry = old.update(({ a, ...rest }) => ({ ...rest, b: a! }))
+      yield* fails(moveEntry, "Undecodable", wouldLose)
+      yield* old.update(({ a: _, ...rest }) => ({ ...rest, b: seen }))
       yield* Tx.transact(Effect.andThen(old.at("c").set(undefined), old.at("c").set(seen)))
-      yield* gives(next.get, { b: rename(), c: seen, d: renamed })
+      yield* gives(next.get, { b: seen, c: seen, d: renamed })
     })
   }
 ]

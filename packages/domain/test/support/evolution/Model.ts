@@ -5,7 +5,7 @@
 import { exactText, textWithout } from "../schemas/exactText.ts"
 import type { Kind } from "./kinds.ts"
 import { convert, convertBack, isAllowed, type Ranks, type Release, type Version, versionsAfter } from "./releases.ts"
-import { refused, withFieldsOf } from "./unknownFields.ts"
+import { misplacesFields, refused, withFieldsOf } from "./unknownFields.ts"
 
 /** A value, and the version that it is stored under. */
 export interface Stored {
@@ -132,7 +132,7 @@ export const afterEdit = (kind: Kind, release: Release, old: Reading, next: unkn
   if (isPartial && (how === "migrated back" || kind.layout === "sequence")) return outcome(old, "refused", [])
   const unknown = isPartial ? unknownFields(release, stored) : []
   const value = withFieldsOf(unknown, stored.value, next)
-  if (value === refused) return outcome(old, "refused", [])
+  if (value === refused || misplacesFields(unknown, stored.value, value)) return outcome(old, "refused", [])
   const isKept = exactText(value) !== exactText(next)
   if (isDocument)
     return outcome(

@@ -58,3 +58,36 @@ const withElementsOf = (unknown: ReadonlyArray<string>, old: ReadonlyArray<unkno
     sources.some((i) => i !== undefined && seen[i] === seen[gone] && whole[i] !== whole[gone])
   return [...left].some(hasTwin) ? refused : sources.map((source, i) => (source === undefined ? next[i] : old[source]))
 }
+
+/** An object in a value. `owner` is the path of the object around it. A path has `[]` for each position in an array. */
+interface Place {
+  readonly object: Fields
+  readonly path: string
+  readonly owner: string | undefined
+}
+
+const placesIn = (unknown: ReadonlyArray<string>, value: unknown, path = "", owner?: string): ReadonlyArray<Place> => {
+  if (Array.isArray(value)) return value.flatMap((element) => placesIn(unknown, element, `${path}[]`, owner))
+  if (Option.isOption(value)) return Option.toArray(value).flatMap((inner) => placesIn(unknown, inner, path, owner))
+  if (!hasFields(value)) return []
+  const known = Object.entries(value).filter(([name]) => !unknown.includes(name))
+  const inner = known.flatMap(([name, field]) => placesIn(unknown, field, `${path}.${name}`, path))
+  return [{ object: value, path, owner }, ...inner]
+}
+
+/**
+ * Whether a write that makes `merged` of `old` must be refused, because an object looks like earlier ones to the writer,
+ * but differs from each. A part of a new object may do so, as long as one of those that it looks like remains.
+ */
+export const misplacesFields = (unknown: ReadonlyArray<string>, old: unknown, merged: unknown): boolean => {
+  const [before, after] = [placesIn(unknown, old), placesIn(unknown, merged)]
+  const isNew = (path: string) => path.includes("[]") || before.every((place) => place.path !== path)
+  return after.some(({ object, owner }) => {
+    const seen = textWithout(unknown, object)
+    const textsIn = (places: ReadonlyArray<Place>) =>
+      places.filter((place) => textWithout(unknown, place.object) === seen).map((place) => exactText(place.object))
+    const earlier = textsIn(before)
+    if (earlier.length === 0 || earlier.includes(exactText(object))) return false
+    return owner === undefined || !isNew(owner) || textsIn(after).every((text) => text === seen)
+  })
+}

@@ -10,7 +10,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { permissionsMap } from "@weft/domain/core/SystemKeys"
 import { merge } from "@weft/domain/internal"
-import { isSameValue } from "@weft/domain/internal/client"
+import { isSameValue, looksSame } from "@weft/domain/internal/client"
 import { undecodable } from "@weft/domain/internal/errors"
 import type { Merge, Place } from "../../collections/Kind.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
@@ -24,7 +24,7 @@ type Parser = (value: unknown, options?: Options) => Effect.Effect<unknown, unkn
 const exactly = (parse: Parser) => (value: unknown, options?: Options) =>
   Effect.catch(parse(value, { ...options, onExcessProperty: "error" }), () => parse(value, options))
 
-/** Returns the value to write, or the path of an unknown field that has no place in it. */
+/** Returns the value to write, or the path of an unknown field that has no place in it, if known. */
 const merged = Effect.fnUntraced(function* (client: ClientSchemas, stored: unknown, value: unknown, place: Place) {
   const { isItem, path = [], root = "value" } = place
   const [whole, known] = (["whole", "known"] as const).map((purpose) => client.schemaAt([root, ...path], purpose))
@@ -40,15 +40,21 @@ const merged = Effect.fnUntraced(function* (client: ClientSchemas, stored: unkno
   if (Option.exists(refilled, (each) => isSameValue(each, stored, "asStored"))) return Result.succeed(value)
   // A position does not identify an item of a list, so that merges like an element of an array.
   const wrap = (side: unknown) => (isItem === true ? [side] : side)
-  const result = merge(wrap(all), wrap(seen.value), wrap(yield* encodeKnown(value)), false)
+  const next = yield* encodeKnown(value)
+  const result = merge(wrap(all), wrap(seen.value), wrap(next), false)
   if (Result.isFailure(result)) return Result.fail(result.failure.slice(isItem === true ? 1 : 0))
-  return Result.succeed(yield* decode(isItem === true ? (result.success as [unknown])[0] : result.success))
+  const written = yield* decode(isItem === true ? (result.success as [unknown])[0] : result.success)
+  // The client must read what it has sent. A cipher encodes that differently each time, so decoding has the last word.
+  const read = yield* encodeKnown(written)
+  if (isSameValue(read, next, "asStored") || looksSame(yield* decode(read), yield* decode(next), "asStored"))
+    return Result.succeed(written)
+  return Result.fail(undefined)
 })
 
 const wouldLose = (
   name: string,
   { key, path = [], root = "value" }: Place,
-  field: ReadonlyArray<string> | undefined
+  field: ReadonlyArray<string | number> | undefined
 ) => {
   const subject = `The ${root}${key === undefined ? "" : ` at ${format(key)}`} of ${JSON.stringify(name)}`
   const what =
