@@ -128,6 +128,7 @@ const takingLong = [
   "test/joins/law.test.ts",
   "test/leases/slotBatches.test.ts",
   "test/newFields/matrix.test.ts",
+  "test/newFields/ordinaryEdits.test.ts",
   "test/roles/dashboard.test.ts",
   "test/roles/server.test.ts",
   "test/year/deleted.test.ts"
