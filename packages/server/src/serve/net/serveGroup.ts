@@ -1,4 +1,5 @@
 /** Serves an RPC group to the clients of one port: in the binary format over TCP, and as JSON over WebSockets. */
+import { NetSocket } from "@effect/platform-node/NodeSocket"
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -6,6 +7,7 @@ import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
@@ -148,5 +150,8 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   const binary = yield* onDemand(start(layerSerialization))
   const json = yield* onDemand(start(layerJsonLines, counting(group)))
   const serve = Effect.flatMap(WebSocketStream, (stream) => (stream === undefined ? binary : json))
-  yield* Effect.forkScoped(server.run((socket) => Effect.flatMap(serve, (handler) => handler(socket))))
+  // Only its handler closes a connection. One that has no handler yet would keep the server from ever shutting down.
+  const close = Effect.map(Effect.serviceOption(NetSocket), (socket) => Option.getOrUndefined(socket)?.destroy())
+  const handlerOrClose = Effect.onError(serve, () => close)
+  yield* Effect.forkScoped(server.run((socket) => Effect.flatMap(handlerOrClose, (handler) => handler(socket))))
 })
