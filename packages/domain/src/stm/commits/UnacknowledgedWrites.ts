@@ -161,9 +161,11 @@ export class UnacknowledgedWrites {
   /**
    * Makes the readers of a counter wait for its pending additions, after the store has changed it. The sums so far lack
    * that change. New sums could be wrong, too: the change may be one of these additions, which would then count twice.
+   * That includes additions before a pending set or deletion, because they apply again if that one is withdrawn.
    */
   forgetSums(key: Key): void {
-    for (let write = this.get(key); write?.delta !== undefined; write = firstUnresolved(write.earlier)) {
+    for (let write = this.get(key); write !== undefined; write = firstUnresolved(write.earlier)) {
+      if (write.delta === undefined) continue
       write.isKnown = false
       write.delta = Number.NaN
     }

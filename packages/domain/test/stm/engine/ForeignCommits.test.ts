@@ -221,6 +221,25 @@ describe.each(hearings)("if a channel is %s,", (hearing) => {
       expect(reader.seen).toEqual([[1, 12]])
     }))
 
+  it("so does a sum that a later write has hidden until it was withdrawn", () =>
+    play(function* ({ commit, delay, notice, run, start, watch }) {
+      // Another process changes what this transaction has read, so its commit will belong to no lineage.
+      const changed = Latch.makeUnsafe()
+      const reset = yield* start(Tx.transact(Effect.all([raw.get(x), changed.await, raw.remove(counter)])))
+      commit(set(x, 1))
+      yield* notice()
+      yield* run(Effect.all([raw.add(counter, 1), readCounter], { concurrency: 2 }))
+      const pending = yield* delay("commit request", raw.add(counter, 1))
+      yield* Effect.andThen(changed.open, settle)
+      commit(add(counter, 10), set(y, 1))
+      yield* notice(missedIf(hearing, counter))
+      yield* Fiber.interrupt(reset)
+      const reader = yield* watch(Effect.all([raw.get(y), readCounter]))
+      yield* pending.resume
+      yield* reader.end
+      expect(reader.seen).toEqual([[1, 12]])
+    }))
+
   it("an addition whose reply is late counts once", () =>
     play(function* ({ delay, notice, run, watch }) {
       yield* run(raw.add(counter, 1))
