@@ -168,6 +168,8 @@ export class UnacknowledgedWrites {
       if (write.delta === undefined) continue
       write.isKnown = false
       write.delta = Number.NaN
+      // A reader then asks the store. If it speculated, it would wait for each later addition, too.
+      write.obstacle = write.pending
     }
   }
 

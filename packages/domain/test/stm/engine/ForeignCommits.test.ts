@@ -323,6 +323,20 @@ describe("a snapshot does not move over a change of its reads", () => {
     }))
 })
 
+it("a reader of a counter that another process changes waits only for the additions before it", () =>
+  play(function* ({ commit, delay, notice, watch }) {
+    const addBesideAnother = Effect.tap(delay("commit request", raw.add(counter, 1)), () => {
+      commit(add(counter, 10))
+      return notice()
+    })
+    const earlier = yield* addBesideAnother
+    const reader = yield* watch(raw.run((tx) => tx.counter(counter)))
+    const later = yield* addBesideAnother
+    yield* Effect.andThen(earlier.resume, settle)
+    expect(reader.seen).toEqual([21])
+    yield* later.resume
+  }))
+
 it("a reply that is very many gaps late adds no rows", () =>
   play(function* (scene) {
     const pending = yield* scene.delay("commit request", raw.set(own, 1))
