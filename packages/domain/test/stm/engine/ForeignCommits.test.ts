@@ -15,6 +15,7 @@ import type { ReadCache } from "../../../src/backend/ReadCache.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
 import { keysWithin } from "../../../src/core/keys/Key.ts"
+import { toCounter } from "../../../src/core/values/Value.ts"
 import type { TxView } from "../../../src/stm/kernel/TxView.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
@@ -221,6 +222,22 @@ describe.each(hearings)("if a channel is %s,", (hearing) => {
       expect(reader.seen).toEqual([[1, 12]])
     }))
 
+  it("so does the sum of an addition that is queued after the gap", () =>
+    play(function* ({ commit, delay, notice, run, watch }) {
+      yield* run(Effect.all([raw.add(counter, 1), readCounter], { concurrency: 2 }))
+      const earlier = yield* delay("commit request", raw.add(counter, 1))
+      commit(add(counter, 10), set(y, 1))
+      yield* notice(missedIf(hearing, counter))
+      const later = yield* delay("commit request", raw.add(counter, 1))
+      // Any read indexes the new addition, which computes its sum if the one before is known.
+      yield* notice()
+      yield* earlier.resume
+      const reader = yield* watch(Effect.all([raw.get(y), readCounter]))
+      yield* later.resume
+      yield* reader.end
+      expect(reader.seen).toEqual([[1, 13]])
+    }))
+
   it("so does a sum that a later write has hidden until it was withdrawn", () =>
     play(function* ({ commit, delay, notice, run, start, watch }) {
       // Another process changes what this transaction has read, so its commit will belong to no lineage.
@@ -240,16 +257,26 @@ describe.each(hearings)("if a channel is %s,", (hearing) => {
       expect(reader.seen).toEqual([[1, 12]])
     }))
 
-  it("an addition whose reply is late counts once", () =>
+  const readFetchedCounter = raw.run((tx) => {
+    const range = keysWithin(channelOf(counter))
+    tx.prefetch([], [range])
+    return toCounter(tx.range(range)[0]!.value)
+  })
+
+  it.each([
+    ["key", readCounter],
+    ["fetched range", readFetchedCounter]
+  ])("an addition whose reply is late counts once in a %s", (_, read) =>
     play(function* ({ delay, notice, run, watch }) {
       yield* run(raw.add(counter, 1))
       const pending = yield* delay("commit reply", raw.add(counter, 1))
       yield* notice(missedIf(hearing, counter))
-      const reader = yield* watch(readCounter)
+      const reader = yield* watch(read)
       yield* pending.resume
       yield* reader.end
       expect(reader.seen).toEqual([2])
-    }))
+    })
+  )
 
   it.each([0, 40])("speculative rows don't outlive a change, beside the rows of %i other collections", (others) =>
     play(function* ({ commit, delay, notice, run, watch }) {
