@@ -291,6 +291,14 @@ describe("value codec", () => {
       [(n: number) => record(text(n).pipe(Schema.decodeTo(Schema.String))), entries],
       [(n: number) => Schema.Array(Schema.Struct({ a: Schema.optional(record(text(n))) })), [{ a: entries }]],
       [(n: number) => Schema.Option(Schema.suspend(() => record(text(n)))), Option.some(entries)],
+      [
+        (n: number) =>
+          Schema.Record(
+            text(n),
+            Schema.suspend(() => Schema.Int)
+          ),
+        entries
+      ],
       [(n: number) => Schema.OptionFromNullOr(record(text(n))), Option.some(entries)],
       [(n: number) => Schema.Array(Schema.fromJsonString(record(text(n)))), [entries]],
       [

@@ -149,9 +149,14 @@ describe.each(Object.entries(codecs))("a record in %s", (_, codecOf) => {
   })
   const recordOf = <K extends Schema.Record.Key>(key: K) => Schema.Record(key, Text)
   const Labels = recordOf(Lower!)
+  const Nested: AnyCodec = Schema.Record(
+    Lower!,
+    Schema.suspend(() => Union([Text, Nested]))
+  )
 
   it.for<[string, AnyCodec, object]>([
     ["a check", Labels, { a: "" }],
+    ["a check, and recursive values", Nested, { a: { b: "" } }],
     ["a template", recordOf(Prefixed), { "x-a": "" }],
     ["numbers", recordOf(Num), { 1.5: "" }],
     ["symbols", recordOf(Schema.Symbol), { [Symbol.for("a")]: "" }],
