@@ -180,7 +180,7 @@ export const unlabelled = (json: Json): Json => (hasTypeTag(json, labelName) ? j
 
 const isPaths = (json: unknown): json is ReadonlyArray<Path> => Array.isArray(json) && json.every(Array.isArray)
 
-/** Undoes the escapes that `JsonCodec` adds to type tags within a value of `Schema.Json`. */
+/** Undoes the escapes that `JsonCodec` adds to type tags within a value of `Schema.Json`, such as a label. */
 const unescaped = (json: Json): Json => mapChildren(hasTypeTag(json, "literal") ? json.value : json, unescaped)
 
 const hasLabel = (json: Json): boolean => {
@@ -193,11 +193,11 @@ const hasLabel = (json: Json): boolean => {
 /** Hides the secrets of all labelled parts of some JSON. It keeps their labels. */
 export const hideLabelled = (json: Json): Json => (hasLabel(json) ? copyHidingLabelled(json) : json)
 
-const copyHidingLabelled = (json: Json): Json => {
-  if (!hasTypeTag(json, labelName)) return mapChildren(json, copyHidingLabelled)
-  const paths = json["paths"]
+const copyHidingLabelled = (json: Json, parent: Json = null): Json => {
+  if (!hasTypeTag(json, labelName)) return mapChildren(json, (part) => copyHidingLabelled(part, json))
+  const [paths, value] = [json["paths"], hasTypeTag(parent, "literal") ? unescaped(json.value) : json.value]
   // A user may have stored JSON that only looks like a label, so `paths` must be checked.
-  return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(unescaped(json.value), paths) } : json
+  return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(value, paths) } : json
 }
 
 /** Returns a function that hides all secrets in the JSON of a value that has any of these shapes. */

@@ -27,6 +27,7 @@ const samplesOf = (Hidden: Any): ReadonlyArray<readonly [Any, unknown]> => {
   return [
     [Account, new Account(login)],
     [Schema.Record(Text, Schema.Array(Login)), { a: [login, login] }],
+    afterOpenText(Schema.Record(Text, Login), { $weft: login, other: login }),
     [Schema.Option(Login), Option.some(login)],
     [Schema.OptionFromNullOr(Login), Option.some(login)],
     [Schema.Result(Text, Login), Result.fail(login)],
