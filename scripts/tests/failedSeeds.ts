@@ -59,6 +59,11 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
     env: { WEFT_SEED: "280686267", WEFT_HISTORIES: "1" }
   },
+  // A write that left no unknown field was refused, because the newer Schema had dropped a field that it set.
+  {
+    file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+    env: { WEFT_SEED: "41001294", WEFT_HISTORIES: "1" }
+  },
   // A release that had never written counted as older than a migration that it had itself.
   {
     file: "packages/tuplespace/test/schemaHistories.simulation.test.ts",

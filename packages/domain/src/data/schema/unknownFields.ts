@@ -1,7 +1,7 @@
 /**
  * Keeps the fields that this process does not know when it writes over a newer release's value. The merge works on the
  * encoded forms (`merge.ts`), which the stored shapes describe. So it needs none of the newer release's code, and its
- * result has that release's schema number.
+ * result has that release's schema number as long as it has an unknown field.
  */
 import { memoize } from "effect/Function"
 import * as Result from "effect/Result"
@@ -64,7 +64,8 @@ export const withUnknownFields = (write: Write, mayMerge: boolean): Result.Resul
     const [seen, next] = [decodeAs(own, write.seen, key), decodeAs(own, write.next, key)]
     const refusal = () => Result.fail(findHidden(stored, seen, isInText) ?? [])
     if (!mayMerge || !isReordering(encodeAs(newer, stored, number, key), write.stored)) return refusal()
-    const encode = (merged: unknown) => Result.try(() => encodeAs(newer, merged, number, key))
+    const encode = (merged: unknown) =>
+      Result.try(() => (findHidden(merged, next, isInText) ? encodeAs(newer, merged, number, key) : write.next))
     return Result.flatMap(merge(stored, seen, next, isInText), (merged) => Result.orElse(encode(merged), refusal))
   })
   return Result.getOrElse(tried, () => Result.fail([]))

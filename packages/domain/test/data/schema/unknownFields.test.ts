@@ -242,6 +242,18 @@ it("refuses to move an unknown field into a member of a union where the writer k
     expect(yield* messageOf(mapOf(unionOf({})).set("a", { _tag: "B" }))).toContain("would lose")
   }))
 
+it("a write that removes the last unknown field may set a field that the newer release has dropped", () =>
+  run(function* () {
+    const old = mapOf(Schema.Struct({ items: Schema.Array(Old), dropped: x }))
+    const between = mapOf(Schema.Struct({ items: Schema.Array(Old) }))
+    const next = mapOf(Schema.Struct({ items: Schema.Array(New) }))
+    yield* Effect.andThen(old.set("a", { items: [] }), between.set("a", { items: [] }))
+    yield* next.set("a", { items: [{ n: 1, x: "unknown" }] })
+    expect(yield* messageOf(old.set("a", { items: [{ n: 1 }], dropped: "set" }))).toContain("would lose")
+    yield* old.set("a", { items: [], dropped: "set" })
+    expect(yield* old.values()).toEqual([{ items: [], dropped: "set" }])
+  }))
+
 describe("an array that its Schema sorts", () => {
   const teamsOf = (member: typeof Old) => {
     const decode = SchemaGetter.transform((all: ReadonlyArray<typeof Old.Type>) => all.toSorted((a, b) => a.n - b.n))
