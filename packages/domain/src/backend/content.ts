@@ -37,12 +37,16 @@ const fieldsOf = (value: object, mode: Mode): ReadonlyArray<unknown> => {
 
 type Parts = readonly [kind: string, parts: ArrayLike<unknown>]
 
+/** Whether a value is a plain object, or an instance of a Schema's class. */
+export const isStruct = (value: unknown): boolean => {
+  const prototype = isObjectKeyword(value) ? Object.getPrototypeOf(value) : undefined
+  return prototype === Object.prototype || prototype === null || Schema.isSchema(prototype?.constructor)
+}
+
 /** Returns the kind of an object, and the data that it holds. */
 export const partsOf = (value: object, mode: Mode): Parts => {
   if (Array.isArray(value)) return ["Array", value]
-  const prototype = Object.getPrototypeOf(value)
-  if (prototype === Object.prototype || prototype === null || Schema.isSchema(prototype.constructor))
-    return ["Struct", fieldsOf(value, mode)]
+  if (isStruct(value)) return ["Struct", fieldsOf(value, mode)]
   if (value instanceof Date) return ["Date", [value.getTime()]]
   if (value instanceof Uint8Array) return ["Bytes", value]
   if (value instanceof URL || value instanceof RegExp) return ["Text", [String(value)]]
@@ -59,10 +63,6 @@ export const partsOf = (value: object, mode: Mode): Parts => {
   if (DateTime.isDateTime(value)) return ["DateTime", [String(value)]]
   return [Stamp.is(value) ? "Stamp" : "Opaque", fieldsOf(value, mode)]
 }
-
-/** Whether the fields of a value are its whole content. */
-export const isStructOrArray = (value: unknown): boolean =>
-  isObjectKeyword(value) && ["Struct", "Array"].includes(partsOf(value, "exact")[0])
 
 /** Makes a comparison. Two opaque objects need the same visible fields, and must pass `areOpaqueAlike`. */
 const comparison =
@@ -105,7 +105,7 @@ export const contentText = (root: unknown, mode: Mode): string | undefined => {
     const [kind, parts] = partsOf(value, mode)
     if (kind === "Opaque" || ancestors.has(value)) return undefined
     ancestors.add(value)
-    const texts = Array.from(parts, textOf)
+    const texts = parts instanceof Uint8Array ? [parts.join()] : Array.from(parts, textOf)
     ancestors.delete(value)
     return texts.includes(undefined) ? undefined : `${kind}(${texts.join()})`
   }

@@ -283,8 +283,6 @@ const withoutInstances = (root: AST): AST =>
 
 const classGuardOf = memoize((ast: AST) => exactGuardOf(withoutInstances(ast)))
 
-const keepsClasses = (ast: AST, value: unknown): boolean => classGuardOf(ast)(value)
-
 /**
  * Restricts a member of a union to the values that it keeps completely. A value with further fields then falls through
  * to the later members. So does a value with an instance inside, if only a later member keeps its class.
@@ -293,7 +291,7 @@ const exactly = (ast: AST, later: ReadonlyArray<AST>): AST => {
   const keepsFields = exactGuardOf(SchemaAST.toType(ast))
   const isKept = (value: unknown): value is unknown =>
     (!isStruct(ast) || isPlain(value)) &&
-    (keepsClasses(ast, value) || (keepsFields(value) && !later.some((other) => keepsClasses(other, value))))
+    (classGuardOf(ast)(value) || (keepsFields(value) && !later.some((other) => classGuardOf(other)(value))))
   return encodedAs(
     Schema.declare(isKept, { expected: "a value without unknown fields" }).ast,
     ast,

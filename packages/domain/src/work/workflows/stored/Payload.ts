@@ -1,7 +1,7 @@
 /** The payload with which a parent starts a child, and its comparison with the payload in that child's journal. */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { isSameValue, isStructOrArray } from "../../../backend/content.ts"
+import { isSameValue, isStruct } from "../../../backend/content.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { jsonCodec } from "./outcomes.ts"
@@ -37,7 +37,8 @@ const namesOf = (value: unknown) => Object.keys(Object(value)).sort()
 
 /** Whether both forms consist of the same fields, so that these can be compared one by one. */
 const hasFields = ({ decoded, encoded }: PayloadPart): boolean =>
-  isStructOrArray(decoded) && isStructOrArray(encoded) && isSameValue(namesOf(decoded), namesOf(encoded), "exact")
+  [decoded, encoded].every((form) => isStruct(form) || Array.isArray(form)) &&
+  isSameValue(namesOf(decoded), namesOf(encoded), "exact")
 
 /** Whether both are structs, or both are arrays. */
 const haveSameKind = (old: PayloadPart, next: PayloadPart): boolean =>
