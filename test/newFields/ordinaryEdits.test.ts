@@ -3,7 +3,7 @@
  * to the whole value, as the new release would. No outcome allows a wrong known field, or the field of another item.
  */
 import { readFileSync } from "node:fs"
-import { Effect, HashMap, HashSet, Layer, Logger, Option, Predicate, Result, Schema } from "effect"
+import { Effect, Hash, HashMap, HashSet, Layer, Logger, Option, Predicate, Result, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DDoc, DMap, DRef, Store, type StoreError, Tx } from "@weft/domain"
 import { Client, Collections, ServerFunction } from "@weft/server"
@@ -31,8 +31,14 @@ const itemsOf = ({ hasDefault, isInClass }: NewField, isNew: boolean) => {
     ? Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("default")))
     : Schema.optionalKey(Schema.String)
   const fields = { id: Schema.String, quantity: Schema.Int, ...(isNew && { x }) }
+  class Item extends Schema.Class<Item>("Item")(fields) {
+    /** Effect's own hash of an instance differs in each process, and with it the order of a `HashSet`. */
+    [Hash.symbol]() {
+      return Hash.hash(Object.fromEntries(Object.entries(this)))
+    }
+  }
   // The cast is right: no field needs a service.
-  const schema = (isInClass ? Schema.Class<any>("Item")(fields) : Schema.Struct(fields)) as unknown as AnySchema
+  const schema = (isInClass ? Item : Schema.Struct(fields)) as unknown as AnySchema
   const make: Make = (id, quantity = 1) => schema.make({ id, quantity, ...(isNew && hasDefault && { x: "default" }) })
   const makeUsed: Make = (id, quantity = 1) => schema.make({ id, quantity, x: `of ${id}` })
   return { schema, make, makeUsed }
