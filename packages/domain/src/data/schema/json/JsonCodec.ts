@@ -134,7 +134,7 @@ class Rewriter {
     if (ast.typeParameters.length > 0 || effectTypeOf(ast) !== undefined) {
       const declared = changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
       // A type such as `Headers` is a record only in JSON. A secret is written as its value, which is escaped already.
-      return effectTypeOf(ast) !== "Redacted" && formsOf(ast).some(isRecord) ? escaped(declared) : declared
+      return effectTypeOf(ast) !== "Redacted" && formsOf(ast).every(isRecord) ? escaped(declared) : declared
     }
     // A declared type of the user's own may encode to a union, which may need type tags. So its encoded side is
     // rewritten, too.
@@ -314,11 +314,15 @@ const escaped = (record: AST): AST => opaque(record, RecordJson, recordFromJson)
 
 const hasTagKey = Predicate.hasProperty(typeTagKey)
 
-/** Counts as `Schema.Json`, but leaves the entries to the record's parser. Testing them twice would double its time. */
-const RecordJson = Schema.declare((json): json is Schema.Json => !hasTagKey(json) || json[typeTagKey] === "literal", {
-  ...Schema.Json.ast.annotations,
-  expected: `a record, with the type tag "literal" if it has the key ${typeTagKey}`
-})
+/**
+ * Counts as `Schema.Json`, but leaves the entries to the record's parser. Testing them twice would double its time.
+ * It accepts only plain objects, or it would take other members' values when a container converts a union again.
+ */
+const RecordJson = Schema.declare(isPlain, { ...Schema.Json.ast.annotations, expected: "object" }).check(
+  Schema.makeFilter((json) => !hasTagKey(json) || json[typeTagKey] === "literal", {
+    expected: `a record, with the type tag "literal" if it has the key ${typeTagKey}`
+  })
+)
 
 const recordFromJson = SchemaTransformation.transform<Schema.Json, Schema.Json>({
   decode: (json) => (hasTagKey(json) ? (json as Schema.JsonObject)["value"]! : json),
