@@ -61,9 +61,10 @@ const formatPart = (part: unknown): string => {
 export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
   const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
   const example = written instanceof Date ? ", for example with `Schema.Date`" : ""
+  const record = read === absent ? "a record keeps only the keys that pass its check, " : ""
   return (
     `${formatPart(written)}${at} would read back as ${formatPart(read)}. Describe this part exactly${example}: ` +
-    "`Schema.Unknown` keeps only JSON, and the members of a union need a tag or different stored types"
+    `${record}\`Schema.Unknown\` keeps only JSON, and the members of a union need a tag or different stored types`
   )
 }
 
