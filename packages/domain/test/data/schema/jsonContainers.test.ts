@@ -113,6 +113,12 @@ describe.each(["of", "stored", "unambiguous"] as const)("%s", (name) => {
     }
   })
 
+  it("a record leaves a later member its values", () => {
+    for (const [other, schema, ...values] of others) {
+      expectRoundTrips(JsonCodec[name], [other, Union([Counts, schema]), ...values], other)
+    }
+  })
+
   it("generated unions with a record round-trip inside containers", { timeout: 600_000 }, () => {
     const random = Prng.make(Prng.chooseSeed())
     for (let i = 0; i < (isFullScale ? 1_000 : 20); i++) {
