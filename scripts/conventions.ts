@@ -31,7 +31,7 @@ const ownState =
   "problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
   "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +
   "rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients lastKeyBuffer " +
-  "splitCache indexCache keptFieldsCache decodedByAttempt rewritten nextNumber lastDenied classGuards"
+  "splitCache indexCache keptFieldsCache decodedByAttempt nextNumber lastDenied"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

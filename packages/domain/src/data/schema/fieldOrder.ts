@@ -4,6 +4,7 @@
  * row of CSV or an ETag would then depend on whether the process has written the value or decoded it.
  */
 import * as Exit from "effect/Exit"
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as SchemaAST from "effect/SchemaAST"
@@ -19,18 +20,11 @@ export type Orderer = (decoded: any) => unknown
 
 const identity: Orderer = (decoded) => decoded
 
-const known = new WeakMap<AST, Orderer>()
-
 /**
  * Returns the `Orderer` of a Schema, which must have no transformation. Other Schemas need none, because Effect's
  * parser decodes them, and keeps the declared order.
  */
-export const ordererOf = (ast: AST): Orderer => {
-  if (!known.has(ast)) known.set(ast, make(ast))
-  return known.get(ast)!
-}
-
-const make = (ast: AST): Orderer => {
+export const ordererOf: (ast: AST) => Orderer = memoize((ast: AST): Orderer => {
   switch (ast._tag) {
     case "Objects":
       return structOrderer(ast)
@@ -45,7 +39,7 @@ const make = (ast: AST): Orderer => {
     default:
       return identity
   }
-}
+})
 
 const isPlain = (decoded: unknown): boolean =>
   typeof decoded === "object" && decoded !== null && Object.getPrototypeOf(decoded) === Object.prototype

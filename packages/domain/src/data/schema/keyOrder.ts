@@ -8,6 +8,7 @@
  */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
@@ -104,13 +105,8 @@ const rewrite = (ast: AST): AST => {
   }
 }
 
-const rewritten = new WeakMap<AST, AST>()
-
 /** `rewrite` with a cache. A recursive Schema must come back to the same node, or its shape would have no end. */
-const rewriteOnce = (ast: AST): AST => {
-  if (!rewritten.has(ast)) rewritten.set(ast, rewrite(ast))
-  return rewritten.get(ast)!
-}
+const rewriteOnce: (ast: AST) => AST = memoize(rewrite)
 
 /** Returns a Schema of the same keys, whose encoded form is what the store gets. */
 export const sortable = ({ ast }: Pick<Schema.Constraint, "ast">): Schema.Codec<unknown, unknown> =>
