@@ -4,6 +4,8 @@
  */
 import { describe, expect, it } from "vitest"
 import type { Entry, Range } from "../../src/core/commits/Commit.ts"
+import { keysWithin, onlyKey, prefixEnd } from "../../src/core/keys/Key.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { KnownRows } from "../../src/core/machine/KnownRows.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import * as Prng from "../../testing/Prng.ts"
@@ -100,4 +102,41 @@ describe("memory", () => {
     for (const row of rows) known.addRead({ start: row.key, end: `${row.key}\0` }, [row], known.overflows)
     expect(countKnown(known)).toBeLessThan(few)
   })
+})
+
+it("forgets a key together with the rest of its range, and no other range", () => {
+  const known = new KnownRows(1e9)
+  known.addRead(
+    { start: "a", end: "d" },
+    ["a", "b", "c"].map((key) => rowOf(key, 1)),
+    0
+  )
+  known.addRead({ start: "e", end: "f" }, [rowOf("e", 1)], 0)
+  expect([known.forgetFrom("d"), known.forgetFrom("b")]).toEqual([false, true])
+  expect(["a", "b", "c", "e"].map((key) => known.has(key))).toEqual([true, false, false, true])
+  known.addRead({ start: "b", end: "d" }, [], 0)
+  expect(known.range({ start: "a", end: "d" })).toEqual([rowOf("a", 1)])
+})
+
+describe("the channels of the known ranges", () => {
+  const [jobs, map] = [encodePart("jobs"), encodePart("map")]
+  const delayed = jobs + encodePart(false) + encodePart("delayed")
+  const entryOf = (collection: string, n: number) => onlyKey(collection + encodePart(true) + encodePart(n))
+  const channelsOf = (ranges: ReadonlyArray<Range>, max = 2) => {
+    const known = new KnownRows(1e9)
+    for (const range of ranges) known.addRead(range, [], 0)
+    return known.channels(max)
+  }
+
+  it("are the narrowest ones, each once", () =>
+    expect(channelsOf([keysWithin(delayed), entryOf(map, 1), entryOf(map, 2)])).toEqual([delayed, map]))
+
+  it("cover a range that begins in a channel of an earlier one, and ends beyond it", () => {
+    const beyond = { start: `${delayed}b`, end: `${prefixEnd(delayed)}z` }
+    expect(channelsOf([onlyKey(`${delayed}a`), beyond])).toEqual([delayed, jobs])
+    expect(channelsOf([{ start: jobs, end: prefixEnd(map) }])).toEqual([""])
+  })
+
+  it("are unknown if there are too many", () =>
+    expect(channelsOf([entryOf(jobs, 1), entryOf(map, 1)], 1)).toBeUndefined())
 })
