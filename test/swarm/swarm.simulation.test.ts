@@ -93,7 +93,7 @@ it("in an undisturbed run, each wait ends promptly, and each timeout on time", a
     "a timeout is checked"
   ])
   const kinds = [...waitingKinds, "streamedTopic", "expiringMap"]
-  const report = await expectToPass(signal, 3 * kinds.length, "--promptness", `--kinds=${kinds}`)
+  const report = await expectToPass(signal, 4 * kinds.length, "--promptness", `--kinds=${kinds}`)
   for (const name of Object.keys(report.situations)) situations.note(name)
   situations.assertAllReached()
 })
