@@ -37,6 +37,11 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
     env: { WEFT_SEED: seed, WEFT_HISTORIES: "1" }
   })),
+  // `check` missed that a document lacks a leaf which only a newer release has made optional.
+  {
+    file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+    env: { WEFT_SEED: "64300796", WEFT_HISTORIES: "1" }
+  },
   // A member that conflicted with a blind writer of its process retried throughout three turns.
   {
     file: "test/recovery/law.simulation.test.ts",

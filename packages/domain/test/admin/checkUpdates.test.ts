@@ -238,3 +238,15 @@ it.effect("a migration from euros to cents with a wrong `from` fails, and is not
     yield* gives(mapOf(Cents, Migrations.migration(text, Number)).values(), [1])
   }).pipe(inMemory)
 )
+
+it.effect("a document that lacks a field which only this release requires is an error", () =>
+  Effect.gen(function* () {
+    const newer = DDoc.make("doc", { value: Noted, initial: noted })
+    const older = DDoc.make("doc", { value: Schema.Struct({ name: text, note: text }), initial: noted })
+    yield* newer.set(noted)
+    yield* gives(errorsOf(older), [])
+    yield* newer.set({ name: "Ada" })
+    assert.match((yield* errorsOf(older)).join(), /note.*which its Schema requires/)
+    yield* gives(errorsOf(newer), [])
+  }).pipe(inMemory)
+)
