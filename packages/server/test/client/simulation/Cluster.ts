@@ -34,7 +34,7 @@ export interface Options {
   /** Whether each server reads a store over the network from a replica, which can `lag`. */
   readonly hasReplicas?: boolean
   /** Makes the server that `start` starts. Default: that of the bank. */
-  readonly serve?: (options: StoreServer.Options) => Layer.Layer<never, unknown, Store | Backend>
+  readonly serve?: (options: StoreServer.Options, name: string) => Layer.Layer<never, unknown, Store | Backend>
 }
 
 /** The store never loses a change here, because the checker could then not reject a gap. */
@@ -89,7 +89,7 @@ export class Cluster {
     const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
     const options = { token: Redacted.make("administrator"), users: this.tokens(), updates: Stream.fromQueue(updates) }
     this.updates.set(name, updates)
-    const served = this.options.serve?.(options) ?? StoreServer.layerWith(bank, options)
+    const served = this.options.serve?.(options, name) ?? StoreServer.layerWith(bank, options)
     this.launch(name, Layer.provide(served, Store.layer()))
   }
 
@@ -164,7 +164,8 @@ export class Cluster {
     return Object.fromEntries([...this.users].map((user) => [user, Redacted.make(tokenOf(user))]))
   }
 
-  private storeOf({ name }: Host): Layer.Layer<Backend> {
+  /** Returns the connection of a host to the store. */
+  storeOf({ name }: Host): Layer.Layer<Backend> {
     const { faultRate, hasReplicas } = this.options
     if (faultRate === undefined)
       return Layer.succeed(Backend, { ...this.store, capabilities: { ...this.store.capabilities, reach: "host" } })

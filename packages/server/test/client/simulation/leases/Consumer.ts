@@ -7,7 +7,7 @@ import type * as ServerFunction from "../../../../src/ServerFunction.ts"
 import type { Host } from "../Host.ts"
 import { outcomeOf } from "../User.ts"
 import type { World } from "../World.ts"
-import { colors, type Kind, kinds, remote } from "./api.ts"
+import { api, colors, type Kind, kinds, remote } from "./api.ts"
 import type { Deliveries, Delivery } from "./check.ts"
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
@@ -38,6 +38,8 @@ export interface Stage {
   readonly world: World
   /** The collections that have items. */
   readonly used: ReadonlyArray<Kind>
+  /** Whether the clients drain backlogs through both servers at once. */
+  readonly isCompetition: boolean
   readonly deliveries: Deliveries
   /** While this is closed, handlers keep their items. */
   readonly gate: Latch.Latch
@@ -53,6 +55,8 @@ export class Consumer {
   readonly host: Host
   /** Whether its lease outlasts each fault. It then never loses an item. */
   readonly isSteady: boolean
+  /** Whether it has the store, and uses no server. */
+  readonly isLocal: boolean
   readonly takers: Array<Taker>
   isDead = false
   /** Its late calls, and its takers that will be interrupted. */
@@ -61,13 +65,16 @@ export class Consumer {
   private readonly stage: Stage
   private fork: (work: Work) => unknown = () => {}
 
-  constructor(stage: Stage, name: string, isSteady: boolean) {
+  constructor(stage: Stage, name: string, isSteady: boolean, isLocal = false) {
     const { prng } = (this.world = stage.world)
     this.host = stage.world.addHost(name)
     this.stage = stage
     this.isSteady = isSteady
-    this.takers = Array.from({ length: prng.between(1, 3) }, () => {
+    this.isLocal = isLocal
+    this.takers = Array.from({ length: isLocal ? 1 : prng.between(1, 3) }, (_, i): Taker => {
       const kind = prng.pick(stage.used)
+      if (stage.isCompetition && i === 0 && (isLocal || prng.chance(0.75)))
+        return { kind, way: "worker", slots: prng.between(2, 6) }
       // A client that dies may lose the tuple of a plain `take`.
       const way = prng.pick(ways[kind].filter((way) => way !== "take" || this.isSteady))
       const slots = way === "worker" || way === "batchWorker" ? prng.between(2, 4) : way === "take" ? 0 : 1
@@ -80,6 +87,9 @@ export class Consumer {
     for (const taker of this.takers) this.fork(this.keepTaking(taker))
     return yield* Effect.never
   })
+
+  readonly slotsFor = (kind: Kind): number =>
+    this.takers.reduce((sum, taker) => sum + (taker.kind === kind ? taker.slots : 0), 0)
 
   private counted(work: Work): Work {
     this.pending++
@@ -119,7 +129,8 @@ export class Consumer {
 
   private take(taker: Taker): Work {
     const { color, kind, slots, way } = taker
-    const { jobs, queue, tuples } = remote
+    // A local handle differs only in the service that it needs, and gives its handlers no `lease`.
+    const { jobs, queue, tuples } = this.isLocal ? (api as unknown as typeof remote) : remote
     const template = [color ?? any, any] as const
     const options = { concurrency: slots, grace: this.world.prng.pick([0, 50]) }
     let last: Delivery | undefined
@@ -208,10 +219,10 @@ export class Consumer {
 
   /** The calls that use a lease. Those that store something store `by`. */
   private callsOf(kind: Kind, given: Given, by: string): Array<readonly [string, Work]> {
-    const finish = ["finish", remote.finish({ kind, lease: given.lease, by })] as const
+    const finish = this.isLocal ? [] : [["finish", remote.finish({ kind, lease: given.lease, by })] as const]
     return "done" in given
-      ? [finish, ["done", given.done]]
-      : [finish, ["complete", given.complete(by)], ["progress", given.progress(by)]]
+      ? [...finish, ["done", given.done]]
+      : [...finish, ["complete", given.complete(by)], ["progress", given.progress(by)]]
   }
 
   private expectRefusal(name: string, what: string, call: Work): void {
@@ -229,19 +240,24 @@ export class Consumer {
     const { stage, world } = this
     const { prng } = world
     const { name } = delivery
+    // A competition has many more items, and most of them should end in an exchange.
+    const share = stage.isCompetition ? 0.3 : 1
     const finishIn = (kind: Kind) => remote.finish({ kind, lease: given.lease, by: "stale" })
-    // A client that can lose its session holds its items longer, so that faults hit its handlers.
+    // A client that can lose its session holds its items longer, so that faults hit its handlers. In a competition,
+    // most handlers are short, so that exchanges overlap.
     const pause = Effect.suspend(() =>
       world.isCalm || prng.chance(0.4)
         ? Effect.void
-        : Effect.sleep(this.isSteady ? 500 ** prng.unit() : 800 * prng.unit())
+        : stage.isCompetition && prng.chance(0.95)
+          ? Effect.sleep(10 * prng.unit())
+          : Effect.sleep(this.isSteady ? 500 ** prng.unit() : 800 * prng.unit())
     )
     return Effect.gen({ self: this }, function* () {
       yield* stage.gate.await
-      if (prng.chance(0.05))
+      if (prng.chance(0.05 * share) && !this.isLocal)
         this.expectRefusal(name, "other collection", finishIn(prng.pick(kinds.filter((each) => each !== kind))))
       yield* pause
-      if (way === "takeLeased" ? world.isCalm || prng.chance(0.7) : prng.chance(world.isCalm ? 0.1 : 0.4)) {
+      if (way === "takeLeased" ? world.isCalm || prng.chance(0.7) : prng.chance(share * (world.isCalm ? 0.1 : 0.4))) {
         const [what, call] = prng.pick(this.callsOf(kind, given, name))
         delivery.hasAsked = what !== "progress"
         const outcome = outcomeOf(yield* Effect.exit(call))
@@ -249,10 +265,11 @@ export class Consumer {
         if (!this.allowed.includes(outcome)) world.violate(`outcome: ${what} of ${name} has ended with ${outcome}`)
         if (outcome !== "ok") return yield* Effect.fail(failure)
         delivery.isConfirmed = delivery.hasAsked
-        if (delivery.isConfirmed && prng.chance(0.3)) this.expectRefusal(name, "second finish", finishIn(kind))
+        if (delivery.isConfirmed && prng.chance(0.3) && !this.isLocal)
+          this.expectRefusal(name, "second finish", finishIn(kind))
         yield* pause
       }
-      return !world.isCalm && prng.chance(0.35) ? yield* Effect.fail(failure) : name
+      return !world.isCalm && prng.chance(0.35 * share) ? yield* Effect.fail(failure) : name
     })
   }
 }

@@ -47,19 +47,20 @@ export const put = (kind: Kind, item: string, color: string): Direct<unknown> =>
 /** More than any history has. */
 const limit = 1000
 
-/** Counts the items that are leased, and all that are not acknowledged, as an operator sees them. */
-export type Gauge = Direct<{ readonly leased: number; readonly left: number }>
+/** Counts the items that are leased, those in a backoff, and all that are not acknowledged, as an operator sees them. */
+export type Gauge = Direct<{ readonly leased: number; readonly delayed: number; readonly left: number }>
 
 /** The collection must have had an item. */
 export const gaugeOf = Effect.fnUntraced(function* (kind: Kind): Effect.fn.Return<Gauge, unknown, Store> {
   if (kind === "jobs")
     return Effect.map(jobs.counts, ({ active, delayed, waiting }) => ({
       leased: active,
+      delayed,
       left: active + delayed + waiting
     }))
   const space = yield* workOfSpace(kind)
   const work = space ?? workOfQueue(Option.getOrThrow(yield* Catalog.get(kind)) as EntryOf<"DQueue">)
   const ready: Direct<ReadonlyArray<unknown>> = space?.available(limit) ?? queue.values()
   const lists = Tx.transact(Effect.all([work.inFlight(limit), work.delayed(limit), ready]))
-  return Effect.map(lists, (all) => ({ leased: all[0].length, left: all.flat().length }))
+  return Effect.map(lists, (all) => ({ leased: all[0].length, delayed: all[1].length, left: all.flat().length }))
 })

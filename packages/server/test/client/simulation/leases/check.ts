@@ -2,6 +2,9 @@
  * The laws of leases that a whole history decides. `Consumer.ts` checks the results of calls, and `History.ts` what is
  * left in the store.
  */
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import type { Machine } from "@weft/domain/core/machine/Machine"
+import { type Kind, kinds } from "./api.ts"
 
 /** One run of a handler, or a tuple that `take` has returned. */
 export interface Delivery {
@@ -37,14 +40,59 @@ export const lostItems = (deliveries: Deliveries): Array<string> =>
     .filter(([, all]) => !inOrder(all).slice(-1).some(mayHaveAcknowledged))
     .map(([item]) => `lost: the last delivery of ${item} has not acknowledged it`)
 
-/** With `hasCrashes`, a session may have ended. That counts as a delivery, even if no handler has seen the item. */
-export function* checkDeliveries(deliveries: Deliveries, hasCrashes: boolean): Generator<string> {
+/** The end of a session that a fault can outlast. */
+export interface Crash {
+  readonly version: number
+  /** How many items of a kind its client could hold. */
+  readonly slotsFor: (kind: Kind) => number
+}
+
+/**
+ * A crash counts as a delivery of each item that its session has held, even if no handler has seen the item. Only that,
+ * and a handler that has failed, may raise the number of a delivery.
+ */
+export function* checkCounts(deliveries: Deliveries, crashes: ReadonlyArray<Crash>): Generator<string> {
+  for (const kind of kinds) {
+    let total = 0
+    for (const [item, all] of deliveries) {
+      if (!item.startsWith(kind)) continue
+      let [due, charged] = [1, 0]
+      for (const { name, number, outcome, version } of inOrder(all).filter((each) => Number.isFinite(each.number))) {
+        charged += number - due
+        const possible = crashes.filter((crash) => crash.version <= version && crash.slotsFor(kind) > 0).length
+        if (number < due || charged > possible)
+          yield `count: ${name} is delivery ${number}, and not ${due}, after ${possible} crashes`
+        due = outcome === "failed" ? number + 1 : number
+      }
+      total += charged
+    }
+    const slots = crashes.reduce((sum, { slotsFor }) => sum + slotsFor(kind), 0)
+    if (total > slots) yield `count: crashes have cost ${total} deliveries of ${kind}, but had only ${slots} slots`
+  }
+}
+
+/** The cells that outlast all items and sessions. */
+const lasting = [
+  /^\("(finished|weft\.calls|weft\.pipelines|weft\.rights)"/,
+  /^\(null, "(due|report|retention|schema|session", "tokens)"/,
+  // The session of a server that still runs. Those of clients have a colon in their id.
+  /^\(null, "session", \w+, "[^:"]+"/,
+  /^\("(queue|tuples)", null, "(capacity|mask|taken)"/,
+  /^\("jobs", (true|false, "completed"|null, "failure"),/,
+  /^\("jobs", null, ("(completed|waiting)"\)|"scheduler")/
+]
+
+/** Returns a violation for each cell that a store must not have once all items are done, and all clients have left. */
+export const leftovers = (machine: Machine): Array<string> =>
+  machine
+    .entries("", "\xff")
+    .map(({ key }) => format(key))
+    .filter((key) => !lasting.some((pattern) => pattern.test(key)))
+    .map((key) => `left behind: ${key}`)
+
+export function* checkDeliveries(deliveries: Deliveries): Generator<string> {
   for (const all of [...deliveries.values()].map(inOrder)) {
-    let due = 1
-    for (const [i, { isConfirmed, isSteady, name, number, outcome, progressVersion = 0 }] of all.entries()) {
-      if (number < due || (number > due && !hasCrashes && Number.isFinite(number)))
-        yield `count: ${name} is delivery ${number}, and not ${due}`
-      due = outcome === "failed" ? number + 1 : number
+    for (const [i, { isConfirmed, isSteady, name, outcome, progressVersion = 0 }] of all.entries()) {
       const next = all[i + 1]
       if (next === undefined) continue
       if (isConfirmed === true || (isSteady && outcome === "succeeded"))

@@ -7,6 +7,7 @@ import { count, expectNoViolations, first, kindsOf, timeout } from "../play.ts"
 import { kinds } from "./api.ts"
 import { ways } from "./Consumer.ts"
 import { play } from "./History.ts"
+import { aimedFaults } from "./Probe.ts"
 
 /** Histories without one of these would prove less than they seem to. */
 const mustOccur = [
@@ -15,7 +16,12 @@ const mustOccur = [
   ...["done", "complete", "progress", "finish"].flatMap((call) => [`${call}: ok`, `stale: ${call}`]),
   ...kindsOf("fault", ["client killed", "client paused", "server killed", "server shut down"]),
   ...kindsOf("handler", ["succeeded", "failed", "interrupted"]),
-  "delivery: after a lost session"
+  "delivery: after a lost session",
+  ...kindsOf("conflict with a server", kinds),
+  ...["jobs", "queue"].map((kind) => `conflict with a local worker: ${kind}`),
+  // `Probe.ts` has the situations that a label can require.
+  ...kinds.map((kind) => `committed: ${kind}.lease`),
+  ...aimedFaults.flatMap((fault) => [`${fault} before a commit`, `${fault} after a commit`])
 ]
 
 it(`no lease is lost or doubled, and no stale call takes effect, in ${count} histories`, { timeout }, async () => {
