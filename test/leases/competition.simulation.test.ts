@@ -102,6 +102,11 @@ const setUp = Effect.fnUntraced(function* (
 
 type Stage = Effect.Success<ReturnType<typeof setUp>>
 
+const apis = new Map<unknown, { readonly work: unknown }>()
+
+/** The tests share their APIs, because it takes long to compile the Schemas of one. */
+const apiWith = (handle: unknown) => apis.get(handle) ?? apis.set(handle, { work: handle }).get(handle)!
+
 const onStage = <A>(
   kind: Kind,
   handle: unknown,
@@ -109,8 +114,8 @@ const onStage = <A>(
   layout = twoServers,
   handleOf = (_process: number) => handle
 ) =>
-  withApi({ work: handle }, function* (site) {
-    return yield* test(yield* setUp(site, kind, layout, (process) => ({ work: handleOf(process) })))
+  withApi(apiWith(handle), function* (site) {
+    return yield* test(yield* setUp(site, kind, layout, (process) => apiWith(handleOf(process))))
   })
 
 /** Returns by how many later values a value was overtaken at most. `order` is that of a lone taker. */
