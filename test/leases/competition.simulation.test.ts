@@ -265,14 +265,15 @@ describe("while a backlog keeps all workers busy", () => {
   )
 
   const ordered = {
-    "a priority queue": [items, DPriorityQueue.make(name, { value: Schema.String }), "offer"],
-    "a job queue": [jobs, DJobs.make(name, { value: Schema.String }), "add"]
+    "a priority queue": [items, DPriorityQueue.make(name, { value: Schema.String })],
+    "a job queue": [jobs, DJobs.make(name, { value: Schema.String })]
   } as const
 
-  it.each(Object.entries(ordered))("%s hands out by priority", (_, [kind, handle, add]) =>
+  it.each(Object.entries(ordered))("%s hands out by priority", (_, [kind, handle]) =>
     onStage(kind, handle, function* ({ fill, finish, runs, runsOf, start, untilStarted }) {
       const [values, urgent] = [numbers(150), numbers(4, "urgent")]
-      const put = (value: string, priority: number): Step => (handle as any)[add](value, { priority })
+      const put = (value: string, priority: number): Step =>
+        "add" in handle ? handle.add(value, { priority }) : handle.offer(value, { priority })
       yield* fill(values, (value, i) => put(value, i % 3))
       yield* start()
       yield* untilStarted(60)

@@ -2,7 +2,7 @@
  * Worker processes drain backlogs of jobs, items and tuples through two servers on PostgreSQL, while workers and servers
  * are killed and started again. `WEFT_PIECES=20000` sets the pieces of work of each kind, and `WEFT_SEED` the victims.
  *
- * The kills follow the progress of the work, and not the clock. Each *round* adds a backlog, and kills a process when
+ * The kills follow the progress of the work, and not the clock. Each round adds a backlog, and kills a process when
  * the workers are in the middle of it.
  */
 import { type ChildProcess, fork } from "node:child_process"
@@ -117,10 +117,10 @@ const leftovers = Store.use(({ engine }) => {
 const runRounds = Effect.fnUntraced(function* (store: string, diary: Diary) {
   const prng = new Prng(seed)
   const ports = [yield* freePort, yield* freePort]
-  const servers = ports.map((port) => new Restartable("serverProcess.ts", store, `${port}`))
+  const servers = ports.map((port) => new Restartable("serverWorker.ts", store, `${port}`))
   // Each worker connects to the server with its index, and fails over to the other one.
   const workers = [ports, ports.toReversed()].map(
-    (order) => new Restartable("workerProcess.ts", `weft://${order.map((port) => `127.0.0.1:${port}`)}`, diary.file)
+    (order) => new Restartable("clientWorker.ts", `weft://${order.map((port) => `127.0.0.1:${port}`)}`, diary.file)
   )
   const untilBegun = (holds: (counts: ReadonlyArray<number>) => boolean) =>
     until(

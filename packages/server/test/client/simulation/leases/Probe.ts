@@ -19,7 +19,6 @@ import { Effect, Exit } from "effect"
 import { Store } from "@weft/domain"
 import type { Machine } from "@weft/domain/core/machine/Machine"
 import { clientUserOf, prefixes, sidOf } from "@weft/domain/core/sessions/SessionCells"
-import type { OutdatedRead } from "@weft/domain/stm/kernel/AbortReason"
 import type { World } from "../World.ts"
 import { type Kind, kinds } from "./api.ts"
 
@@ -36,6 +35,8 @@ export interface SessionEnd {
   readonly user: string
   readonly version: number
 }
+
+type Conflict = Parameters<Store["Service"]["engine"]["noteConflict"]>[1]
 
 /** Returns the collection of a transaction that ends or takes leases. One with ends has only the collection's name. */
 const kindOf = (label = ""): Kind | undefined =>
@@ -63,7 +64,7 @@ export class Probe {
   }
 
   /** Returns the roles of the other engines that have last changed the keys of a conflict. */
-  private rivalsIn({ keys, ranges }: OutdatedRead, own: string): ReadonlySet<string> {
+  private rivalsIn({ keys, ranges }: Conflict, own: string): ReadonlySet<string> {
     const isChanged = (key: string) =>
       keys.some((each) => each.key === key) || ranges.some(({ end, start }) => key >= start && key < end)
     const rivals = [...this.writers].filter(([key, writer]) => writer !== own && isChanged(key))

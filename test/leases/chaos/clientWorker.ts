@@ -1,5 +1,5 @@
 /**
- * A client of `kills.chaos.test.ts` with a worker for each kind: `workerProcess.ts URL DIARY`. Each handler first appends
+ * A client of `kills.chaos.test.ts` with a worker for each kind: `clientWorker.ts URL DIARY`. Each handler first appends
  * a line to the file DIARY, which outlasts a kill. The process sends a message once it is connected.
  */
 import * as fs from "node:fs"

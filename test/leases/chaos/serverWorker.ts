@@ -1,4 +1,4 @@
-/** A server of `kills.chaos.test.ts`: `serverProcess.ts STORE PORT`. It sends a message once it listens. */
+/** A server of `kills.chaos.test.ts`: `serverWorker.ts STORE PORT`. It sends a message once it listens. */
 import { Effect, Layer } from "effect"
 import { Backends } from "@weft/backends"
 import { Store } from "@weft/domain"
