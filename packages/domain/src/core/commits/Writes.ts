@@ -107,6 +107,15 @@ export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<KeySpan> =>
 export const rangesOf = (write: Extract<Write, { _tag: "Take" | "DeleteRange" }>): ReturnType<typeof rangesOfTake> =>
   write._tag === "Take" ? rangesOfTake(write) : [{ start: write.start, end: write.end }]
 
+/** Whether a write that names no key may change this one. A take moves cells only to keys that end with its suffix. */
+export const mayReach = (write: Write, key: Key): boolean => {
+  if (write._tag === "DeleteRange") return write.start <= key && key < write.end
+  if (write._tag !== "Take") return false
+  return (
+    key.startsWith(write.from) || (write.to !== undefined && key.startsWith(write.to) && key.endsWith(write.suffix))
+  )
+}
+
 /** Combines the takes that differ only in their limit into one take, with the sum of the limits. */
 export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
   if (takes.length === 1) return takes

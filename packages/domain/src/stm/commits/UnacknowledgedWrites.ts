@@ -3,6 +3,8 @@
  * index to serve reads from pending commits. The newest write of a key wins. Appends, takes and deleted ranges are
  * kept as ranges, because their keys are not known yet. Each call costs O(log n), except `computeValue`.
  */
+import * as Iterable from "effect/Iterable"
+import * as Option from "effect/Option"
 import type { Cell, Write } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
@@ -10,7 +12,7 @@ import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { rangesOf } from "../../core/commits/Writes.ts"
+import { mayReach, rangesOf } from "../../core/commits/Writes.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
 /**
@@ -211,13 +213,16 @@ export class UnacknowledgedWrites {
 
   /** Returns a pending commit that deletes a range with this key, or may take from it or move a cell to it. */
   deletesRangeWith(key: Key): PendingCommit | undefined {
-    return this.rangeWrites.size === 0 ? undefined : this.changesAnyKeyOf(key, `${key}\0`)
+    if (this.rangeWrites.size === 0) return undefined
+    return this.changesAnyKeyOf(key, `${key}\0`, ({ writes }) => writes.some((write) => mayReach(write, key)))
   }
 
-  private changesAnyKeyOf(start: Key, end: Key): PendingCommit | undefined {
+  private changesAnyKeyOf(start: Key, end: Key, counts = (_: PendingCommit) => true): PendingCommit | undefined {
     let earliest: PendingCommit | undefined
-    for (const [first] of this.pendingRanges.overlapping(start, end))
-      if (earliest === undefined || first!.position < earliest.position) earliest = first
+    for (const commits of this.pendingRanges.overlapping(start, end)) {
+      const first = Option.getOrUndefined(Iterable.findFirst(commits, counts))
+      if (first !== undefined && (earliest === undefined || first.position < earliest.position)) earliest = first
+    }
     return earliest
   }
 
