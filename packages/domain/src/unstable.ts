@@ -55,7 +55,7 @@ export { inSmallSteps } from "./stm/store/StepLimit.ts"
 export { ShardedCapacity } from "./data/collections/base/ShardedCapacity.ts"
 
 // Takes of many fibers in one commit, and cleanup that must happen even if its caller is interrupted.
-export { GroupTake, shapeOf, type Source } from "./data/collections/queue/GroupTake.ts"
+export { GroupTake, shapeOf, type Source } from "./data/leases/GroupTake.ts"
 export { outsideLocks, releaseInBackground } from "./stm/run/eventually.ts"
 
 // Options that are durations or whole numbers.

@@ -1,29 +1,23 @@
 /**
- * The steps of a two-phase take for `TupleTwoPhaseTakes.ts`, each within one transaction ("Two-phase take" in
- * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
- * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
+ * Finds the tuples of a reservation, for `tupleReserver.ts` ("Reserve" in docs/internals/TUPLES.md). Takers with equal
+ * templates get the matches in the order of their tickets. So the taker with n tickets ahead of it gets match n + 1,
+ * and needn't wait until the others have taken theirs.
  */
 import { isExpiredNow, type TxView } from "@weft/domain/unstable"
-import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import { encodePart } from "@weft/domain/core/keys/KeyCodec"
-import { type Compiled, doesMatch, keyOfPlainTemplate } from "../core/Template.ts"
+import { type Key, successor } from "@weft/domain/core/keys/Key"
+import { type Compiled, doesMatch } from "../core/Template.ts"
 import { withDue } from "./DelayedTuples.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
-import { maskPrefix, rangeOf, stampOf, templateClass } from "./SpaceKeys.ts"
+import { rangeOf, stampOf, templateClass } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
-import { fromValue, type Templates } from "./TakerTickets.ts"
+import type { Templates } from "./TakerTickets.ts"
 
-/**
- * The maximum number of tickets that a two-phase take reads in each of three ranges: the tickets with its own indexed
- * values, and the tickets of the masks that sort before and after its own mask.
- */
-const maxTickets = 4_096
-/** The maximum number of tickets that a take counts to decide on a two-phase take. */
+/** The maximum number of tickets that a take counts to decide on a reservation. */
 const maxCompared = 64
 
-/** The context of one two-phase take: its space and its template, which has only values and `any`. */
+/** The context of one reservation: its space and its template, which has only values and `any`. */
 export interface Takers<T extends ReadonlyArray<unknown>> {
   readonly cells: SpaceCells<T>
   readonly compiled: Compiled
@@ -32,11 +26,13 @@ export interface Takers<T extends ReadonlyArray<unknown>> {
 
 /** The wait queue of a template at one version. */
 export interface Queue {
-  /** Stamps of the tickets with this template, up to the last one of the two-phase take. */
+  /** Stamps of the tickets with this template. */
   readonly tickets: ReadonlyArray<Key>
-  /** Keys of the tuples for these tickets, as far as there are any. */
+  /** Keys of the oldest matches in the index. */
   readonly tuples: ReadonlyArray<Key>
-  /** Earlier tickets with other templates. */
+  /** Whether any tuple of the space is in backoff, and so has no index entries. */
+  readonly isAnyDelayed: boolean
+  /** The tickets with other templates. */
   readonly rivals: ReadonlyArray<FoundTicket>
 }
 
@@ -45,62 +41,23 @@ export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }:
   cells.keys.tickets + templateClass(compiled, true)
 
 /**
- * Returns whether the template has tickets, and more matches than tickets. A two-phase take would then get a tuple. The
- * caller has already read the first ticket and the first `max` matches, so the early return costs no round trip. Adds
- * nothing to the read set.
+ * Returns whether the template has tickets, and more matches than tickets. A reservation would then get a tuple.
+ * Without tickets, this needs only the ranges that a take of `max` tuples fetches first. Adds nothing to the read set.
  */
 export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, takers: Takers<T>, max: number): boolean => {
   const [tickets, entries] = [ticketsOf(takers), entriesOf(takers)]
+  tx.prefetch([], [rangeOf(tickets, 1), rangeOf(entries, max), takers.cells.keys.firstDelayed])
   if (tx.peek(rangeOf(tickets, 1)).length === 0 || tx.peek(rangeOf(entries, max)).length === 0) return false
   const pages = [rangeOf(tickets, maxCompared), rangeOf(entries, maxCompared + 1)] as const
   tx.prefetch([], pages)
   return tx.peek(pages[1]).length > tx.peek(pages[0]).length
 }
 
-const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Takers<T>): Key =>
+export const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Takers<T>): Key =>
   cells.keys.entries + templateClass(compiled, true)
 
 /**
- * Reads the queue up to the ticket with the stamp `last`. That takes one round trip if the queue has at most `expected`
- * tickets. Returns `undefined` if the index is not ready, or if there are too many tickets.
- */
-export const readQueue = <T extends ReadonlyArray<unknown>>(
-  tx: TxView,
-  takers: Takers<T>,
-  last: Key,
-  expected: number
-): Queue | undefined => {
-  const { cells, compiled, templates } = takers
-  const own = ticketsOf(takers)
-  const ofArity = cells.keys.tickets + encodePart(compiled.arity)
-  const ofMask = cells.keys.tickets + maskPrefix(compiled.arity, compiled.mask)
-  const ranges = [
-    { start: own, end: successor(own + last), limit: maxTickets },
-    { start: ofArity, end: ofMask, limit: maxTickets },
-    { start: prefixEnd(ofMask), end: prefixEnd(ofArity), limit: maxTickets }
-  ]
-  const entries = entriesOf(takers)
-  tx.prefetch([cells.maskKey(compiled)], [...ranges, rangeOf(entries, expected), cells.keys.firstDelayed])
-  const pages = ranges.map((range) => tx.range(range))
-  if (!cells.isReady(tx, compiled) || pages.some(({ length }) => length === maxTickets)) return undefined
-  const name = keyOfPlainTemplate(compiled)
-  const tickets: Array<Key> = []
-  const rivals: Array<FoundTicket> = []
-  for (const { key, value } of pages.flat()) {
-    const stamp = stampOf(key)
-    const content = fromValue(value)
-    const template = templates.templateOf(content)
-    if (template === undefined || stamp > last) continue
-    if (key.startsWith(own) && keyOfPlainTemplate(template) === name) tickets.push(stamp)
-    else rivals.push({ key, stamp, content, template })
-  }
-  const first = tx.range(rangeOf(entries, Math.max(expected, tickets.length)))
-  const indexed = first.map(({ key }) => cells.keys.tuples + stampOf(key))
-  return { tickets, rivals, tuples: withDue(indexed, cells.delayed.dueFor(tx, compiled, true), "", tickets.length) }
-}
-
-/**
- * Returns the tuples of the two-phase take's tickets (`own`), by the stamp of the ticket. Only these tuples join the
+ * Returns the tuples of the reservation's tickets (`own`), by the stamp of the ticket. Only these tuples join the
  * read set. `keys` are fetched in the same round trip, because the caller is about to read them. There are two other
  * results:
  *
@@ -111,18 +68,22 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
 export const tuplesFor = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
   { cells, compiled, templates }: Takers<T>,
-  { rivals, tickets, tuples }: Queue,
+  { isAnyDelayed, rivals, tickets, tuples }: Queue,
   own: ReadonlySet<Key>,
   keys: ReadonlyArray<Key>
 ): ReadonlyMap<Key, Found<T>> | "outdated" | "irregular" => {
-  const entries = tuples.map((key, i) => ({ stamp: stampOf(key), key, isOwn: own.has(tickets[i]!) }))
+  const due = isAnyDelayed ? cells.delayed.dueFor(tx, compiled, true) : []
+  const entries = withDue(tuples, due, "", tickets.length)
+    .map((key, i) => ({ stamp: stampOf(key), key, ticket: tickets[i]!, isOwn: own.has(tickets[i]!) }))
+    // Without rivals, the tuples of the tickets ahead don't matter, and need not be read.
+    .filter(({ isOwn }) => isOwn || rivals.length > 0)
   const rangeAt = (key: Key) => ({ start: key, end: successor(key), limit: 1 })
   tx.prefetch(
     [...keys, ...entries.filter(({ isOwn }) => isOwn).map(({ key }) => key)],
     [cells.masksRange(compiled), ...entries.filter(({ isOwn }) => !isOwn).map(({ key }) => rangeAt(key))]
   )
   const found = new Map<Key, Found<T>>()
-  for (const [i, { isOwn, key, stamp }] of entries.entries()) {
+  for (const { isOwn, key, stamp, ticket } of entries) {
     const value = isOwn ? tx.get(key) : tx.peek(rangeAt(key))[0]?.value
     if (value === undefined) {
       if (isOwn) return "outdated"
@@ -137,7 +98,7 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
     const tuple = read.success
     if (rivals.some(({ content, template }) => matchesTicket(templates, content.nonce, template, tuple)))
       return "irregular"
-    if (isOwn) found.set(tickets[i]!, { stamp, key, value, tuple })
+    if (isOwn) found.set(ticket, { stamp, key, value, tuple })
   }
   return found
 }

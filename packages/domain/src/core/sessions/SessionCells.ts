@@ -279,11 +279,20 @@ export interface Jobs {
   readonly name: string
   /** Name of the process, for the failures of its jobs. The `exists` cell is gone when the action runs. */
   readonly worker?: string | undefined
-  /** In the session of a server's client: the start time of its last take. */
-  readonly started?: number | undefined
+  /** In the session of a server's client: which server has last taken jobs, and its lane (`startMillisInLane`). */
+  readonly server?: { readonly name: string; readonly lane: number } | undefined
 }
 
-export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | RequeueTuple | Jobs
+/** The jobs that a take has reserved. They wait again, and their runs don't count. */
+export interface ReservedJobs {
+  readonly kind: "reservedJobs"
+  /** Name of the job queue. */
+  readonly name: string
+  /** The start time in the keys of their entries. */
+  readonly started: number
+}
+
+export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | RequeueTuple | Jobs | ReservedJobs
 
 /** Makes the value of an action, which must not change afterwards. */
 export const cleanupValue = (cleanup: CleanupAction): Value => jsonValue(cleanup)

@@ -24,8 +24,7 @@ import { IsReleasing } from "../../stm/fences/writeFences.ts"
 import { isInTransaction } from "../../stm/context/currentAttempt.ts"
 import { onCall } from "../sessions/SessionWatch.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
-import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import { withoutYield } from "../../stm/kernel/withoutYield.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
 import { refuseInWorkflow } from "../../stm/context/inWorkflow.ts"
 import { refuseInTransaction, takeInstead } from "../../stm/context/onlyOutside.ts"
 import { beginHandler, countedHandler } from "../../stm/operations/counted.ts"
@@ -33,8 +32,8 @@ import * as Operation from "../../stm/operations/Operation.ts"
 import { retryWhole, retryEachTransaction } from "../../stm/context/outageRetries.ts"
 import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
-import { GroupTakes, type Source } from "../collections/queue/GroupTake.ts"
-import type { QueueTwoPhaseTakes } from "../collections/queue/QueueTwoPhaseTakes.ts"
+import { competingTake, undoneOnFailure } from "./competingTake.ts"
+import { GroupTakes, type Source } from "./GroupTake.ts"
 import {
   closedWithoutDone,
   exitWithinGrace,
@@ -46,6 +45,7 @@ import {
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 import { trackedEnd } from "./LocalWork.ts"
+import type { Reserver } from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
 import { runStoreWorker } from "./runStoreWorker.ts"
 import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
@@ -99,18 +99,8 @@ export interface ItemProvider<H extends LeasedItem> {
   ) => ReadonlyArray<H | Unreadable | Prepared>
   /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
   readonly awaitItem: (tx: TxView, sid: string, schemaDigest?: number) => void
-  /**
-   * Only for collections that take in two phases when processes compete (`QueueTwoPhaseTakes.ts`). `collect` does for
-   * the reserved items what `take` does for the items that it reads.
-   */
-  readonly twoPhase?: {
-    readonly twoPhaseTakes: QueueTwoPhaseTakes
-    readonly collect: (
-      tx: TxView,
-      reserved: ReadonlyArray<Item>,
-      session: Sessions.Session
-    ) => ReadonlyArray<H | Unreadable>
-  }
+  /** Replaces `take` while other processes compete. */
+  readonly reserver: Reserver<H | Unreadable>
   /**
    * Undoes a take, because the taker was interrupted before it got the item. Does nothing if the take did not commit.
    */
@@ -184,8 +174,8 @@ const groupTakeSourceOf = <H extends LeasedItem>({
   awaitItem,
   base,
   cancel,
-  twoPhase,
   keys,
+  reserver,
   take
 }: ItemProvider<H>): Source<TakeResult<H>> => {
   const requeue = (all: ReadonlyArray<TakeResult<H>>) =>
@@ -198,38 +188,17 @@ const groupTakeSourceOf = <H extends LeasedItem>({
     if (first === undefined || !("ended" in first)) return Effect.succeed(results)
     return Effect.as(idleUntilItem({ awaitItem, base }, first.ended.id), results)
   }
+  const operation = undoneOnFailure(base, requeue)
   return {
-    take: (wanted, reportCount) =>
+    take: (wanted, found) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
-        // The items of the latest attempt. If the take fails or is interrupted, its commit may still have taken these
-        // items, so `guard` requeues them. Earlier attempts have committed nothing.
-        let taken: ReadonlyArray<TakeResult<H>> = []
-        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeResult<H>>): ReadonlyArray<TakeResult<H>> => {
-          taken = []
+        const read = (tx: TxView, count: number): ReadonlyArray<TakeResult<H>> => {
           if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
           // A session that was lost in an outage stays in the store until another process removes it.
-          return Sessions.exists(tx, session) && !session.isLost() ? (taken = run()) : [{ ended: session }]
+          return Sessions.exists(tx, session) && !session.isLost() ? take(tx, count, session) : [{ ended: session }]
         }
-        const guard = (taking: Effect.Effect<ReadonlyArray<TakeResult<H>>, StoreError, any>) =>
-          Effect.onExitPrimitive(withoutYield(taking), (exit) =>
-            Exit.isSuccess(exit) || !taken.some(isHeld)
-              ? undefined
-              : releaseInBackground(base.store, requeue(taken), exit)
-          )
-        const label = "process.take"
-        const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
-        if (twoPhase === undefined) {
-          const takeItems = base.operation(label, (tx) => {
-            const results = byRead(tx, wanted(tx))
-            reportCount(taken.length)
-            return results
-          })
-          return Effect.flatMap(guard(takeItems), idleIfEnded)
-        }
-        const collect = (tx: TxView, reserved: ReadonlyArray<Item>) =>
-          underSession(tx, () => twoPhase.collect(tx, reserved, session))
-        const request = { label, wanted, found: reportCount, byRead, collect, guard, requeue }
-        return Effect.flatMap(guard(twoPhase.twoPhaseTakes.take(request)), idleIfEnded)
+        const request = { base, label: "process.take", wanted, found, read, reserver, operation, requeue }
+        return Effect.flatMap(competingTake<TakeResult<H>>(request), idleIfEnded)
       }),
     requeue
   }

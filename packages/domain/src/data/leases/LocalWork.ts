@@ -100,6 +100,9 @@ export const localWork: WeakMap<object, LocalWork> = sharedByCopies("localWork",
 /** How often a take of `process` checks whether its tenant allows takes again, in milliseconds. */
 const stoppedTakeMillis = 1_000
 
+/** Whether `noteTake` would return, and not wait. */
+export const allowsTakes = (tx: TxView): boolean => localWork.get(engineIn(tx))?.takesStopped.isOpen() !== true
+
 /** Called by a transaction that is about to take jobs without a worker. Lets it wait if its tenant allows no take. */
 export const noteTake = (tx: TxView): void => {
   const work = localWork.get(engineIn(tx))

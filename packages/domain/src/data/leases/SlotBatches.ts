@@ -1,7 +1,7 @@
 /**
  * Lets the slots of a local worker acknowledge their items and take the next ones in one transaction. That transaction
- * never waits for an item. Whatever it leaves undone, each slot does by its usual end and take, which know how to wait,
- * to compete with other processes, and to report errors.
+ * never waits for an item. While other processes compete, it reserves the items (`reservations.ts`). Whatever it leaves
+ * undone, each slot does by its usual end and take, which know how to wait and to report errors.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -10,38 +10,44 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { hasForeignConflict } from "../../stm/contention/Contender.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { releaseInBackground, wasCommitted } from "../../stm/run/eventually.ts"
 import type { Collection } from "../collections/base/Collection.ts"
-import { shapeOf } from "../collections/queue/GroupTake.ts"
 import * as Sessions from "../sessions/Sessions.ts"
+import { cancelOnError, collectOwn, undoneOnFailure } from "./competingTake.ts"
+import { shapeOf } from "./GroupTake.ts"
+import { mayTakeBesideEnds, readOrReserve, type Reserved, type Reserver, type Reserving } from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 
+interface BatchTake<H> {
+  /** Takes up to `count` items, and does not wait. */
+  readonly poll: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>
+  readonly reserver: Reserver<H | Unreadable> | undefined
+}
+
 /** The steps of that transaction, for a queue or a template. */
 export interface BatchSteps<H> {
-  /** Whether the usual take competes with other processes, and so uses two phases. */
-  readonly isContended: (engine: Engine) => boolean
   /** The cells that `acknowledge` reads. */
   readonly keysOf: (held: H) => ReadonlyArray<Key>
   /** Returns `false` if the lease was lost, or the item was removed. */
   readonly acknowledge: (tx: TxView, held: H) => boolean
-  /** Prepares a take of up to `count` items, which does not wait. */
-  readonly poll: StoreEffect<(tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>>
+  readonly prepare: StoreEffect<BatchTake<H>>
   /** As `ItemProvider.cancel`. */
   readonly cancel: (tx: TxView, held: H) => void
 }
 
+type Taker<H> = Deferred.Deferred<H | Unreadable | undefined>
+
 /** What a slot gets from its batch. `undefined` says that it must do that part by itself. */
 interface Slot<H> {
   readonly ended: Deferred.Deferred<boolean | undefined, StoreError>
-  next?: Deferred.Deferred<H | Unreadable | undefined>
+  next?: Taker<H> | undefined
 }
 
-/** A failure or a conflict with another process is likely to recur. So the worker then ends this many items alone. */
+/** A failure is likely to recur. So the worker then ends this many items alone. */
 const unbatchedItems = 256
 
 export class SlotBatches<H extends { readonly session: Sessions.Session; readonly state?: string }> {
@@ -60,7 +66,6 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
   /** Adds a slot whose handler has succeeded to the next batch, if it can. Returns what replaces `acknowledge`. */
   join(fiber: Fiber.Fiber<unknown, unknown>, held: H, acknowledge: StoreEffect<boolean>): StoreEffect<boolean> {
     const engine = shapeOf(fiber, this.base)?.engine
-    if (engine !== undefined && this.steps.isContended(engine)) this.unbatched = unbatchedItems
     if (engine === undefined || this.unbatched-- > 0) return acknowledge
     const ended: Slot<H>["ended"] = Deferred.makeUnsafe()
     this.ready.set(held, { ended })
@@ -124,33 +129,64 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
     const { base, steps } = this
     const ends = slots.filter(([held]) => held.state !== "done")
     const takers = slots.flatMap(([, { next }]) => next ?? [])
-    let taken: ReadonlyArray<H | Unreadable> = []
-    // A `CommitUnknown` of these steps must not be mistaken for that of the batch.
-    const prepare = Effect.orDie(Effect.all([Sessions.current(base.store), steps.poll]))
-    const transact = Effect.flatMap(prepare, ([session, poll]) =>
-      base.operation("process.next", (tx) => {
+    const commit = (session: Sessions.Session, { poll, reserver }: BatchTake<H>) => {
+      const reservation = { session, name: session.uniqueName(), count: takers.length }
+      const take = readOrReserve(reserver, reservation, (tx, count) => poll(tx, count, session))
+      let taken: ReadonlyArray<H | Unreadable> | Reserving = []
+      const transact = base.operation("process.next", (tx) => {
         taken = []
-        if (hasForeignConflict(tx) || base.waitsForCodec) return undefined
+        if (base.waitsForCodec) return undefined
         tx.prefetch([session.existsKey, ...ends.flatMap(([held]) => steps.keysOf(held))], [])
-        if (takers.length > 0 && Sessions.exists(tx, session)) taken = poll(tx, takers.length, session)
+        if (takers.length > 0 && mayTakeBesideEnds(tx) && Sessions.exists(tx, session)) taken = take(tx)
         return ends.map(([held]) => steps.acknowledge(tx, held))
       })
-    )
-    const deliver = Effect.sync(() => taken.forEach((each, i) => Deferred.doneUnsafe(takers[i]!, Exit.succeed(each))))
-    return Effect.flatMap(Effect.exit(transact), (exit) => {
-      if (Exit.isSuccess(exit) && exit.value !== undefined) {
-        exit.value.forEach((was, i) => Deferred.doneUnsafe(ends[i]![1].ended, Exit.succeed(was)))
-        return deliver
-      }
-      this.unbatched = unbatchedItems
-      const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-      if (error?.reason._tag !== "CommitUnknown") return Effect.void
-      // Each end asks for the outcome as it does alone, and runs again only if the commit was rejected.
-      for (const [, { ended }] of ends) Deferred.doneUnsafe(ended, Exit.fail(error))
-      // A commit that the store has forgotten may have taken the items.
-      const cancel = releaseInBackground(base.store, this.cancel(taken))
-      const outcome = engine.outages.retry(wasCommitted(engine, error.reason), () => true)
-      return Effect.ignore(Effect.flatMap(outcome, (was) => (was ? deliver : cancel)))
+      return Effect.flatMap(Effect.exit(transact), (exit) => {
+        if (Exit.isSuccess(exit) && exit.value !== undefined) {
+          exit.value.forEach((was, i) => Deferred.doneUnsafe(ends[i]![1].ended, Exit.succeed(was)))
+          if (typeof taken !== "function") return deliver(taken, takers)
+          // The next batch need not wait for the collect, which tells these takers itself.
+          for (const [, slot] of slots) slot.next = undefined
+          return this.collect(engine, reserver!, taken(), takers)
+        }
+        this.unbatched = unbatchedItems
+        const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+        if (error?.reason._tag !== "CommitUnknown") return Effect.void
+        // Each end asks for the outcome as it does alone, and runs again only if the commit was rejected.
+        for (const [, { ended }] of ends) Deferred.doneUnsafe(ended, Exit.fail(error))
+        if (typeof taken === "function") return Effect.ignore(cancelOnError(base, reserver!, reservation, exit))
+        const items = taken
+        // A commit that the store has forgotten may have taken the items.
+        const cancel = releaseInBackground(base.store, this.cancel(items))
+        const outcome = engine.outages.retry(wasCommitted(engine, error.reason), () => true)
+        return Effect.ignore(Effect.flatMap(outcome, (was) => (was ? deliver(items, takers) : cancel)))
+      })
+    }
+    return Effect.matchCauseEffect(Effect.all([Sessions.current(base.store), steps.prepare]), {
+      onSuccess: ([session, take]) => commit(session, take),
+      onFailure: () => Effect.sync(() => void (this.unbatched = unbatchedItems))
+    })
+  }
+
+  /** Starts to collect a reservation, in the background. */
+  private collect(
+    engine: Engine,
+    reserver: Reserver<H | Unreadable>,
+    reserved: Reserved,
+    takers: ReadonlyArray<Taker<H>>
+  ): Effect.Effect<void> {
+    const { base } = this
+    const operation = undoneOnFailure<H | Unreadable>(base, (taken) => this.cancel(taken))
+    const collected = collectOwn({ base, label: "process.collect", operation }, reserver, reserved)
+    const delivered = Effect.ignore(Effect.flatMap(collected, (items) => deliver(items, takers)))
+    return Effect.withFiber(({ context }) => {
+      // The cast is right, because a worker has the services of its collection.
+      engine.forkWith(context, delivered as Effect.Effect<void>).addObserver(() => {
+        for (const taker of takers) Deferred.doneUnsafe(taker, Effect.undefined)
+      })
+      return Effect.void
     })
   }
 }
+
+const deliver = <H>(items: ReadonlyArray<H | Unreadable>, takers: ReadonlyArray<Taker<H>>): Effect.Effect<void> =>
+  Effect.sync(() => items.forEach((each, i) => Deferred.doneUnsafe(takers[i]!, Exit.succeed(each))))

@@ -63,11 +63,11 @@ const kinds: Kinds = {
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
     run: (tx, action, key, _, suspects) => requeue(tx, action, deliveryEndFor(tx, key, suspects))
   },
-  // Moves the reserved items of a two-phase take back into their queue.
+  // Moves the reserved items back into their queue.
   moveBack: {
     schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
     prefixes: ({ from, to }) => [from, to],
-    run: moveBack
+    run: (tx, action) => moveBack(tx, action)
   },
   remove: {
     schema: Schema.Struct({
@@ -130,7 +130,7 @@ const kinds: Kinds = {
       kind: Schema.Literal("jobs"),
       name: Schema.String,
       worker: Schema.optional(Schema.String.check(Schema.isMaxLength(Cells.maxNameLength))),
-      started: Schema.optional(Schema.Finite)
+      server: Schema.optional(Schema.Struct({ name: Schema.String, lane: Schema.Int }))
     }),
     // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
     // changes only if a cell in its own queue names the job (`flows.ts`).
@@ -139,6 +139,11 @@ const kinds: Kinds = {
       new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
         ? "more"
         : undefined
+  },
+  reservedJobs: {
+    schema: Schema.Struct({ kind: Schema.Literal("reservedJobs"), name: Schema.String, started: Schema.Finite }),
+    prefixes: ({ name }) => [encodePart(name)],
+    run: (tx, { name, started }, key) => new JobStates(name).undoTakes(tx, sidOf(key), started)
   }
 }
 

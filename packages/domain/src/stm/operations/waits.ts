@@ -12,6 +12,9 @@ import { QueuedWait } from "../waiting/WaitQueues.ts"
 /** Identifies a transaction over all its attempts. */
 export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
 
+/** Counts the attempts of a transaction, from 1. */
+export const attemptNumberOf = (tx: TxView): number => asAttempt(tx).transaction.number
+
 /** Whether the attempt before this one waited for a change (`retry`). */
 export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastAbortReason?._tag === "Wait"
 

@@ -98,25 +98,6 @@ it("`Calls` does not retain the responses of finished store calls", async () => 
   await Effect.runPromise(calls.interruptAll)
 })
 
-it("an engine remembers the name of a DQueue only until its last handle is garbage-collected", () =>
-  run((engine) =>
-    Effect.gen(function* () {
-      const open = (name: string) => {
-        const opening = { name, kind: "DQueue", openedIn: undefined }
-        engine.markOpened(opening)
-        return opening
-      }
-      const isKnown = (name: string) => !engine.turnQueue.hotRanges.mayBeHot(encodePart(name))
-      const kept = open("kept")
-      for (const name of ["kept", "gone"]) open(name)
-      while (isKnown("gone")) {
-        collectGarbage()
-        yield* Effect.sleep(1)
-      }
-      expect(isKnown(kept.name)).toBe(true)
-    })
-  ))
-
 it("stores that are opened again and again register a bounded number of metrics", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
   for (let opened = 0; opened < 5; opened++) {

@@ -27,7 +27,8 @@ import { queueOptionNames } from "../base/optionNames.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DQueue, MakeOptions } from "./QueueTypes.ts"
 
-export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from "./QueueTypes.ts"
+export type { Undelivered } from "../../leases/Undelivered.ts"
+export type { Delivery, DQueue, MakeOptions, OfferOptions } from "./QueueTypes.ts"
 
 /**
  * Creates a queue called `name`. Nothing is read or written until its first operation. The store does not keep the

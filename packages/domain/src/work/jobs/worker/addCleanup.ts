@@ -1,5 +1,5 @@
 /** Ties the active jobs of a worker to its session, so that other processes requeue them if this process dies. */
-import { existsOf, type SessionRef } from "../../../core/sessions/SessionCells.ts"
+import { existsOf, type Jobs, type SessionRef } from "../../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
@@ -9,12 +9,17 @@ import type { JobCells } from "../stored/JobCells.ts"
  * has the name of the process, which is in the session's cell. Each caller has read that cell already, so this costs no
  * further read.
  */
-export const addCleanup = (tx: TxView, session: SessionRef, { lists, name }: JobCells, started?: number): void => {
+export const addCleanup = (
+  tx: TxView,
+  session: SessionRef,
+  { lists, name }: JobCells,
+  server?: Jobs["server"]
+): void => {
   const exists = tx.get(session.existsKey)
   Sessions.addCleanup(tx, session, lists.active, {
     kind: "jobs",
     name,
     worker: exists && existsOf(exists)?.name,
-    started
+    server
   })
 }

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Exit, Latch, Scheduler } from "effect"
 import { TestClock } from "effect/testing"
-import { GroupTake } from "../../../src/data/collections/queue/GroupTake.ts"
+import { GroupTake } from "../../../src/data/leases/GroupTake.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 
 const sourceOf = (item: Effect.Effect<string>) => ({
