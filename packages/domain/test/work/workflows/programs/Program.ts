@@ -38,6 +38,9 @@ export type Kind =
   // These have a body and a handler. After the handler of `wrap`, the workflow fails with a new error.
   | ("wrap" | "compensate" | "catch" | "catchCause" | "onError" | "ensuring")
 
+/** A program with one of these is illegal, and Weft may refuse it. */
+export const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
+
 export interface NestedStep {
   readonly isTransaction: boolean
   readonly fails: boolean
