@@ -14,6 +14,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as Duration from "effect/Duration"
 import * as Cause from "effect/Cause"
+import { onRealTimers, withRealTimers } from "./time/hostClock.ts"
 import { isTransient } from "./errors.ts"
 import type { OutageLog } from "./OutageLog.ts"
 import { StoreError } from "./StoreError.ts"
@@ -78,7 +79,7 @@ export class Outages {
         backOff ??= this.backoff()
         return Effect.andThen(restore(backOff(failure.error)), run)
       })
-      return run
+      return onRealTimers(run)
     })
   }
 
@@ -97,7 +98,8 @@ export class Outages {
           (): [void, Duration.Duration] => [undefined, Duration.zero]
         )
     })
-    return Stream.retry(self, Schedule.fromStep(steps)) as Stream.Stream<A, E | StoreError, R>
+    const retried = Stream.retry(self, Schedule.fromStep(steps)) as Stream.Stream<A, E | StoreError, R>
+    return Stream.updateContext(retried, withRealTimers<R>)
   }
 
   /** Returns the function that one loop calls after each failure. It waits until the next try, or fails if there is none. */

@@ -9,6 +9,7 @@ import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { isOutage, storeError } from "../backend/errors.ts"
 import { type StoreError, Unavailable } from "../backend/StoreError.ts"
+import { onRealTimers } from "../backend/time/hostClock.ts"
 import { inBackground } from "../backend/time/timers.ts"
 import { Store } from "../stm/store/Store.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
@@ -74,7 +75,7 @@ export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStore
       Effect.timeoutOrElse(buildOnce(index, store), {
         duration: `${maxWaitSeconds} seconds`,
         orElse: () => Effect.fail(stillBuilding(store))
-      })
+      }).pipe(onRealTimers)
     )
 
   // Without this, the workers and workflows of a partition that was down would wait for its first call.

@@ -58,3 +58,14 @@ export const observedClock = (clock: Clock.Clock, onRead: (fiber: Fiber<unknown,
   }
   return Object.create(clock, { ...Object.getOwnPropertyDescriptors(members), [isObserved]: { value: true } })
 }
+
+/** The `Clock` of a workflow's function refuses timers. Under this key, it has the clock that it wraps. */
+export const realClock = Symbol.for("@weft/domain/realClock")
+
+/** Allows timers, even in a workflow's function. Steps need that, and the timeouts and backoffs of Weft's own calls. */
+export const withRealTimers = <R>(context: Context.Context<R>): Context.Context<R> => {
+  const real: Clock.Clock | undefined = Reflect.get(Context.get(context, Clock.Clock), realClock)
+  return real === undefined ? context : Context.add(context, Clock.Clock, real)
+}
+
+export const onRealTimers = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.updateContext(self, withRealTimers<R>)

@@ -12,6 +12,7 @@ import * as Result from "effect/Result"
 import type * as Scope from "effect/Scope"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { onRealTimers } from "../../backend/time/hostClock.ts"
 
 /** The longest wait of a reader for a copy that is too old, in milliseconds. */
 const maxWaitMillis = 5_000
@@ -77,7 +78,7 @@ export class CopyAge {
     })
     if (isRecent()) return wait
     const orElse = () => Effect.fail((this.error = this.tooOld()))
-    return Effect.timeoutOrElse(wait, { duration: maxWaitMillis, orElse })
+    return onRealTimers(Effect.timeoutOrElse(wait, { duration: maxWaitMillis, orElse }))
   })
 
   /** Starts a confirmation in the background, unless one is running or the copy is known to be outdated. */

@@ -9,6 +9,7 @@ import type * as Fiber from "effect/Fiber"
 import { isTooLarge } from "../../backend/errors.ts"
 import { RetriesInOutages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { onRealTimers, withRealTimers } from "../../backend/time/hostClock.ts"
 import { requeueTaken } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
 import { isTraced, withRedactedSpan } from "../interop/spans.ts"
@@ -107,7 +108,7 @@ const runWithTimeLimit = (
     tally: tallyOf(engine, options),
     onAbandoned
   })
-  return options.definition?.around(limited) ?? limited
+  return onRealTimers(options.definition?.around(limited) ?? limited)
 }
 
 /**
@@ -132,6 +133,8 @@ const transactOn = (
   operation?: OperationEffect<unknown>,
   progress?: Progress
 ): AnyEffect => {
+  if (withRealTimers(fiber.context) !== fiber.context)
+    return onRealTimers(Effect.suspend(() => transactOn(self, engine, fiber, options, operation, progress)))
   noteStoreUser(fiber)
   const transaction = new RunningTransaction(engine, guard, fiber, options, operation)
   if (progress !== undefined) {

@@ -100,8 +100,7 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
   readonly maxJournalBytes?: number | undefined
   /**
    * How long a step, a child or a queued item may continue after its fiber has ended, before `weft problems` reports
-   * it. The execution still waits for it. Also how long an `Effect.sleep` or `Effect.timeout` outside a step may last
-   * before a warning. Default: 5 minutes.
+   * it. The execution still waits for it. Default: 5 minutes.
    */
   readonly settleTime?: Duration.Input | undefined
 }

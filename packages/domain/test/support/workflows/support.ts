@@ -13,6 +13,7 @@ import * as DurableClock from "effect/workflow/DurableClock"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, type WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { onRealTimers } from "../../../src/backend/time/hostClock.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
@@ -46,6 +47,9 @@ export const loggedStep = (log: Array<string>, name: string) =>
 
 /** A durable timer. It suspends its execution if it lasts more than a second, or more than an hour inside a step. */
 export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration })
+
+/** Stands for a promise in a workflow's function, such as a hash or a read. A real one would ignore simulated time. */
+export const promiseOf = (millis: number) => onRealTimers(Effect.sleep(millis))
 
 const signalNamed = (name: string) => DurableDeferred.make(name, { success: Schema.String })
 

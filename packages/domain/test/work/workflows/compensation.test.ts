@@ -14,8 +14,17 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
-import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { inOrder, executeChild, wait3s, inParallel, failingStep, law, type WorkflowCode } from "./laws.ts"
+import {
+  executions,
+  promiseOf,
+  race,
+  scenario,
+  signal,
+  sleep,
+  step,
+  transactional
+} from "../../support/workflows/support.ts"
+import { executeChild, failingStep, inOrder, inParallel, law, wait3s, type WorkflowCode } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const inspected: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
@@ -98,7 +107,7 @@ describe("the journal tracks which steps need compensation", () => {
 
   for (const [what, inside] of Object.entries<(book: WorkflowCode) => WorkflowCode>({
     "its time limit still ends a step": (book) => Effect.raceFirst(book, sleep("own limit", 1_000)),
-    "Effect.timeout still ends a step": (book) => inParallel(Effect.timeout(book, 1_000), signal("never")),
+    "a promise still ends a step": (book) => inParallel(Effect.raceFirst(book, promiseOf(1_000)), signal("never")),
     "a forked step is still interrupted": (book) => inOrder(Effect.forkChild(book), signal("never"))
   }))
     law(`inside a losing withCompensation, ${what}`, function* ({ does, log, slow, undone }) {
@@ -161,7 +170,10 @@ describe("the journal tracks which steps need compensation", () => {
     law(
       `${what} inside a failing withCompensation can't be compensated, and halts the execution`,
       function* ({ does, log, slow, undone }) {
-        const part = what === "an earlier step" ? inOrder(slow("book"), failingStep) : Effect.timeout(slow("book"), 100)
+        const part =
+          what === "an earlier step"
+            ? inOrder(slow("book"), failingStep)
+            : inOrder(Effect.raceFirst(slow("book"), sleep("limit", 100)), Effect.fail("late"))
         const app = yield* scenario(() =>
           inOrder(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel"))
         )
@@ -409,7 +421,7 @@ describe("a suspension is not a failure", () => {
   const contexts = {
     "inside a step": step("asks", Effect.andThen(nap, signal("yes"))),
     "before a step": Effect.tap(signal("yes"), step("notes", nap)),
-    "after a promise": Effect.andThen(Effect.sleep(100), signal("yes"))
+    "after a promise": Effect.andThen(promiseOf(100), signal("yes"))
   }
   for (const [where, side] of Object.entries(contexts))
     for (const [millis, winner] of [
@@ -519,7 +531,7 @@ describe("invalid workflows are refused", () => {
 
 law("store calls grow linearly with the children of a parent, which replays once", function* ({ counts }) {
   let runs = 0
-  const child = yield* scenario((key) => Effect.sleep(50 * Number(key.split("/")[1])), {
+  const child = yield* scenario((key) => promiseOf(50 * Number(key.split("/")[1])), {
     workflow: "Child",
     concurrency: 200
   })

@@ -6,14 +6,14 @@
 import { assert, expect } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
-import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { inOrder, executeChild, wait3s, inParallel, failingStep, law } from "./laws.ts"
+import { promiseOf, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { executeChild, failingStep, inOrder, inParallel, law, wait3s } from "./laws.ts"
 import { stableText } from "../../support/stableText.ts"
 
 law(
-  "a step that finished after its Effect.timeout also times out in each replay",
+  "a step that finished after it lost to a promise also loses in each replay",
   function* ({ does, log, slow, undone }) {
-    const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
+    const limited = Effect.raceFirst(undone(slow("charge"), "refund"), Effect.flip(promiseOf(1_000)))
     const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
     const app = yield* scenario(() => inOrder(decide, sleep("nap", 10_000), failingStep))
     yield* Effect.all([app.work, Effect.flip(app.result)])
@@ -22,7 +22,7 @@ law(
 )
 
 law("an execution does not suspend for a signal while its concurrent stream is busy", function* () {
-  const first = Stream.make(Effect.asVoid(signal("never")), wait3s).pipe(
+  const first = Stream.make(Effect.asVoid(signal("never")), promiseOf(3_000)).pipe(
     Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
     Stream.take(1)
   )
@@ -54,7 +54,9 @@ law("a compensation registered inside a compensation does not run", function* ({
 
 law("a detached fork starts no step during compensation", function* ({ does, log, slow }) {
   const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
-  const app = yield* scenario(() => inOrder(charge, Effect.forkDetach(inOrder(wait3s, does("ship"))), failingStep))
+  const app = yield* scenario(() =>
+    inOrder(charge, Effect.forkDetach(inOrder(promiseOf(3_000), does("ship"))), failingStep)
+  )
   yield* Effect.all([app.work, Effect.flip(app.result)])
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })

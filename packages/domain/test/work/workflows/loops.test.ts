@@ -8,8 +8,8 @@ import { assert } from "@effect/vitest"
 import { Effect, Option, Schedule, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { inOrder, wait3s, inParallel, type WorkflowCode, law, millisOf } from "./laws.ts"
+import { executions, promiseOf, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { inOrder, inParallel, law, millisOf, wait3s, type WorkflowCode } from "./laws.ts"
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
@@ -114,7 +114,7 @@ law("a new execution goes to another worker if a woken run has taken its slot ba
   assert.deepStrictEqual(log, ["next"])
 })
 
-for (const [what, busy] of Object.entries({ "a step": endlessStep, "a timer in memory": Effect.sleep("1 minute") }))
+for (const [what, busy] of Object.entries({ "a step": endlessStep, "a promise": promiseOf(60_000) }))
   law(`list, get and poll show what a run in memory waits for, but no wait during ${what}`, function* () {
     const app = yield* scenario(() =>
       inOrder(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)

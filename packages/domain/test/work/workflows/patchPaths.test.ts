@@ -10,8 +10,8 @@ import { Effect, Schedule } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
 import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { failingStep, inOrder, executeChild, wait3s, inParallel, type WorkflowCode, law, resumeWith } from "./laws.ts"
+import { executions, promiseOf, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { executeChild, failingStep, inOrder, inParallel, law, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
 
 const ifPatched = (name: string, before: Next, next: WorkflowCode, old: WorkflowCode = Effect.void) =>
   Effect.flatMap(patched(name, { before }), (isNew) => (isNew ? next : old))
@@ -130,7 +130,7 @@ const halts = { halts: true }
 for (const [what, pay] of Object.entries<() => WorkflowCode>({
   "a step": () => orWallet(declined("card")),
   "a retry": () => orWallet(Activity.retry(declined("card", 2), { times: 1, schedule: Schedule.spaced(1_500) })),
-  "a timer": () => Effect.delay(orWallet(declined("card")), 100)
+  "a promise": () => inOrder(promiseOf(100), orWallet(declined("card")))
 }))
   law(`patched code continues if a resume bypasses the patch after ${what}`, function* ({ does, log }) {
     const code = inOrder(pay(), signal("go"), does("ship"))

@@ -13,8 +13,8 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { inOrder, wait3s, type WorkflowCode, failingStep, law } from "./laws.ts"
+import { executions, promiseOf, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { failingStep, inOrder, law, wait3s, type WorkflowCode } from "./laws.ts"
 
 const payWorkflow = inspect.of(executions, "Pay")
 const runs = executions.queue("Pay")
@@ -84,7 +84,7 @@ law("a child refuses a new payload after an outage has stalled its step", functi
 
 for (const [what, wait] of Object.entries<WorkflowCode>({
   "a short sleep": sleep("nap", 10),
-  "a timer": Effect.sleep(1_500)
+  "a promise": promiseOf(1_500)
 }))
   law(`a child refuses a new payload if a step may have run unrecorded after ${what}`, function* () {
     const app = yield* startParentAndChild(inOrder(wait, step("pay", outage)))

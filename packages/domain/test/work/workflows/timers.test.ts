@@ -1,195 +1,232 @@
-/**
- * Tests `Effect.sleep` and `Effect.timeout` outside steps. The journal lacks such a timer, so each replay waits for it
- * again. The helpers are in `laws.ts`.
- */
-import { assert, expect } from "@effect/vitest"
-import { Deferred, Effect, Schedule, Semaphore } from "effect"
-import { Activity, Workflow } from "effect/workflow"
-import { Journal } from "../../../src/work/workflows/stored/Journal.ts"
-import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+/** Tests that a workflow's function can't use timers, and that Weft's own calls still can. The helpers are in `laws.ts`. */
+import { assert, describe, expect } from "@effect/vitest"
+import { Clock, Effect, Fiber, Layer, Pool, RcMap, Schedule, Schema, SchemaGetter, Stream } from "effect"
+import { PersistedQueue } from "effect/persistence"
+import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
+import { storeError } from "../../../src/backend/errors.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DMap from "../../../src/data/collections/map/DMap.ts"
+import * as View from "../../../src/data/collections/View.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { openProcess, remote } from "../../support/FarStore.ts"
 import { stableText } from "../../support/stableText.ts"
+import { promiseOf, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import {
   executeChild,
   failingStep,
   inOrder,
   inParallel,
   law,
-  logInto,
+  makeOutage,
   millisOf,
   wait3s,
   type WorkflowCode
 } from "./laws.ts"
 
-const settleTime = 10_000
-const [short, long] = [0.8 * settleTime, 3 * settleTime]
 const nineDays = sleep("until delivery", 9 * 86_400_000)
+const refusal = /Effect.sleep, Effect.timeout or a Schedule outside a step/
 
-const timers: Record<string, (millis: number) => WorkflowCode> = {
-  "a timeout of a step": (millis) => Effect.timeoutOption(step("check", Effect.never), millis),
-  "a timeout of a signal": (millis) => Effect.timeoutOption(signal("never"), millis),
-  "a sleep": Effect.sleep,
-  "a sleep that can't be interrupted": (millis) =>
-    Effect.raceFirst(Effect.uninterruptible(Effect.sleep(millis)), step("check", Effect.sleep(10))),
-  "a sleep beside a longer step": (millis) => inParallel(Effect.sleep(millis), step("check", Effect.sleep(2 * millis)))
-}
-for (const [what, timer] of Object.entries(timers))
-  for (const cleanup of ["compensation", "release"])
-    law(`a cancel runs the ${cleanup} that follows ${what}`, function* ({ does, log, undone }) {
-      const guarded =
-        cleanup === "release"
-          ? Effect.acquireUseRelease(
-              does("charge"),
-              () => nineDays,
-              () => does("refund")
-            )
-          : inOrder(undone(does("charge"), "refund"), nineDays)
-      // The charge is in a fiber of its own, which must know of the timer.
-      const app = yield* scenario(() => inOrder(timer(long), inParallel(guarded, signal("delivered"))), { settleTime })
-      yield* Effect.all([app.work, app.start, Effect.sleep(3 * long), app.interrupt])
-      // The cancel waits for the timer again.
-      assert.isAtLeast(yield* millisOf(Effect.exit(app.result)), long)
-      assert.deepStrictEqual(log, ["charge", "refund"])
+describe("a timer outside a step", () => {
+  const timers: Record<string, (work: WorkflowCode) => WorkflowCode> = {
+    "a sleep": (work) => Effect.delay(work, 1),
+    "a timeout of a step": (work) => Effect.timeout(work, "30 seconds"),
+    "a timeout of a signal": (work) => inOrder(Effect.timeoutOption(signal("never"), "1 day"), work),
+    "a sleep in a fork": (work) => inOrder(Effect.forkChild(Effect.sleep("1 day")), work),
+    "a sleep whose defect is caught": (work) => inOrder(Effect.exit(Effect.sleep(1)), work),
+    "a sleep in Tx.outside": (work) => inOrder(Tx.outside(Effect.sleep(1)), work),
+    "a backoff": (work) => inOrder(Effect.retry(Effect.fail("no"), Schedule.spaced(10)), work),
+    "a Pool": (work) =>
+      inOrder(Pool.makeWithTTL({ acquire: Effect.void, min: 1, max: 2, timeToLive: "1 minute" }), work),
+    "an RcMap": (work) =>
+      Effect.flatMap(RcMap.make({ lookup: () => Effect.void, idleTimeToLive: "1 minute" }), (map) =>
+        inOrder(Effect.scoped(RcMap.get(map, 1)), work)
+      )
+  }
+  for (const [what, around] of Object.entries(timers))
+    law(`${what} stops the execution, which continues after a deploy`, function* ({ does, log, undone }) {
+      let code = around(does("ship"))
+      const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), code))
+      yield* Effect.all([app.work, app.start, wait3s])
+      assert.match((yield* app.job)!.failure!, refusal)
+      assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
+      code = does("ship")
+      yield* Effect.all([app.resume, app.result])
+      assert.deepStrictEqual(log, ["charge", "ship"])
     })
 
-for (const what of ["a sleep", "a timeout of a signal"])
-  law(`a cancel that comes late in a replay of ${what} still runs the release`, function* ({ does, log }) {
-    const rented = Effect.acquireUseRelease(
-      does("rent"),
-      () => inOrder(signal("go"), nineDays),
-      () => does("return")
+  law("the error says what to write instead", function* () {
+    const app = yield* scenario(() => Effect.sleep(1))
+    yield* Effect.all([app.work, app.start, wait3s])
+    expect(stableText((yield* app.job)!.failure!)).toMatchSnapshot()
+  })
+
+  law("a child under a timeout never starts", function* ({ does, log, undone }) {
+    const child = yield* scenario(() => does("book"), { workflow: "Child" })
+    const app = yield* scenario(() => Effect.timeout(undone(executeChild(child), "cancel"), "30 seconds"))
+    yield* Effect.all([child.work, app.work, app.start, Effect.sleep("2 minutes")])
+    assert.deepStrictEqual([yield* app.state, yield* child.state, log], ["failed", "none", []])
+  })
+
+  law("a compensation with a timeout runs after a deploy", function* ({ does, log }) {
+    let refund: WorkflowCode = Effect.timeout(does("refund"), "30 seconds")
+    const charge = Workflow.withCompensation(does("charge"), () => Effect.asVoid(Effect.orDie(refund)))
+    const app = yield* scenario(() => inOrder(charge, failingStep))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.deepStrictEqual([yield* app.state, log], ["failed", ["charge"]])
+    refund = does("refund")
+    yield* Effect.all([app.resume, Effect.flip(app.result)])
+    assert.deepStrictEqual(log, ["charge", "refund"])
+  })
+
+  law("a resume repeats a step whose own timeout has fired", function* ({ log, note }) {
+    const bank = makeOutage(Effect.never)
+    const charge = step("charge", Effect.timeout(inOrder(bank.call, note("charged")), "2 seconds"))
+    const app = yield* scenario(() => charge, { halts: true })
+    yield* Effect.all([app.work, app.start, wait3s, bank.end, app.resume, app.result])
+    assert.deepStrictEqual(log, ["charged"])
+  })
+})
+
+describe("a cancel", () => {
+  const rental = (does: (name: string) => Effect.Effect<void, never, any>, use: WorkflowCode, release?: WorkflowCode) =>
+    Effect.acquireUseRelease(
+      does("take"),
+      () => use,
+      () => Effect.asVoid(Effect.orDie(release ?? does("return")))
     )
-    const app = yield* scenario(() => inOrder(timers[what]!(long), rented), { settleTime })
-    yield* Effect.all([app.work, app.start, Effect.sleep(2 * long), app.send("go"), Effect.sleep(2 * settleTime)])
-    yield* Effect.all([app.interrupt, Effect.exit(app.result)])
-    assert.deepStrictEqual(log, ["rent", "return"])
+
+  law("runs the release around a refused sleep, and does not wait for that sleep", function* ({ does, log }) {
+    const app = yield* scenario(() => rental(does, Effect.sleep("1 day")))
+    yield* Effect.all([app.work, app.start, wait3s, app.interrupt])
+    assert.isBelow(yield* millisOf(Effect.exit(app.result)), 3_000)
+    assert.deepStrictEqual(log, ["take", "return"])
   })
 
-law("a child that has succeeded after its timeout also times out in a replay", function* ({ does, log, undone }) {
-  const child = yield* scenario(() => step("book", Effect.sleep(long + 3_000)), { workflow: "Child" })
-  const limited = Effect.timeout(undone(executeChild(child), "cancel"), long)
-  const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
-  // The step keeps the first run from suspending while the child ends.
-  const first = inParallel(decide, step("busy", Effect.sleep(long + 6_000)))
-  const app = yield* scenario(() => inOrder(first, sleep("nap", 10_000)), { settleTime })
-  yield* Effect.all([child.work, app.work, app.result])
-  assert.deepStrictEqual(log, ["apologize"])
-})
+  for (const [when, use] of Object.entries({ "has been refused": Effect.void, "is reached only then": nineDays }))
+    for (const millis of [100, 30_000])
+      law(`runs a release whose timeout of ${millis} ms ${when}`, function* ({ does, log }) {
+        const app = yield* scenario(() => rental(does, use, Effect.timeout(does("return"), millis)))
+        yield* Effect.all([app.work, app.start, wait3s, app.interrupt, Effect.exit(app.result)])
+        assert.deepStrictEqual(log, ["take", "return"])
+      })
 
-law("a cancel does not wait for a timer that has never fired", function* ({ does, log, undone }) {
-  const app = yield* scenario(() => inOrder(undone(does("a"), "undo a"), Effect.sleep("1 day"), does("b")), {
-    settleTime
+  law("lets a timeout end a release that hangs", function* ({ does }) {
+    const app = yield* scenario(() => rental(does, Effect.void, Effect.timeout(step("return", Effect.never), 5_000)))
+    yield* Effect.all([app.work, app.start, wait3s, app.interrupt, Effect.sleep("20 seconds")])
+    assert.strictEqual(yield* app.state, "ended")
   })
-  yield* Effect.all([app.work, app.start, Effect.sleep(long), app.interrupt])
-  assert.isBelow(yield* millisOf(Effect.exit(app.result)), settleTime)
-  assert.deepStrictEqual(log, ["a", "undo a"])
+
+  law("runs the release behind a sleep that a deploy has added", function* ({ does, log }) {
+    let added: WorkflowCode = Effect.void
+    const app = yield* scenario(() => inOrder(added, rental(does, nineDays)))
+    yield* Effect.all([app.work, app.start, wait3s])
+    added = Effect.sleep(100)
+    yield* Effect.all([app.resume, wait3s, app.interrupt, Effect.exit(app.result)])
+    assert.deepStrictEqual(log, ["take", "return"])
+  })
+
+  const check = step("check", Effect.sleep("20 seconds"))
+  const before: Record<string, WorkflowCode> = {
+    "a slow promise": promiseOf(10_000),
+    "a durable sleep in a fork": Effect.flatMap(Effect.forkChild(sleep("cooling off", 10_000)), (fiber) =>
+      inOrder(check, Fiber.join(fiber))
+    )
+  }
+  for (const [what, first] of Object.entries(before))
+    law(`runs the release that follows ${what}`, function* ({ does, log }) {
+      const app = yield* scenario(() => inOrder(first, rental(does, nineDays)))
+      yield* Effect.all([app.work, app.start, Effect.sleep("1 minute"), app.interrupt, Effect.exit(app.result)])
+      assert.deepStrictEqual(log, ["take", "return"])
+    })
 })
 
-const beforeRemoved: Record<string, readonly [WorkflowCode, limitMillis: number]> = {
-  "a timeout that has not fired": [
-    inParallel(Effect.timeout(step("quote", Effect.void), long), step("stock", Effect.sleep(500))),
-    short
-  ],
-  "a long wait for a permit and a pause": [
-    Effect.flatMap(Semaphore.make(1), (one) =>
-      inParallel(one.withPermit(step("export", Effect.sleep(long))), one.withPermit(Effect.void))
+describe("no refusal hits", () => {
+  const slowly = SchemaGetter.transformEffect((text: string) => Effect.as(Effect.sleep(5), text))
+  const Slow = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: slowly, encode: slowly }))
+  const Approval = DurableDeferred.make("approval", { success: Slow })
+  const Child = Workflow.make("Child", { payload: { text: Slow }, success: Slow, idempotencyKey: () => "a" })
+  const legal: Record<string, WorkflowCode> = {
+    "a sleep of no time": Effect.sleep(0),
+    "a timeout without end": Effect.timeout(step("a", Effect.void), Infinity),
+    "a timer in a nested step": step("outer", step("inner", Effect.sleep(10))),
+    "a codec that sleeps, in a step's result": Activity.make({
+      name: "a",
+      success: Slow,
+      execute: Effect.succeed("a")
+    }),
+    "a codec that sleeps, in a signal": Effect.flatMap(DurableDeferred.token(Approval), (token) =>
+      inOrder(DurableDeferred.succeed(Approval, { token, value: "yes" }), DurableDeferred.await(Approval))
     ),
-    2 * settleTime
-  ],
-  "a long step and a pause": [step("export", Effect.sleep(long)), 2 * settleTime]
-}
-for (const [what, [first, limitMillis]] of Object.entries(beforeRemoved))
-  law(
-    `a later timeout does not fire in a replay, if a deploy removes the step after ${what}`,
-    function* ({ does, log }) {
-      let removed = inOrder(what.endsWith("pause") ? Effect.sleep(100) : Effect.void, does("notify"))
-      const upload = Effect.timeout(does("upload"), limitMillis)
-      const app = yield* scenario(() => inOrder(first, removed, upload, signal("go"), does("done")), { settleTime })
-      yield* Effect.all([app.work, app.start, Effect.sleep(2 * long)])
-      removed = Effect.void
-      yield* Effect.all([app.send("go"), app.result])
-      assert.deepStrictEqual(log, ["notify", "upload", "done"])
-    }
-  )
-
-law("a compensation that backs off is reached again, behind a timer beside another wait", function* ({ does, log }) {
-  const busyOnce = step(
-    "refund",
-    Activity.CurrentAttempt.use((n) => (n === 1 ? Effect.fail("busy") : Effect.void))
-  )
-  const refund = inOrder(Activity.retry(busyOnce, { schedule: Schedule.spaced("2 seconds") }), does("refunded"))
-  const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(refund))
-  const code = inParallel(inOrder(Effect.sleep(long), charge, failingStep), signal("never"))
-  const app = yield* scenario(() => code, { settleTime })
-  yield* Effect.all([app.work, app.start, Effect.sleep(4 * long)])
-  assert.deepStrictEqual(log, ["charge", "refunded"])
-})
-
-const minimum = inParallel(Effect.sleep(1_000), step("work", Effect.sleep(2_000)))
-const recorded: Record<string, readonly [WorkflowCode, ReadonlyArray<string>]> = {
-  "only the first step that follows a joined timer": [minimum, ["step first/1#1"]],
-  "the first step that follows a timer in a nested branch": [inParallel(minimum, Effect.void), ["step first/1#1"]],
-  "no step that follows a timer in a fork": [
-    inOrder(Effect.forkChild(Effect.sleep(1_000)), step("work", Effect.sleep(2_000))),
-    []
-  ]
-}
-for (const [what, [code, expected]] of Object.entries(recorded))
-  law(`the history records the start of ${what}`, function* ({ does }) {
-    const app = yield* scenario(() => inOrder(code, does("first"), does("second")))
-    yield* Effect.all([app.work, app.result])
-    const { events } = new Journal(yield* executions.journal.entries({ prefix: ["Law", app.id] }))
-    assert.deepStrictEqual(
-      events.flatMap(([how, path]) => (how === "scheduled" ? path : [])),
-      expected
+    "a codec that sleeps, in a child": inOrder(
+      Child.execute({ text: "a" }),
+      Effect.flatMap(Child.executionId({ text: "a" }), (id) => inOrder(Child.poll(id), WeftWorkflow.get(Child, id)))
     )
+  }
+  for (const [what, code] of Object.entries(legal))
+    law(what, function* () {
+      const app = yield* scenario(() => inOrder(code, sleep("replay", 2_000)))
+      yield* app.call(Layer.build(Child.toLayer(({ text }) => Effect.succeed(text))))
+      yield* Effect.all([app.work, app.start, wait3s, wait3s])
+      assert.strictEqual(yield* app.state, "ended")
+    })
+
+  law("a sleep in a cleanup that only a suspension runs", function* ({ log, note }) {
+    const app = yield* scenario(() => Effect.onInterrupt(signal("go"), () => Effect.delay(note("closed"), 10)))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.deepStrictEqual([yield* app.state, log], ["suspended", ["closed"]])
   })
 
-const blockers: Record<string, WorkflowCode> = {
-  "sleeps for ever": Effect.forever(Effect.sleep(1_000)),
-  "waits for another fiber": Effect.flatMap(Deferred.make(), Deferred.await)
-}
-for (const [what, blocker] of Object.entries(blockers))
-  law(`a cancel ends an execution whose new code ${what} in place of a timer`, function* ({ does }) {
-    let code: WorkflowCode = inOrder(Effect.sleep(long), does("a"), nineDays)
-    const app = yield* scenario(() => code, { settleTime })
-    yield* Effect.all([app.work, app.start, Effect.sleep(2 * long)])
-    code = blocker
-    yield* app.interrupt
-    assert.isBelow(yield* millisOf(Effect.exit(app.result)), long + 2 * settleTime)
+  law("background work of the store that has got the function's clock", function* () {
+    let clock: Clock.Clock | undefined
+    const keepClock = Effect.map(Clock.Clock, (it) => (clock = it))
+    const app = yield* scenario(() => inOrder(keepClock, step("work", Effect.sleep(5_000))))
+    yield* Effect.all([app.work, app.start, wait3s])
+    yield* Effect.all([Effect.provideService(Effect.sleep(10), Clock.Clock, clock!), app.result])
   })
 
-const steps = Array.from({ length: 5 }, (_, i) => step(`step ${i}`, Effect.sleep(short)))
-const warned: Record<string, readonly [WorkflowCode, warnings: number]> = {
-  "two long sleeps": [inOrder(Effect.sleep(long), Effect.sleep(long)), 1],
-  "a long timeout around short steps": [Effect.timeout(inOrder(...steps), "1 day"), 1],
-  "short sleeps": [inOrder(Effect.sleep(short), Effect.sleep(short)), 0],
-  "short steps that each have a long timeout": [inOrder(...steps.map((it) => Effect.timeout(it, "1 day"))), 0],
-  "a long sleep in a step": [step("slow", Effect.sleep(long)), 0],
-  "a long sleep in a fork": [inOrder(Effect.forkChild(Effect.sleep("1 day")), ...steps), 0],
-  "a long wait for a permit": [
-    Effect.flatMap(Semaphore.make(1), (one) => inParallel(...steps.map((it) => one.withPermit(it)))),
-    0
-  ],
-  "a durable timeout": [Effect.raceFirst(signal("never"), sleep("limit", long)), 0]
-}
-for (const [what, [code, count]] of Object.entries(warned))
-  law(`two executions with ${what} log ${count === 1 ? "one" : "no"} warning`, function* () {
-    const warnings: Array<string> = []
-    const app = yield* scenario(() => code, { settleTime })
-    yield* Effect.provide(app.work, logInto(warnings))
-    yield* inParallel(app.result, app.call(app.workflow.execute({ key: "b" })))
-    assert.lengthOf(warnings, count)
+  law("the backoff of a DurableQueue whose offer fails once", function* () {
+    const queue = DurableQueue.make({ name: "items", payload: { text: Slow }, idempotencyKey: () => "a" })
+    const store = yield* Effect.provide(PersistedQueue.PersistedQueueStore, PersistedQueue.layerStoreMemory)
+    const down = Effect.fail(new PersistedQueue.PersistedQueueError({ message: "down" }))
+    let offers = 0
+    const offer: typeof store.offer = (options) => Effect.suspend(() => (offers++ === 0 ? down : store.offer(options)))
+    const flaky = Layer.succeed(PersistedQueue.PersistedQueueStore, { ...store, offer })
+    const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, flaky))
+    const app = yield* scenario(() => Effect.provideContext(DurableQueue.process(queue, { text: "a" }), queues))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.deepStrictEqual([yield* app.state, offers], ["suspended", 2])
   })
 
-law("a timer holds its slot, and is reported when it has lasted settleTime", function* ({ does, log }) {
-  const warnings: Array<string> = []
-  const app = yield* scenario((key) => (key === "a" ? Effect.sleep(long) : does("b")), { settleTime, concurrency: 1 })
-  yield* Effect.all([Effect.provide(app.work, logInto(warnings)), app.start, wait3s])
-  yield* Effect.all([app.call(app.workflow.execute({ key: "b" }, { discard: true })), wait3s])
-  assert.isEmpty(warnings)
-  yield* Effect.sleep(settleTime)
-  assert.isEmpty(log)
-  expect(warnings.map((it) => stableText(it))).toMatchSnapshot()
-  yield* Effect.sleep(long)
-  assert.deepStrictEqual(log, ["b"])
+  const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
+  const away = storeError(new StoreError.Unavailable({ message: "The store is away" }))
+  const reads: Record<string, readonly [WorkflowCode, outageMillis: number]> = {
+    "a read": [prices.get("tea"), 0],
+    "a transaction with a time limit": [Tx.transactWith({ timeout: "1 minute" })(prices.get("tea")), 0],
+    "a stream of entries": [Stream.runDrain(prices.stream()), 500],
+    "a stream of changes": [Stream.runHead(prices.changes({ from: 0 })), 500]
+  }
+  for (const [what, [read, outageMillis]] of Object.entries(reads))
+    law(`${what} on a slow store`, function* () {
+      let awayUntil = 0
+      const unlessAway = Effect.flatMap(Clock.currentTimeMillis, (now) =>
+        now < awayUntil ? Effect.fail(away) : Effect.void
+      )
+      const server = MemoryBackend.make()
+      const far = yield* openProcess(remote(server, { there: Effect.delay(unlessAway, 20), back: Effect.sleep(20) }))
+      yield* (yield* openProcess(remote(server))).run(prices.set("tea", 3))
+      awayUntil = (yield* Clock.currentTimeMillis) + outageMillis
+      const app = yield* scenario(() => inOrder(far.run(read)))
+      yield* Effect.all([app.work, app.start, wait3s])
+      assert.strictEqual(yield* app.state, "ended")
+    })
+
+  law("the wait of a view for its store", function* () {
+    const far = yield* openProcess(remote(MemoryBackend.make(), { there: Effect.sleep(20), back: Effect.sleep(20) }))
+    const view = yield* far.run(View.make(prices.size, { maxAge: "1 second" }))
+    const app = yield* scenario(() => View.current(view))
+    yield* Effect.all([wait3s, app.work, app.start, wait3s])
+    assert.strictEqual(yield* app.state, "ended")
+  })
 })

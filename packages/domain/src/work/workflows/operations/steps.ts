@@ -17,6 +17,7 @@ import { InMemoryThreshold } from "effect/workflow/DurableClock"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withoutPromise } from "../../../backend/input/promises.ts"
+import { withRealTimers } from "../../../backend/time/hostClock.ts"
 import { messageOf } from "../../../data/leases/describeCause.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { Store } from "../../../stm/store/Store.ts"
@@ -227,7 +228,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
       return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
     })
     const own = WorkflowInstance.initial(workflowForSteps(instance.workflow), instance.executionId)
-    const inside = context.pipe(
+    const inside = withRealTimers(context).pipe(
       Context.add(WorkflowInstance, own),
       Context.add(CurrentStep, wait),
       Context.add(InMemoryThreshold, thresholdInside(context)),

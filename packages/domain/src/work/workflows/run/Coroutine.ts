@@ -62,12 +62,6 @@ export class Coroutine {
   /** The race that this coroutine is about to begin. The next fiber that it forks belongs to that race. */
   nextRace: Race | undefined
   blockedOn: object | undefined
-  /** When it last blocked, by the monotonic clock. */
-  blockedAtMillis = 0
-  /**
-   * Whether it has joined a fiber that ended with a timer or a promise. Its next wait then needs a `scheduled` event.
-   */
-  followsTimer: boolean
   /** The names of the children that the coroutine has started without waiting for them. */
   readonly children: Array<string> = []
   /** An interruption that is held back until Effect has registered the fiber's compensation (`CompensationLog.ts`). */
@@ -87,7 +81,6 @@ export class Coroutine {
     this.step = step
     this.outerCompensations = outer
     this.signals = new ReceivedSignals((parent ?? step?.coroutine)?.signals)
-    this.followsTimer = parent?.followsTimer ?? false
     this.race = parent?.nextRace ?? parent?.race
     if (parent !== undefined) parent.nextRace = undefined
   }
@@ -145,7 +138,7 @@ export class Coroutine {
 export const onRun = { blockedOn: Effect.never }
 
 /**
- * Whether a fiber that is blocked in memory will wake up by itself, as after a timer or a promise. One that waits for a
- * semaphore or a queue may depend on another fiber, which in turn waits days for a signal.
+ * Whether a fiber that is blocked in memory will wake up by itself, as after a promise. One that waits for a semaphore
+ * or a queue may depend on another fiber, which in turn waits days for a signal.
  */
 export const wakesByItself = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)

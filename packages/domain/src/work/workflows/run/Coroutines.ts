@@ -2,21 +2,19 @@
  * Tracks the fibers of a run, as their `Supervisor`, and keeps a `Coroutine` for each. The run takes its next event
  * only when all of them are blocked, so the order of Effect's scheduler has no effect on a replay.
  *
- * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It
+ * A fiber is *absent* while it is blocked on something that the run does not know: a promise or a semaphore. It
  * may wake up at any time. Effect itself waits for such a promise when it hashes the id of a child workflow. The
  * *function* is the body of the workflow.
  */
 import * as Cause from "effect/Cause"
-import { Clock } from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
-import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
-import { type AnyFiber, interceptInterruptions, isInterrupted, isInterruptible } from "../../../stm/interop/fibers.ts"
-import { Coroutine, type Compensation, type Interruption, type OuterStep, wakesByItself } from "./Coroutine.ts"
+import { type AnyFiber, interceptInterruptions } from "../../../stm/interop/fibers.ts"
+import { Coroutine, type Compensation, type Interruption, type OuterStep } from "./Coroutine.ts"
 
 interface Listener {
   readonly changed: () => void
@@ -50,8 +48,6 @@ export class Coroutines implements Supervisor.Supervisor {
   reason: Interruption = "lost"
   /** Whether an absent coroutine of the function has woken up since the run's last event. */
   hasReturned = false
-  /** How long the function's timers and promises that have ended took in all. */
-  timerMillis = 0
 
   constructor(listener: Listener) {
     this.listener = listener
@@ -130,7 +126,6 @@ export class Coroutines implements Supervisor.Supervisor {
     const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
     coroutine.blockedOn = on
-    coroutine.blockedAtMillis = monotonicMillis(fiber.getRef(Clock))
     this.running.delete(coroutine)
     const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
     const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
@@ -142,12 +137,7 @@ export class Coroutines implements Supervisor.Supervisor {
   onUnblock(fiber: AnyFiber): void {
     const coroutine = this.all.get(fiber)
     if (coroutine === undefined) return
-    // The timer of a timeout that has not fired is only interrupted. A replay need not wait for that.
-    const wasInterrupted = isInterrupted(fiber) && isInterruptible(fiber)
-    if (this.allAbsent.delete(coroutine) && coroutine.step === undefined && !wasInterrupted) {
-      this.hasReturned = true
-      if (wakesByItself(coroutine)) this.timerMillis += monotonicMillis(fiber.getRef(Clock)) - coroutine.blockedAtMillis
-    }
+    if (this.allAbsent.delete(coroutine) && coroutine.step === undefined) this.hasReturned = true
     coroutine.blockedOn = undefined
     this.running.add(coroutine)
   }
@@ -160,8 +150,6 @@ export class Coroutines implements Supervisor.Supervisor {
     coroutine.signals.copyToOuter()
     const wasInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!wasInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
-    const followsTimer = this.hasReturned || coroutine.followsTimer
-    if (followsTimer && coroutine.isAwaited && coroutine.parent) coroutine.parent.followsTimer = true
     if (wasInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
     if (mustAwaitBlock(coroutine) || coroutine.parent === undefined) this.listener.changed()

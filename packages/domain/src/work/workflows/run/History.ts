@@ -9,7 +9,7 @@
  * compensation.
  *
  * Most waits begin because another wait has ended, so the history fixes their order, too. A wait that begins after a
- * promise or a timer is different, and gets an extra event, `scheduled`, for its beginning. Without it, a replay could
+ * promise is different, and gets an extra event, `scheduled`, for its beginning. Without it, a replay could
  * interrupt the coroutine before it has got as far as it did in the first run.
  */
 import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"

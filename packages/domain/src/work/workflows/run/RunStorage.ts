@@ -165,7 +165,7 @@ export class RunStorage {
 
   get unsaved(): ReadonlyArray<Change> {
     this.run.compensationLog.countUnnamed()
-    return this.run.journal.unsaved(this.run.nowMillis, this.run.coroutines.timerMillis)
+    return this.run.journal.unsaved(this.run.nowMillis)
   }
 
   /** The commands that stop the children and items which the run has released. They go into the next commit. */

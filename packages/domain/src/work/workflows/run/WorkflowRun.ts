@@ -237,7 +237,7 @@ export class WorkflowRun implements RunState {
   }
 
   /** Whether the execution is being interrupted, so that an error must not keep it from ending. */
-  private get mustEnd(): boolean {
+  get mustEnd(): boolean {
     return this.journal.has("interrupt") && this.state._tag !== "finalizing"
   }
 
@@ -392,9 +392,8 @@ export class WorkflowRun implements RunState {
     this.waits.set(wait.id, wait)
     this.history.reserveNamesInside(path)
     const isNew = !this.history.noteScheduled(wait.id)
-    if (isNew && (this.coroutines.hasReturned || coroutine.followsTimer) && coroutine.step === undefined)
+    if (isNew && this.coroutines.hasReturned && coroutine.step === undefined)
       this.journal.addEvent(["scheduled", path], "later")
-    if (coroutine.followsTimer) for (const each of coroutine.ancestry) each.followsTimer = false
     this.compensationLog.asked(wait)
     if (coroutine.step !== undefined) coroutine.step.innerWaits++
     this.noteCompensationWork(label)

@@ -7,18 +7,15 @@
  * the next decision, `beforeWork` before any work starts or the run waits, and `later` with some later commit. So
  * nothing outside the process can depend on a change that a crash would lose.
  */
-import { Clock } from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { LendSlot } from "../../jobs/worker/LentSlots.ts"
-import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
-import { wakesByItself } from "./Coroutine.ts"
 import type { Decision } from "./decisions/Decision.ts"
 import { decide } from "./decisions/decide.ts"
 import { interruptPath } from "./decisions/replay.ts"
@@ -35,10 +32,7 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  */
 const watchAfterMillis = 1_000
 
-/**
- * A dry run (a replay that starts and stores nothing) waits this many milliseconds for a promise or a timer in the
- * function.
- */
+/** A dry run (a replay that starts and stores nothing) waits this many milliseconds for a promise in the function. */
 const maxDryWaitMillis = 1_000
 
 /** The decisions that neither start work nor use the store. */
@@ -137,16 +131,6 @@ const watchInbox = ({ storage }: WorkflowRun): Action => {
   return Effect.forkScoped(storage.watchInbox)
 }
 
-/** Returns how soon the oldest timer or promise that the function waits for will have lasted `settleTime`. */
-const millisUntilOverdue = ({ coroutines, shared }: WorkflowRun, clock: Clock): number => {
-  const timers = coroutines.absent().filter((it) => it.isAwaited && wakesByItself(it))
-  const sinceMillis = timers.reduce((first, it) => Math.min(first, it.blockedAtMillis), Infinity)
-  return sinceMillis + shared.settleMillis - monotonicMillis(clock)
-}
-
-const longTimerWarning =
-  "has spent settleTime in an Effect.sleep, an Effect.timeout or a promise outside a step. That holds a slot of its worker, and each replay waits for it again. Use DurableClock.sleep, and for a timeout Effect.raceFirst with DurableClock.sleep"
-
 /**
  * Waits in this process until something changes, but at most until `untilMillis`. Once the wait has lasted
  * `watchAfterMillis`, this first stores all changes, and starts to watch the inbox.
@@ -165,11 +149,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
       : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
   if ((isLongWait || expectsSignal) && storage.inbox !== "watched") return watchInbox(run)
   if (storage.inbox === "read") storage.inbox = "unknown"
-  const overdueMillis = nowMillis + millisUntilOverdue(run, fiber.getRef(Clock))
-  const isOverdue = nowMillis >= overdueMillis
-  const endMillis = Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis, isOverdue ? Infinity : overdueMillis)
-  const change = run.nextChange(fiber, endMillis - nowMillis)
-  return isOverdue ? Effect.andThen(run.warnOnce(longTimerWarning), change) : change
+  return run.nextChange(fiber, Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis) - nowMillis)
 }
 
 /**

@@ -46,8 +46,6 @@ const bytesOf = (entry: Entry | undefined): number => {
 export class Journal {
   /** The entries that earlier runs have stored. */
   readonly loaded: Stored
-  /** The most time that one of these runs has spent in timers and promises (`Coroutines.timerMillis`). */
-  readonly timerMillis: number
   private readonly kinds = new Map<Kind, Map<string, Entry>>()
   private readonly unsavedChanges = new Map<string, Change>()
   private readonly urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
@@ -58,7 +56,6 @@ export class Journal {
   constructor(stored: Stored) {
     this.loaded = stored
     for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
-    this.timerMillis = [...this.all("events").values()].reduce((max, { took = 0 }) => Math.max(max, took), 0)
   }
 
   /** Returns the entries of a kind by their names. */
@@ -175,9 +172,9 @@ export class Journal {
    * Returns the unsaved changes, the oldest first. Before that, it packs the new events into entries. So each event
    * comes after the outcome that it refers to, and the caller may store only the first part of the list.
    */
-  unsaved(nowMillis: number, timerMillis = 0): ReadonlyArray<Change> {
+  unsaved(nowMillis: number): ReadonlyArray<Change> {
     while (this.newEvents.length > 0) {
-      const entry = { at: nowMillis, took: Math.ceil(timerMillis), value: this.newEvents.splice(0, maxEvents) }
+      const entry = { at: nowMillis, value: this.newEvents.splice(0, maxEvents) }
       this.put("events", `${this.all("events").size}`, entry, this.eventsUrgency)
     }
     this.eventsUrgency = "later"

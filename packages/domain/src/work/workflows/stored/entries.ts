@@ -202,7 +202,7 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** Only in `start`: the idempotency prefix that the store had at the first start (`idempotencyPrefix.ts`). */
   prefix: Schema.optionalKey(Schema.String),
-  /** How many milliseconds a step has run before `at`. In `events`, the run's `timerMillis` by then. */
+  /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
   /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */
   patches: Schema.optionalKey(Schema.Int),

@@ -9,6 +9,7 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { CurrentStackFrame, type StackFrame } from "effect/References"
 import { sharedByCopies } from "../../../backend/copies.ts"
+import { onRealTimers } from "../../../backend/time/hostClock.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
@@ -38,7 +39,8 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
     const given = schema as Schema.Codec<unknown, unknown>
     // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
     const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
-    codecs.set(schema, (codec = { encode: readableEncoder(given, json), decode: Schema.decodeUnknownEffect(json) }))
+    const [encode, decode] = [readableEncoder(given, json), Schema.decodeUnknownEffect(json)]
+    codecs.set(schema, (codec = { encode: (it) => onRealTimers(encode(it)), decode: (it) => onRealTimers(decode(it)) }))
   }
   return codec
 }

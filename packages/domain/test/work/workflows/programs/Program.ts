@@ -29,6 +29,8 @@ export type Kind =
   | "poll"
   // `Effect.sleep`, and `Effect.timeout` around a body.
   | ("timer" | "timeout")
+  // The function waits in memory.
+  | "promise"
   // `Effect.acquireUseRelease`. Its parts are the acquisition, the release and the use.
   | "bracket"
   // These have any number of parts.
@@ -37,9 +39,6 @@ export type Kind =
   | ("limit" | "retry" | "child" | "discarded" | "detached" | "lock" | "loop")
   // These have a body and a handler. After the handler of `wrap`, the workflow fails with a new error.
   | ("wrap" | "compensate" | "catch" | "catchCause" | "onError" | "ensuring")
-
-/** A program with one of these is illegal, and Weft may refuse it. */
-export const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
 
 export interface NestedStep {
   readonly isTransaction: boolean
@@ -143,6 +142,8 @@ export const is = (node: Node, ...kinds: ReadonlyArray<Kind>): boolean => kinds.
 export const isWork = (node: Node): boolean => is(node, ...workKinds)
 export const failsAlways = ({ flaw }: Node): boolean =>
   flaw !== undefined && (flaw.until ?? flaw.attempts) === undefined
+/** A program with such a node is illegal, and Weft may refuse it. */
+export const isMistake = (node: Node): boolean => is(node, "lock", "loop", "timer", "timeout")
 export const isChild = (node: Node): boolean => is(node, "child", "discarded", "detached")
 export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit", "timeout")
 

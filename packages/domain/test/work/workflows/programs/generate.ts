@@ -12,7 +12,6 @@ import {
   is,
   isChild,
   type Kind,
-  mistakes,
   type Node,
   type Scenario,
   unusedId
@@ -33,6 +32,7 @@ const leaves: ReadonlyArray<Kind> = ["step", "transaction", "data", "asking", "i
 const lists: ReadonlyArray<Kind> = ["sequence", "all", "all", "durableRace", "race", "raceFirst"]
 const wrappers: ReadonlyArray<Kind> = ["limit", "limit", "retry", "child", "child", "discarded", "detached"]
 const handled: ReadonlyArray<Kind> = ["wrap", "compensate", "catch", "catchCause", "onError", "ensuring"]
+const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
 
 class Programs {
   private readonly random: Prng

@@ -8,7 +8,18 @@ import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
 import { failureLaws } from "./manyFailures.ts"
 import { nestingLaws } from "./nestedSteps.ts"
-import { allNodes, failsAlways, is, isChild, isRace, isWork, type Kind, mistakes, nameOf, ownNodes } from "./Program.ts"
+import {
+  allNodes,
+  failsAlways,
+  is,
+  isChild,
+  isMistake,
+  isRace,
+  isWork,
+  type Kind,
+  nameOf,
+  ownNodes
+} from "./Program.ts"
 import { timerLaws } from "./timers.ts"
 import { loadLaws } from "./unequalLoad.ts"
 
@@ -328,11 +339,11 @@ const legalHalts = /caused by .*(planned|interrupt|has expired)|a different payl
 
 const ends: Record<string, Law> = {
   *"a legal program is never refused"(life) {
-    if (each(life, ...mistakes).length > 0) return
+    if (ownNodes(life.start.program).some(isMistake)) return
     for (const { value } of life.all("halted")) if (!legalHalts.test(value!)) yield value!
     // A refusal does not stop an execution that is being interrupted. Only the function sees it.
     for (const { value } of life.all("throws"))
-      if (/outside a step/.test(value!) && !allNodes(life.start.program).some((it) => is(it, ...mistakes))) yield value!
+      if (/outside a step/.test(value!) && !allNodes(life.start.program).some(isMistake)) yield value!
   },
   *"each failure is the program's own"(life) {
     // A child that the operator interrupts is a defect in its parent. A later life replays it, unless a resume names it.

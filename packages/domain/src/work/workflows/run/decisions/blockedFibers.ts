@@ -1,5 +1,5 @@
 /**
- * Decides how long a run waits for fibers that are blocked in memory: on a promise, a timer or a semaphore. The journal
+ * Decides how long a run waits for fibers that are blocked in memory: on a promise or a semaphore. The journal
  * knows nothing of these waits, and such a fiber may wake up at any time. `Coroutines.absent` lists them.
  */
 import { isInterruptible } from "../../../../stm/interop/fibers.ts"
@@ -10,20 +10,19 @@ import { type Decision, waitUntil } from "./Decision.ts"
 /** How long a run waits for a fiber that is blocked in memory, and may still ask for a step or a signal. */
 export const fiberWaitMillis = 1_000
 
-/** Whether the workflow function, or `step`, waits for something in memory, such as a promise or a timer. */
+/** Whether the workflow function, or `step`, waits for something in memory, such as a promise. */
 export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
   run.coroutines.absent(step).some((it) => it.isAwaited)
 
 /**
  * Waits for the fibers that are blocked in memory, usually for `fiberWaitMillis`. Waits up to `settleTime` if the run
- * needs such a fiber: for the next event of the history, or for a compensation that is still missing. Each replay starts
- * its timers anew, so it also waits as long as those of the earlier runs took.
+ * needs such a fiber: for the next event of the history, or for a compensation that is still missing.
  */
 export const waitForFibers = (run: WorkflowRun): Decision | undefined => {
   const isAwaitedByHistory = (run.history.next?.how ?? "delivered") !== "delivered"
   if (isAwaitedByHistory ? run.coroutines.absent().length === 0 : !waitsInMemory(run)) return undefined
   const isNeeded = isAwaitedByHistory || run.compensationLog.missing.length > 0
-  const millis = isNeeded ? run.shared.settleMillis + run.journal.timerMillis : fiberWaitMillis
+  const millis = isNeeded ? run.shared.settleMillis : fiberWaitMillis
   return waitUntil(run, run.lastEventMillis + millis)
 }
 

@@ -39,12 +39,10 @@ const replayEvent = (run: WorkflowRun, event: StoredEvent): Decision | undefined
   if (event.how === "cancelled") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = outcomeOf(run, wait, Infinity)
   if (entry === undefined) return { _tag: "discardEvent", wait }
-  // In the earlier run, the fiber was interrupted before it got this outcome, perhaps by a timer such as
-  // `Effect.timeout`. In this replay it is not interrupted yet. So wait for that timer, instead of giving the outcome
-  // first.
-  const isEarly = event.how === "deliveredAfterCancel" && !isCancelled(wait) && run.coroutines.absent().length > 0
-  const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.journal.timerMillis + run.shared.settleMillis
-  return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? deliver(wait, entry, true)
+  // In the earlier run, the fiber was interrupted before it got this outcome, perhaps by a promise that won a race.
+  // In this replay it is not interrupted yet. So wait for that promise, instead of giving the outcome first.
+  const isEarly = event.how === "deliveredAfterCancel" && !isCancelled(wait)
+  return (isEarly ? waitForFibers(run) : undefined) ?? deliver(wait, entry, true)
 }
 
 export const replayNextEvent = (run: WorkflowRun): Decision | undefined =>
@@ -52,7 +50,7 @@ export const replayNextEvent = (run: WorkflowRun): Decision | undefined =>
 
 /**
  * Called when no fiber is ready for the next event of the history. The fiber that the event belongs to may be blocked
- * on a promise or a timer. Or that fiber may wait for a step without an event: a sequential step, or one that a deploy
+ * on a promise. Or that fiber may wait for a step without an event: a sequential step, or one that a deploy
  * has added. The run first waits for that fiber, or finishes that step, and holds back the later events meanwhile. If
  * neither helps, it skips the events that the current code does not ask for.
  */
@@ -62,7 +60,7 @@ export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<W
   const later = earliest(stored, (event) => replayEvent(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return replayEvent(run, later)
   if (history.next === undefined) return undefined
-  // If the next event is `scheduled` (a fiber began a wait after a promise or a timer), wait for that fiber before
+  // If the next event is `scheduled` (a fiber began a wait after a promise), wait for that fiber before
   // delivering any step without an event. Such a step ended after that fiber woke up. Otherwise the two would have been
   // concurrent, and the step would have an event.
   const ready =

@@ -85,8 +85,8 @@ const lingerMillis = (run: WorkflowRun): number => {
   return Math.max(
     lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
     absent.length > 0 ? fiberWaitMillis : 0,
-    // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber sleeps and the
-    // run suspended, each replay would start the sleep anew. So the run stays for up to `settleTime`.
+    // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber awaits a
+    // promise and the run suspended, each replay would start it anew. So the run stays for up to `settleTime`.
     waitsInMemory(run) && absent.some(wakesByItself) ? run.shared.settleMillis : 0
   )
 }
