@@ -8,7 +8,17 @@ import { assert, describe } from "@effect/vitest"
 import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
-import { inOrder, executeChild, wait3s, inParallel, failingStep, law, type WorkflowCode, resumeWith } from "./laws.ts"
+import {
+  inOrder,
+  executeChild,
+  wait3s,
+  inParallel,
+  failingStep,
+  law,
+  makeOutage,
+  type WorkflowCode,
+  resumeWith
+} from "./laws.ts"
 
 /** A step that fails `failures` times, each with a new error object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
@@ -94,20 +104,46 @@ describe("resuming the parent of a failed child", () => {
     assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
   })
 
-  law("repeats a failed first step with its key, although such a compensation has run", function* ({ log, undone }) {
-    const keys = new Set<string>()
-    const noteKey = Effect.map(Activity.idempotencyKey("key"), (key) => keys.add(key))
-    const charge = step("charge", inOrder(noteKey, flaky(log, "call").execute))
-    const { parent } = yield* startParentAndChild(() => inOrder(undone(Effect.void, "notify"), charge))
+  const unanswered: Record<string, (book: (rest: WorkflowCode) => WorkflowCode, outage: WorkflowCode) => WorkflowCode> =
+    {
+      failed: (book, outage) => book(outage),
+      "failed in each attempt": (book, outage) => Activity.retry(book(outage), { times: 1 }),
+      "was cut off": (book, outage) =>
+        inParallel(book(Effect.catch(outage, () => signal("never"))), step("check", Effect.delay(outage, 100)))
+    }
+  for (const [how, code] of Object.entries(unanswered))
+    for (const [choice, keyCount] of [
+      ["book", 2],
+      ["none", 1]
+    ] as const)
+      law(`asks about a step that ${how} if such a compensation has run: ${choice}`, function* ({ does, undone }) {
+        const [keys, outage] = [new Set<string>(), makeOutage()]
+        const noteKey = Effect.map(Activity.idempotencyKey("key"), (key) => keys.add(key))
+        const book = (rest: WorkflowCode) => step("book", inOrder(noteKey, rest))
+        const { child, parent } = yield* startParentAndChild(() =>
+          inOrder(undone(does("hold"), "free"), undone(Effect.void, "cancel"), code(book, outage.call))
+        )
+        yield* Effect.all([outage.end, parent.resume, wait3s])
+        const failure = (yield* child.job)!.failure!
+        assert.match(failure, /after the step "cancel".*new idempotency key.*book/)
+        assert.notMatch(failure, /hold|free/)
+        yield* Effect.all([resumeWith(child, choice), parent.result])
+        assert.strictEqual(keys.size, keyCount)
+      })
+
+  law("does not ask about a failed step if such a compensation has done no work", function* ({ log }) {
+    const idle = Workflow.withCompensation(Effect.void, () => sleep("pause", 10))
+    const charge = flaky(log, "charge")
+    const { parent } = yield* startParentAndChild(() => inOrder(idle, charge))
     yield* Effect.all([parent.resume, parent.result])
-    assert.deepStrictEqual([log, keys.size], [["call", "notify", "call"], 1])
+    assert.deepStrictEqual(log, ["charge", "charge"])
   })
 
   law("requires --step if the failed step is known for only one side of a race", function* ({ does }) {
     let card: WorkflowCode = Effect.fail("declined")
     const charge = Effect.suspend(() => step("charge", card))
     const wrapped = Effect.catch(charge, () => inOrder(does("alert"), Effect.fail("no payment")))
-    const child = yield* scenario(() => race(wrapped, Effect.delay(failingStep, 500)), { workflow: "Child" })
+    const child = yield* scenario(() => race(wrapped, inOrder(sleep("pause", 500), failingStep)), { workflow: "Child" })
     const app = yield* scenario(() => executeChild(child), { halts: true })
     yield* Effect.all([app.work, child.work, app.start, wait3s, app.resume, wait3s])
     assert.match((yield* child.job)!.failure!, /--step.*charge/)

@@ -107,27 +107,30 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const entryOf = (label: string) => journal.get(...splitLabel(label))
   const keptLabels = all.filter((label) => hasEffect(label) && !undoneLabels.has(label))
   const succeeded = keptLabels.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
+  const finalizerWork = [...compensationWork].flatMap(([label, { value }]) =>
+    value.startsWith("finalizers") && hasEffect(label) ? label : []
+  )
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
   // to no step, an operator who has undone work by hand because no compensation did, and the interruption of a child
   // that a step had started.
   const doubts = [
-    ...[...compensationWork].flatMap(([label, { value }]) =>
-      value.startsWith("finalizers") && hasEffect(label) ? label : []
-    ),
+    ...finalizerWork,
     ...notUndone(journal),
     ...succeeded.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
   ]
-  const isInDoubt = doubts.length > 0 && succeeded.length > 0
+  // Such a finalizer may also have cancelled a step that failed or was cut off, which then needs a new idempotency key.
+  const started = finalizerWork.length === 0 ? [] : startedSteps(journal.loaded)
+  const unsure = started.filter((label) => hasEffect(label) && !undoneLabels.has(label) && !compensationWork.has(label))
+  const doubted = [...new Set([...succeeded, ...unsure])]
+  const isInDoubt = doubts.length > 0 && doubted.length > 0
   const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
   if (chosen === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
-    for (const label of isInDoubt ? succeeded : [])
-      choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
+    for (const label of isInDoubt ? doubted : [])
+      choices[choiceOf(label)] = [...new Set([...(choices[choiceOf(label)] ?? []), label])]
     const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step made it fail"
-    return {
-      text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that must run again`,
-      choices
-    }
+    const how = isInDoubt ? "must run again with a new idempotency key" : "must run again"
+    return { text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that ${how}`, choices }
   }
   const chosenLabels = doubts.length === 0 ? [] : withRelatives(journal, chosen ?? [])
   const undone = new Set([...chosenLabels, ...undoneLabels, ...compensationWork.keys()])
