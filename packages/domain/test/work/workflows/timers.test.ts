@@ -122,7 +122,7 @@ describe("a cancel", () => {
     let added: WorkflowCode = Effect.void
     const app = yield* scenario(() => inOrder(added, rental(does, nineDays)))
     yield* Effect.all([app.work, app.start, wait3s])
-    added = Effect.sleep(100)
+    added = Effect.sleep("10 seconds")
     yield* Effect.all([app.resume, wait3s, app.interrupt, Effect.exit(app.result)])
     assert.deepStrictEqual(log, ["take", "return"])
   })
@@ -130,6 +130,7 @@ describe("a cancel", () => {
   const check = step("check", Effect.sleep("20 seconds"))
   const before: Record<string, WorkflowCode> = {
     "a slow promise": promiseOf(10_000),
+    "a slow promise beside a longer step": inParallel(promiseOf(10_000), check),
     "a durable sleep in a fork": Effect.flatMap(Effect.forkChild(sleep("cooling off", 10_000)), (fiber) =>
       inOrder(check, Fiber.join(fiber))
     )
@@ -140,6 +141,24 @@ describe("a cancel", () => {
       yield* Effect.all([app.work, app.start, Effect.sleep("1 minute"), app.interrupt, Effect.exit(app.result)])
       assert.deepStrictEqual(log, ["take", "return"])
     })
+
+  const slowly = (release: WorkflowCode) => inOrder(step("notify", Effect.void), sleep("backoff", 5_000), release)
+
+  law("finishes a release that suspends, behind a promise beside a step", function* ({ does, log, slow }) {
+    const rented = rental(does, inOrder(slow("drive"), nineDays), slowly(does("return")))
+    const app = yield* scenario(() => inOrder(inParallel(promiseOf(10), step("quote", Effect.sleep(50))), rented))
+    yield* Effect.all([app.work, app.start, wait3s, app.interrupt, Effect.exit(app.result)])
+    assert.deepStrictEqual(log, ["take", "drive begins", "drive", "return"])
+  })
+
+  law("does not wait for a promise in the replays of its releases and compensations", function* ({ does }) {
+    const charge = Workflow.withCompensation(does("charge"), () =>
+      Effect.orDie(inOrder(does("refund"), sleep("refund backoff", 5_000)))
+    )
+    const app = yield* scenario(() => inOrder(charge, rental(does, promiseOf(86_400_000), slowly(does("return")))))
+    yield* Effect.all([app.work, app.start, wait3s, app.interrupt])
+    assert.isBelow(yield* millisOf(Effect.exit(app.result)), 20_000)
+  })
 })
 
 describe("no refusal hits", () => {

@@ -3,6 +3,7 @@
  * knows nothing of these waits, and such a fiber may wake up at any time. `Coroutines.absent` lists them.
  */
 import { isInterruptible } from "../../../../stm/interop/fibers.ts"
+import { labelOf } from "../../stored/entries.ts"
 import { type Coroutine, type OuterStep, wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
@@ -13,6 +14,19 @@ export const fiberWaitMillis = 1_000
 /** Whether the workflow function, or `step`, waits for something in memory, such as a promise. */
 export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
   run.coroutines.absent(step).some((it) => it.isAwaited)
+
+/**
+ * Holds back an interrupt for up to `settleTime`, while a promise keeps the replay from a step that an earlier run has
+ * finished. That step may have acquired something, and the interrupt would skip its release.
+ */
+export const waitForFinishedSteps = (run: WorkflowRun): Decision | undefined => {
+  const { coroutines, journal, lastEventMillis, shared, uses } = run
+  if (!waitsInMemory(run) || !coroutines.absent().some(wakesByItself)) return undefined
+  for (const [name, { compensates, isAfterInterrupt }] of journal.all("step"))
+    if (!uses.has(labelOf("step", name)) && compensates === undefined && !isAfterInterrupt)
+      return waitUntil(run, lastEventMillis + shared.settleMillis)
+  return undefined
+}
 
 /**
  * Waits for the fibers that are blocked in memory, usually for `fiberWaitMillis`. Waits up to `settleTime` if the run

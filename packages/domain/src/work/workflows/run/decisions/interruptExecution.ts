@@ -5,7 +5,7 @@
  */
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
-import { waitForFibers } from "./blockedFibers.ts"
+import { waitForFibers, waitForFinishedSteps } from "./blockedFibers.ts"
 import type { Decision } from "./Decision.ts"
 import { canStart, isUnstarted, unfinishedSteps } from "./waitStatus.ts"
 
@@ -34,5 +34,5 @@ export const interruptExecution = (run: WorkflowRun, waits: ReadonlyArray<Wait>)
   if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
   if (unfinishedSteps(run).length > 0) return undefined
   const last = run.compensationLog.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
-  return waitForFibers(run) ?? skipNewStep(run, waits) ?? { _tag: last }
+  return waitForFibers(run) ?? waitForFinishedSteps(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }

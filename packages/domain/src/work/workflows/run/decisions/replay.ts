@@ -9,7 +9,7 @@ import { labelOf, type Path } from "../../stored/entries.ts"
 import { idOf, type StoredEvent } from "../History.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
-import { waitForFibers } from "./blockedFibers.ts"
+import { waitForFibers, waitForFinishedSteps } from "./blockedFibers.ts"
 import { cancelWaits } from "./cancellation.ts"
 import { deliver, deliverStepOutcome, earliest } from "./delivery.ts"
 import { skipNewStep } from "./interruptExecution.ts"
@@ -32,7 +32,8 @@ const replayEvent = (run: WorkflowRun, event: StoredEvent): Decision | undefined
     // The next event is the interrupt of the function. Sequential steps have no events, so the function may not yet
     // be as far as it was at that interrupt. Their stored outcomes come first.
     const unrecorded = unrecordedWaits(run).filter((wait) => entryOf(run, wait)?.isAfterInterrupt !== true)
-    return deliverStepOutcome(run, unrecorded, false) ?? skipNewStep(run, unrecorded) ?? { _tag: "interruptFunction" }
+    const behind = deliverStepOutcome(run, unrecorded, false) ?? skipNewStep(run, unrecorded)
+    return behind ?? waitForFinishedSteps(run) ?? { _tag: "interruptFunction" }
   }
   const wait = run.waits.get(event.id)
   if (wait === undefined || event.how === "scheduled") return undefined
