@@ -137,6 +137,22 @@ describe("the Layer of a partition", () => {
     )
   })
 
+  it("lets a workflow wait for the Layer of another partition outside a step", () => {
+    const Visit = Workflow.make("Visit", { payload: {}, idempotencyKey: () => "same" })
+    const visited = Deferred.makeUnsafe<void>()
+    const visit = Activity.make({ name: "visit", execute: Effect.asVoid(Deferred.succeed(visited, undefined)) })
+    class Shards extends Partitions.Service<Shards>()("Shards", {
+      ...optionsOn(new Servers()),
+      layer: (index): Layer.Layer<never, StoreError, Store | Shards> =>
+        index === 0 ? workflows : Layer.effectDiscard(Effect.sleep("2 seconds"))
+    }) {}
+    const workflows = Layer.effectDiscard(Visit.execute({}, { discard: true })).pipe(
+      Layer.provide(Visit.toLayer(() => Effect.orDie(Effect.provide(visit, Shards.at(1))))),
+      Layer.provide(WeftWorkflow.layer())
+    )
+    return simulate(Effect.provide(Effect.timeout(Deferred.await(visited), "1 minute"), Shards.layer))
+  })
+
   it("fails with advice if its build waits for the partitions, and succeeds if it forks that work", () => {
     const shardsWith = (
       run: <R>(work: Effect.Effect<unknown, StoreError, R>) => Effect.Effect<unknown, StoreError, R>

@@ -15,6 +15,7 @@ import type { ReadReply } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { Reads } from "../../backend/retryingReads.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { onRealTimers } from "../../backend/time/hostClock.ts"
 import type { Cell, Change, Entry, KeyChange } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, type KeySpan, successor } from "../../core/keys/Key.ts"
@@ -93,7 +94,7 @@ const pageReaderOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal
       }
       const read =
         held?.read(backend, { keys: [], ranges: page }) ?? backend.read({ keys: [restoreMarker], ranges: page })
-      return read.pipe(
+      return onRealTimers(read).pipe(
         Effect.filterOrFail(
           ({ cells }) => cells[0] === undefined,
           ({ cells }) => refusalBy(cells[0]!.value)

@@ -8,6 +8,7 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as View from "../../../src/data/collections/View.ts"
+import { Archive, Backup, Migrations } from "../../../src/index.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
@@ -224,6 +225,9 @@ describe("no refusal hits", () => {
     "a read": [prices.get("tea"), 0],
     "a transaction with a time limit": [Tx.transactWith({ timeout: "1 minute" })(prices.get("tea")), 0],
     "a stream of entries": [Stream.runDrain(prices.stream()), 500],
+    "an export": [Stream.runDrain(Archive.export([prices])), 0],
+    "a check of migrations": [Migrations.check([prices]), 0],
+    "a backup": [Stream.runDrain(Backup.stream()), 0],
     "a stream of changes": [Stream.runHead(prices.changes({ from: 0 })), 500]
   }
   for (const [what, [read, outageMillis]] of Object.entries(reads))
