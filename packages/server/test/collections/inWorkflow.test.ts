@@ -4,19 +4,35 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
 import * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { expect, it } from "vitest"
-import { DQueue, Lock, Store } from "@weft/domain"
+import { DDoc, DQueue, Lock, Store } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { StoreTupleSpace } from "@weft/tuplespace"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { serveApi } from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
-const served = { orders: DQueue.make("orders", { value: Schema.Int }), locks: Lock.make("locks") }
-const { locks, orders } = Collections.remote(served)
+const slowly = SchemaGetter.transformEffect((text: string) => Effect.as(Effect.sleep(1), text))
+const Card = Schema.Struct({
+  text: Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: slowly, encode: slowly }))
+})
+const card = { text: "a" }
+
+const served = {
+  orders: DQueue.make("orders", { value: Schema.Int }),
+  locks: Lock.make("locks"),
+  doc: DDoc.make("doc", { value: Card, initial: card }),
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Card]) })
+}
+const { doc, locks, orders, space } = Collections.remote(served)
+
+/** A call has a timeout, and a codec may sleep. Neither counts as a timer of the workflow. */
+const reads = Effect.orDie(Effect.all([orders.size, doc.get, space.readAll([card])]))
 
 const write = Effect.orDie(Effect.asVoid(orders.offer(1)))
 const lock = Effect.orDie(locks.write("/a").withLock(Effect.void))
@@ -26,7 +42,7 @@ const Order = Workflow.make("Order", {
   payload: { body: Schema.Literals(["write", "lock", "step"]) },
   idempotencyKey: ({ body }) => body
 })
-const workflows = Order.toLayer(({ body }) => Effect.andThen(Effect.orDie(orders.size), bodies[body])).pipe(
+const workflows = Order.toLayer(({ body }) => Effect.andThen(reads, bodies[body])).pipe(
   Layer.provideMerge(WeftWorkflow.layer()),
   Layer.provide(Store.layerMemory)
 )

@@ -7,6 +7,7 @@ import * as Equal from "effect/Equal"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
+import { onRealTimers } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
@@ -68,7 +69,8 @@ export const templatesOf = (
           Equal.equals(back, value) ? { encoded } : undefined
         )
       ),
-      Effect.orElseSucceed(() => undefined)
+      Effect.orElseSucceed(() => undefined),
+      onRealTimers
     )
   const fieldToData = (field: unknown, i: number): Effect.Effect<unknown> => {
     const data = toData([field])?.[0]
