@@ -63,7 +63,7 @@ export const timerLaws = {
       if (life.has("returns", partOf(visit, 0)) && !life.workIn(partOf(visit, 1)).every((it) => life.has("does", it)))
         yield nameOf(visit.node)
   },
-  *"only a cancel lets a timer end, or work start under a timeout"(life) {
+  *"only a cancel lets a timer end, or work start under a timeout"(life: Life) {
     const cancel = Math.min(life.first("interrupting"), life.root.first("interrupting"))
     for (const visit of life.visits.filter(({ node }) => is(node, "timer", "timeout")))
       if (Math.min(life.first("returns", visit), life.beginOf(visit)) < cancel) yield nameOf(visit.node)
