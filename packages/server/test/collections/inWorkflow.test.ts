@@ -22,17 +22,18 @@ const Card = Schema.Struct({
   text: Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: slowly, encode: slowly }))
 })
 const card = { text: "a" }
+class Ticket extends Schema.Class<Ticket>("Ticket")(Card) {}
 
 const served = {
   orders: DQueue.make("orders", { value: Schema.Int }),
   locks: Lock.make("locks"),
   doc: DDoc.make("doc", { value: Card, initial: card }),
-  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Card]) })
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Ticket]) })
 }
 const { doc, locks, orders, space } = Collections.remote(served)
 
 /** A call has a timeout, and a codec may sleep. Neither counts as a timer of the workflow. */
-const reads = Effect.orDie(Effect.all([orders.size, doc.get, space.readAll([card])]))
+const reads = Effect.orDie(Effect.all([orders.size, doc.get, space.readAll([new Ticket(card)])]))
 
 const write = Effect.orDie(Effect.asVoid(orders.offer(1)))
 const lock = Effect.orDie(locks.write("/a").withLock(Effect.void))

@@ -237,7 +237,9 @@ describe("no refusal hits", () => {
         now < awayUntil ? Effect.fail(away) : Effect.void
       )
       const server = MemoryBackend.make()
-      const far = yield* openProcess(remote(server, { there: Effect.delay(unlessAway, 20), back: Effect.sleep(20) }))
+      const slow = remote(server, { there: Effect.delay(unlessAway, 20), back: Effect.sleep(20) })
+      const changes: typeof slow.changes = (request) => Stream.tap(slow.changes(request), () => Effect.sleep(20))
+      const far = yield* openProcess({ ...slow, changes })
       yield* (yield* openProcess(remote(server))).run(prices.set("tea", 3))
       awayUntil = (yield* Clock.currentTimeMillis) + outageMillis
       const app = yield* scenario(() => inOrder(far.run(read)))
