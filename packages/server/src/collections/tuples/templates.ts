@@ -69,12 +69,11 @@ export const templatesOf = (
           Equal.equals(back, value) ? { encoded } : undefined
         )
       ),
-      Effect.orElseSucceed(() => undefined),
-      onRealTimers
+      Effect.orElseSucceed(() => undefined)
     )
   const fieldToData = (field: unknown, i: number): Effect.Effect<unknown> => {
     const data = toData([field])?.[0]
-    return data === undefined ? encodeValue(field, i) : Effect.succeed(data)
+    return data === undefined ? onRealTimers(encodeValue(field, i)) : Effect.succeed(data)
   }
   /**
    * Decodes the value of field `i`. Fails if that drops a field of a client with a newer Schema, because the template
