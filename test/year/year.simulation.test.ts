@@ -5,7 +5,7 @@
  * rest of the period is skipped.
  */
 import { Effect, Layer, Logger, Option, Schema } from "effect"
-import { Workflow } from "effect/workflow"
+import { Activity, Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
 import { DJobs, DQueue, Lock, Migrations, type Store } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
@@ -137,7 +137,9 @@ class Year {
     yield* this.somewhere((maybeDie) => briefly(Effect.forever(queue.process(finish("mail", maybeDie)))))
     yield* this.somewhere((maybeDie) => briefly(jobs.worker(finish("job", maybeDie), { grace: 0 })))
     yield* this.somewhere((maybeDie) => {
-      const orders = Order.toLayer((order) => finish("order", maybeDie)(order.period))
+      const orders = Order.toLayer((order) =>
+        Activity.make({ name: "finish", execute: finish("order", maybeDie)(order.period) })
+      )
       return accept("order")(Order.execute({ period }, { discard: true })).pipe(
         Effect.andThen(Effect.sleep("1 second")),
         Effect.provide(Layer.provideMerge(orders, WeftWorkflow.layer({ keep: "2 days", grace: 0 })))

@@ -374,8 +374,9 @@ it("a workflow's warning becomes an error after three defects in a row, until an
   simulate(
     Effect.gen(function* () {
       const levels = yield* Effect.forEach([dies, dies, dies, succeeds], (body) =>
-        Effect.map(Effect.andThen(runThenWait(payOut(body), "1 second"), problems), (all) =>
-          all.map(({ level }) => level)
+        Effect.map(
+          Effect.andThen(runThenWait(payOut(Activity.make({ name: "transfer", execute: body })), "1 second"), problems),
+          (all) => all.map(({ level }) => level)
         )
       )
       expect(levels).toEqual([["warning"], ["warning"], ["error"], ["warning"]])
