@@ -50,7 +50,14 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Resp
  * The Schema of a cursor: the last job of a page, without its contents. The job's id alone is not enough,
  * because the job may have moved in the list by the next call, or be gone.
  */
-const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
+const Position = Schema.Struct({
+  ...JobSchemas.jobOf(Schema.Never, Schema.Never).fields,
+  // The jobs of workflows have fields that no typed client sees.
+  group: Schema.UndefinedOr(
+    Schema.Struct({ ...JobSchemas.StoredGroup.fields, position: Schema.UndefinedOr(Schema.Int) })
+  ),
+  isHeld: Schema.optional(Schema.Boolean)
+})
 
 export const cursorOf = (job: DJobs.Job<unknown>): string => {
   const none = Option.none()

@@ -23,7 +23,7 @@ import { Death, OnDeadQueue } from "../../work/jobs/stored/states/OnDeadQueue.ts
 import { childKey, StoredChild } from "../../work/jobs/stored/states/flows.ts"
 import { StoredSchedule, StoredSet } from "../../work/jobs/stored/times/StoredSchedule.ts"
 import { Controls } from "../../work/jobs/types/ControlTypes.ts"
-import { Group, JobRef } from "../../work/jobs/types/JobSchemas.ts"
+import { JobRef, StoredGroup } from "../../work/jobs/types/JobSchemas.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { type Layout, type Line, storedValue as value, wholeValue } from "./Layout.ts"
@@ -77,7 +77,7 @@ const metadata = {
   keepResult: optionalMillis,
   hasNext: flag,
   follows: Schema.optionalKey(Schema.Struct({ isDelayed: flag, replaces: flag })),
-  group: Schema.optionalKey(Group),
+  group: Schema.optionalKey(StoredGroup),
   permit: optionalCount,
   position: optionalCount,
   isHeld: flag,

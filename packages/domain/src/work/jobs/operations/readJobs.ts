@@ -47,6 +47,8 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
     timeoutMillis: metadata.timeout,
     session,
     group: metadata.group && { ...metadata.group, position: metadata.position },
+    // Workflows must tell a job whose group is paused from a follow-up job. Both are blocked without a position.
+    ...(metadata.group?.byPriority && { isHeld: metadata.isHeld }),
     children: metadata.children ?? 0,
     parents: (metadata.parents ?? []).map(({ id, queue }) => ({ queue, id }))
   }

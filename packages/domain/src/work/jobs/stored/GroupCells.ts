@@ -84,8 +84,9 @@ export class GroupCells {
 
   /** Returns the cell that counts a job of a group, if the job is delayed or blocked, and has not joined that group. */
   outsideKey({ id, metadata: { group, position, serial = 0, permit, state } }: StoredJob): Key | undefined {
+    if (group === undefined) return undefined
     if ((permit ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
-    return this.outsidePrefix + encode([group!.key, state, id, serial])
+    return this.outsidePrefix + encode([group.key, state, id, serial])
   }
 
   /**

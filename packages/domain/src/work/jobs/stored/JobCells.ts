@@ -412,6 +412,7 @@ export class JobCells extends JobKeys {
   private updateIndexes(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if ((before?.metadata.group ?? after?.metadata.group) !== undefined) this.groups.update(tx, before, after)
     moveMarker(tx, before && this.indexKey(before), after && this.indexKey(after))
+    moveMarker(tx, before && this.groups.outsideKey(before), after && this.groups.outsideKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
     if (growth !== 0) tx.add(this.failingCounter, growth)
     const setAsideGrowth = moveMarker(tx, before && this.setAsideKey(before), after && this.setAsideKey(after))
@@ -419,7 +420,7 @@ export class JobCells extends JobKeys {
   }
 
   private indexKey(job: StoredJob): Key | undefined {
-    return mayOvertake(job.metadata) ? this.urgentKey(job) : this.groups.outsideKey(job)
+    return mayOvertake(job.metadata) ? this.urgentKey(job) : undefined
   }
 
   /** Deletes the cells that `replace` has written. */

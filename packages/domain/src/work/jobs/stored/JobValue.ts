@@ -136,7 +136,7 @@ export interface Follows {
   readonly replaces?: boolean | undefined
 }
 
-export type Group = typeof JobSchemas.Group.Type
+export type Group = typeof JobSchemas.StoredGroup.Type
 
 /** A link from a job to one of its parents. `index` is the job's position among that parent's children. */
 export interface ParentLink extends JobRef {

@@ -28,6 +28,9 @@ export const Group = Schema.Struct({
   rateLimit: Schema.optional(Rate)
 })
 
+/** Only the groups of workflows are `byPriority` (`byPriority.ts`), so no call takes this Schema. */
+export const StoredGroup = Schema.Struct({ ...Group.fields, byPriority: Schema.optionalKey(Schema.Literal(true)) })
+
 export const OnChildFailure = Schema.Literals(["wait", "continue"])
 
 export const FinishedState = Schema.Literals(["completed", "dead", "cancelled"])

@@ -109,6 +109,8 @@ export interface Job<out A, out B = unknown> {
   readonly session: string | undefined
   /** `position` orders the jobs that are blocked by their group. It is `undefined` for all others. */
   readonly group: (typeof GroupSchema.Type & { readonly position: number | undefined }) | undefined
+  /** @internal */
+  readonly isHeld?: boolean | undefined
   /** How many children it has. */
   readonly children: number
   /** The jobs that wait for this job. The list may still name a parent that was removed. */

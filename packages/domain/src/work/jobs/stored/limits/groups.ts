@@ -14,6 +14,8 @@
  *
  * `join` reads the end of the group's blocked queue, and `leave` reads its beginning. So the two conflict only while
  * that queue is almost empty.
+ *
+ * The groups of workflows have another order, which `byPriority.ts` describes.
  */
 import type { Range } from "../../../../core/commits/Commit.ts"
 import { successor } from "../../../../core/keys/Key.ts"
@@ -26,6 +28,7 @@ import { keysAfter, type StoredJob } from "../JobKeys.ts"
 import type { Group, JobMetadata } from "../JobValue.ts"
 import { startMillis } from "../newJob.ts"
 import { missesDeadline } from "../times/deadlines.ts"
+import { passTurn } from "./byPriority.ts"
 import * as Gates from "./gates.ts"
 
 /** The maximum number of jobs in the first read of a blocked queue, when several permits may be free. */
@@ -103,14 +106,16 @@ const findFreePermit = (taken: ReadonlyArray<Permit>, limit: number): number | u
  * group's blocked queue.
  */
 export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMetadata => {
-  const { concurrency, key } = metadata.group!
+  const { byPriority, concurrency, key } = metadata.group!
+  if (byPriority && metadata.follows !== undefined) return metadata
   const { keys, ranges } = readsForJoin(cells, [key])
   tx.prefetch(keys, ranges)
   const range = tailRange(cells, key)
   const [last] = tx.range(range)
   const permit = last === undefined ? findFreePermit(cells.groups.permitsOf(tx, key), concurrency) : undefined
   if (permit !== undefined) return { ...metadata, permit }
-  const position = last === undefined ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
+  // In a group by priority, the position only says that the job is in the blocked queue.
+  const position = last === undefined || byPriority ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
   return { ...metadata, state: "blocked", position }
 }
 
@@ -179,6 +184,7 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   tx.prefetch(keys, ranges)
   if (state === "active") Gates.recordStart(tx, cells, job.metadata)
   remove(job)
+  if (state === "active" && group.byPriority) passTurn(tx, cells, job.metadata)
   const first = cells.listJobs(tx, "blocked", headRange(cells, group.key))
   const headOptions = first[0]?.metadata.group
   // Usually the first job in the blocked queue has the same concurrency, and simply inherits the permit. The other
