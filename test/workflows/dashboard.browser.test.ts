@@ -16,6 +16,7 @@ const orders = {
   declined: "failed",
   "declined-2": "failed",
   "declined-alert": "failed",
+  "declined-hourly": "suspended",
   outage: "stalled",
   large: "suspended"
 } as const
@@ -68,6 +69,13 @@ const onCall = async (url: string, fixBank: () => void) => {
   await panel.getByRole("link", { name: "Shipment" }).click()
   await tab.getByRole("dialog", { name: "Execution of Shipment" }).getByRole("link", { name: "Order" }).click()
   await hasEvent(/step charge/)
+  await leave()
+
+  await tab.getByLabel("Idempotency key or id").fill("declined-hourly")
+  await press("Find")
+  await press("Retry now")
+  await press("Yes")
+  await hasEvent(/step charge attempt 2/)
   await leave()
 
   await tab.getByLabel("Idempotency key or id").fill("large")

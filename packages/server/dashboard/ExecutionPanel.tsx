@@ -36,11 +36,11 @@ export const waitsOf = ({ waitsFor = [] }: Execution): string =>
 const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"]>) =>
   link("workflows", { queue: queue.name.slice(0, -tag.length) + to.workflow, execution: to.id })
 
-/** What a resume repeats, or keeps. */
-type How = { readonly steps: ReadonlyArray<string> } | { readonly keepPayload: true }
+/** What a resume repeats, keeps or skips. */
+type How = { readonly steps: ReadonlyArray<string> } | { readonly keepPayload: true } | { readonly skipBackoff: true }
 
 const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
-  const { canKeepPayload, failureId, id, isInterrupting, state, steps } = execution
+  const { backoffs, canKeepPayload, failureId, id, isInterrupting, state, steps } = execution
   const change =
     (action: ExecutionAction, how?: How): Call<boolean> =>
     (admin) =>
@@ -49,6 +49,7 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
     run: change(action, how),
     done: (isChanged: boolean) => (isChanged ? done : "The execution has already ended. Nothing was changed.")
   })
+  const resumes = (how?: How) => props("resume", "It continues as soon as possible.", how)
   if (state === "ended") {
     const confirm = "Delete it? Its key then starts a new execution, whose steps have the same idempotency keys."
     return (
@@ -66,23 +67,24 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
         <Action
           key={`step ${step}`}
           confirm={step === "none" ? "Is its code fixed?" : "Later steps stay done. Run it again?"}
-          {...props("resume", "It continues as soon as possible.", { steps: [step] })}
+          {...resumes({ steps: [step] })}
         >
           {step === "none" ? "Resume without repeating a step" : `Repeat “${step}”`}
         </Action>
       ))}
       {(state === "failed" || state === "stalled") && choices === undefined && (
-        <Action class="primary" {...props("resume", "It continues as soon as possible.")}>
+        <Action class="primary" {...resumes()}>
           {state === "failed" ? "Resume" : "Run now"}
         </Action>
       )}
       {state === "failed" && canKeepPayload && (
-        <Action
-          key="keep"
-          confirm="Ignore the fields that differ?"
-          {...props("resume", "It continues as soon as possible.", { keepPayload: true })}
-        >
+        <Action key="keep" confirm="Ignore the fields that differ?" {...resumes({ keepPayload: true })}>
           Resume with the child’s stored payload
+        </Action>
+      )}
+      {state === "suspended" && backoffs !== undefined && (
+        <Action key="skip" confirm="Use the next attempt now?" {...resumes({ skipBackoff: true })}>
+          Retry now
         </Action>
       )}
       {isInterrupting ? (

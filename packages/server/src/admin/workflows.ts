@@ -63,6 +63,7 @@ export const executionDetail = (
             ...Struct.omit(found, ["session"]),
             payload: show(found.payload),
             result: show(found.result),
+            ...("backoffs" in found && { backoffs: found.backoffs.map((it) => ({ ...it, error: show(it.error) })) }),
             timeline: found.timeline.map((event) => ({ ...event, value: show(event.value) })),
             worker: found.session && nameOf(found.session),
             failures: attemptsOf(found.failures, nameOf),
@@ -108,5 +109,6 @@ export const shortened = (detail: Responses.ExecutionDetail | null): Responses.E
   detail && {
     ...detail,
     failure: causeFirst(detail.failure),
+    backoffs: detail.backoffs?.slice(0, maxRows).map((it) => ({ ...it, error: truncateIfPresent(it.error) })),
     timeline: detail.timeline.slice(-maxRows).map((event) => ({ ...event, value: truncateIfPresent(event.value) }))
   }

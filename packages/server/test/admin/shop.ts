@@ -88,10 +88,16 @@ const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
       Effect.fnUntraced(function* ({ order }) {
         const inStock = order.startsWith("rare") ? Effect.flatMap(stock.get, (left) => Tx.check(left > 0)) : undefined
         yield* Workflow.withCompensation(counted("reserve", order, inStock), () => counted("release", order))
-        const receipt = yield* Activity.retry(
-          Activity.make({ name: "charge", success: Schema.String, error: Schema.String, execute: charge(bank, order) }),
-          { times: 1 }
-        ).pipe(Effect.tapError(() => (order.endsWith("alert") ? counted("alert", order) : Effect.void)))
+        const pay = Activity.make({
+          name: "charge",
+          success: Schema.String,
+          error: Schema.String,
+          execute: charge(bank, order)
+        })
+        if (order.endsWith("hourly")) return yield* Activity.retry(pay, { schedule: Schedule.spaced("1 hour") })
+        const receipt = yield* Activity.retry(pay, { times: 1 }).pipe(
+          Effect.tapError(() => (order.endsWith("alert") ? counted("alert", order) : Effect.void))
+        )
         if (order.startsWith("large")) {
           const effects = [DurableDeferred.await(Approval), limit] as const
           yield* DurableDeferred.raceAll({ name: "decision", success: Schema.String, error: Schema.Never, effects })

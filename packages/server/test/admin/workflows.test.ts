@@ -8,6 +8,7 @@ import { Clock, Effect, Layer, Metric, Redacted } from "effect"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { permissions } from "../../src/auth/Permissions.ts"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
@@ -200,6 +201,20 @@ it("resume --step accepts only the name of a step that has failed", () =>
     })
   ))
 
+it("resume --skip-backoff retries a step now", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json } = yield* onFile
+      const { bank, call } = yield* openShop(backend, { "declined-hourly": "suspended" })
+      const backoffs = [{ step: "charge", attempt: 1, error: "The card of declined-hourly was declined" }]
+      expect(yield* json("workflow show Order declined-hourly")).toMatchObject([0, { backoffs }])
+      bank.isFixed = true
+      expect(yield* json("workflow resume Order --failed --skip-backoff")).toEqual([1])
+      expect(yield* json("workflow resume Order declined-hourly --skip-backoff")).toEqual([0, expect.any(String)])
+      yield* call(reaches("declined-hourly", "ended"))
+    })
+  ))
+
 it("resume --keep-payload uses a child's stored payload if the replay computes a different payload", () =>
   run(
     Effect.gen(function* () {
@@ -292,6 +307,23 @@ it("the dashboard and the metrics show workflows apart from job queues, with pag
       expect(
         gauges.filter(({ id }) => id === "weft_workflows").map(({ attributes, state }) => [attributes, state])
       ).toContainEqual([{ workflow: "Order", state: "stalled" }, { value: 1 }])
+    })
+  ))
+
+it("the dashboard pages through the executions that wait for their group", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = inMemory()
+      const { call } = yield* openShop(backend, {})
+      const Grouped = WeftWorkflow.withScheduling(Order, () => ({ group: { key: "ada" } }))
+      for (let i = 0; i < 60; i++) yield* call(Grouped.execute({ order: `slow-${i}` }, { discard: true }))
+      yield* call(reaches("slow-0", "running"))
+      const admin = yield* Effect.provideContext(loggedIn("root"), yield* Layer.build(served({ token }, backend)))
+      const first = yield* admin["Admin.executions"]({ queue, state: "ready" })
+      const second = yield* admin["Admin.executions"]({ queue, state: "ready", cursor: first.next })
+      expect([...first.rows, ...second.rows].map(({ payload }) => payload)).toEqual(
+        Array.from({ length: 59 }, (_, i) => ({ order: `slow-${i + 1}` }))
+      )
     })
   ))
 

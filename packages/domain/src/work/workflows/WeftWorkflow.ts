@@ -38,6 +38,7 @@ import { Recognizer } from "../../stm/interop/compensations.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { workerOptionNames } from "../../data/leases/workerLifecycle.ts"
+import { fairPriority } from "../jobs/stored/limits/byPriority.ts"
 import { limitOptionNames } from "../jobs/types/optionNames.ts"
 import { tracked } from "../../data/leases/LocalWork.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
@@ -57,16 +58,18 @@ import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
-import { Executions, now, sleepOf, startPriority } from "./stored/Executions.ts"
+import { Executions, now, sleepOf } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
+import * as Scheduling from "./stored/scheduling.ts"
 
 export { type Execution, get, list, remove, resume } from "./manage.ts"
 export type { Transactor } from "./operations/insideTransaction.ts"
 export { Transact } from "./operations/steps.ts"
+export { withScheduling } from "./stored/scheduling.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
 export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
@@ -207,7 +210,7 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
-    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
+    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload, Scheduling.choose(workflow, given))))
     if (discard) return yield* guarded(shared, start)
     yield* wait(start)
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
@@ -252,7 +255,8 @@ const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine
     if (run === undefined || (detached && !discard))
       return yield* Effect.andThen(endDryRun, defaultExecute(workflow, options))
     const child: Ref = [workflow._tag, executionId]
-    const payload = yield* Payload.make(workflow.payloadSchema, options.payload)
+    const scheduling = Scheduling.choose(workflow, options.payload, run.journal.get("start"))
+    const payload = { ...(yield* Payload.make(workflow.payloadSchema, options.payload)), scheduling }
     return yield* discard
       ? Effect.as(startChild(run, child, payload, detached), executionId)
       : awaitChild(run, workflow, child, payload)
@@ -309,7 +313,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
       const watch = yield* dataWaits.watcher(concurrency)
       const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>() }
       const queue = executions.queue(workflow._tag)
-      const sharing: SharingOptions = { concurrency, grace, fairPriority: startPriority }
+      const sharing: SharingOptions = { concurrency, grace, fairPriority }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
     },
     Effect.provideService(Store, store)

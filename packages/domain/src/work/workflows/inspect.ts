@@ -5,6 +5,7 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
+import { backoffsOf } from "./stored/backoffs.ts"
 import { choiceOf, type Ref, splitLabel, unnamedFinalizers } from "./stored/entries.ts"
 import {
   Executions,
@@ -12,6 +13,7 @@ import {
   maxBackoffMillis,
   now,
   sleepOf,
+  suspendedOn,
   type Suspension,
   together
 } from "./stored/Executions.ts"
@@ -19,13 +21,13 @@ import { Journal } from "./stored/Journal.ts"
 import { unknownStep } from "./stored/progress.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
-import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
+import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
 
 export { isSleep } from "./stored/Executions.ts"
 
 /**
- * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
- * `interrupt`. `ended`: it has a result, which may be an error.
+ * `ready`: it waits for a worker or for its group. `stalled`: its last run has failed, and is retried. `failed`: it
+ * waits for `resume` or `interrupt`. `ended`: it has a result, which may be an error.
  */
 export type State = "ready" | "running" | "suspended" | "stalled" | "failed" | "ended"
 
@@ -76,11 +78,14 @@ export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
 const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number): boolean =>
   failure !== undefined && (state === "delayed" || (state === "active" && nowMillis - startedMillis < maxBackoffMillis))
 
+/** An interrupt during a run adds a job, which is blocked until that run ends. Any other waits for its group. */
+const followsRun = ({ group, isHeld, state }: Job): boolean =>
+  state === "blocked" && group?.position === undefined && isHeld !== true
+
 const stateOf = (job: Job, nowMillis: number): State => {
   if (isStalled(job, nowMillis)) return "stalled"
   if (job.state === "dead" || job.state === "cancelled") return "failed"
-  // An interrupt during a run adds a job, which is blocked until that run ends.
-  if (job.state === "active" || job.state === "blocked") return "running"
+  if (job.state === "active" || followsRun(job)) return "running"
   return job.state === "delayed" ? "suspended" : "ready"
 }
 
@@ -88,7 +93,7 @@ const stateOf = (job: Job, nowMillis: number): State => {
  * For each state, a filter that finds all its jobs. It may find jobs of other states, too, so callers check `stateOf`.
  */
 const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>>> = {
-  ready: { state: "waiting" },
+  ready: { state: ["waiting", "blocked"] },
   running: { state: "active" },
   suspended: { state: "delayed" },
   stalled: { state: ["active", "delayed"], error: true },
@@ -119,8 +124,10 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
   const retrying = active.filter((job) => isStalled(job, nowMillis))
   // These reads are no snapshot, so a job may be in both lists.
   const stalled = [...new Map([...retrying, ...delayed].map((job) => [job.id, job])).values()]
+  // The jobs that follow a run come before the blocked queues of the groups.
+  const blocked = jobs.blocked > 0 && jobs.active > 0 ? yield* queue.list("blocked", { limit: maxStalled }) : []
   const counts = {
-    ready: jobs.waiting,
+    ready: jobs.waiting + jobs.blocked - blocked.filter(followsRun).length,
     running: Math.max(0, jobs.active - retrying.length),
     suspended: Math.max(0, jobs.delayed - delayed.length),
     stalled: Math.min(stalled.length, maxStalled),
@@ -178,14 +185,15 @@ export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) 
 })
 
 const waitsOf = (job: Job | undefined, nowMillis: number): ReadonlyArray<string> =>
-  job?.state === "delayed" && job.failure === undefined
-    ? (Option.getOrUndefined(job.value)?.waitsFor ?? [])
-    : (sleepOf(job, nowMillis)?.waitsFor ?? [])
+  suspendedOn(job) ?? sleepOf(job, nowMillis)?.waitsFor ?? []
+
+const shownWaitsOf = (job: Job | undefined, nowMillis: number) =>
+  waitsOf(job, nowMillis).slice(0, maxWaitsFor).map(awaited)
 
 /** Returns what a suspended execution waits for. */
 export const waitsFor = ({ executions, tag }: Found, id: string) =>
   Effect.zipWith(executions.queue(tag).get(id), now, (job, nowMillis) =>
-    waitsOf(Option.getOrUndefined(job), nowMillis).map(awaited)
+    shownWaitsOf(Option.getOrUndefined(job), nowMillis)
   )
 
 /**
@@ -203,7 +211,7 @@ export const whyFailed = (job: Job | undefined): string | undefined =>
 const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   id,
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
-  waitsFor: waitsOf(job, nowMillis).map(awaited),
+  waitsFor: shownWaitsOf(job, nowMillis),
   failure: whyFailed(job),
   // 8.64e15 is the latest time that a `Date` can have. A job that is due even later only waits for a signal.
   nextMillis:
@@ -286,8 +294,13 @@ export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id
   const ofStart = { payload: start?.value, startedMillis: start?.at }
   if (result !== undefined)
     return { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at, ...ofStart }
-  const row = rowOfJob(id, job, yield* now)
-  return { ...row, waitsFor: [...(yield* finishingStep(executions, ref)), ...row.waitsFor], ...ofStart }
+  const nowMillis = yield* now
+  const row = rowOfJob(id, job, nowMillis)
+  const [finishing, backoffs] = yield* Effect.all(
+    [finishingStep(executions, ref), backoffsOf(executions, ref, waitsOf(job, nowMillis))],
+    together
+  )
+  return { ...row, waitsFor: [...finishing, ...row.waitsFor], ...(backoffs.length > 0 && { backoffs }), ...ofStart }
 }, Tx.transact)
 
 const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>

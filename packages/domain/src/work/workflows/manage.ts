@@ -9,12 +9,14 @@ import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { checkOptions, requireKnownOptions } from "../../backend/input/knownOptions.ts"
+import * as Secrets from "../../core/values/Secrets.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as inspect from "./inspect.ts"
 import type { Found, State } from "./inspect.ts"
 import { resumeOnce } from "./operations/commands.ts"
 import type { Shared } from "./run/RunState.ts"
 import { CurrentRun, CurrentStep } from "./run/WorkflowRun.ts"
+import type { Backoff } from "./stored/backoffs.ts"
 import { jsonCodec } from "./stored/outcomes.ts"
 
 /** The store and the collections of each engine that `WeftWorkflow.layer` has made. */
@@ -49,6 +51,8 @@ export interface Execution<Payload> {
    * must finish before an interrupt, a failure or the end of a race can take effect comes first, with the kind `step`.
    */
   readonly waitsFor?: ReadonlyArray<{ readonly kind: string; readonly name: string }>
+  /** The first 1,000 backoffs of `Activity.retry` that the execution waits for. Missing if there are none. */
+  readonly backoffs?: ReadonlyArray<Backoff>
   /** How an execution has ended. A `failure` is an error of the workflow's Schema. */
   readonly outcome?: "success" | "failure" | "defect" | "interrupted"
   /** When the execution ended, in milliseconds since 1970. */
@@ -80,8 +84,18 @@ const unendedRows = (
   )
 }
 
+/** The Schema of a step's error is not known here, so its `Redacted` fields would be plain values. */
+const withoutSecrets = ({ error, ...backoff }: Backoff): Backoff => ({
+  ...backoff,
+  error: error && Secrets.unlabelled(Secrets.hideLabelled(error))
+})
+
 const withPayload = (workflow: Workflow.Any, row: Row) =>
-  Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({ ...row, payload }))
+  Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({
+    ...row,
+    ...(row.backoffs && { backoffs: row.backoffs.map(withoutSecrets) }),
+    payload
+  }))
 
 /**
  * Returns the executions of a workflow in one state: `ready`, `running`, `suspended`, `stalled`, `failed` or `ended`.
@@ -139,8 +153,11 @@ export const get = <W extends Workflow.Any>(
  * If it has failed because a child ran with a different payload, `keepPayload: true` starts that child again with its
  * stored payload. That applies once, and only if the fields that differ are those that the error names.
  *
+ * If it is suspended, `skipBackoff: true` ends the `backoffs` that `get` shows, so that these steps use their next
+ * attempts now. Other sleeps keep their end times, and so do the backoffs of its children.
+ *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
- * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their end times.
+ * not exist. A suspended one is replayed once, but its sleeps keep their end times.
  *
  * - Errors: `InvalidInput` if the execution needs `steps`, can't repeat one of them, or has ended without success. The
  *   message lists the steps.
@@ -149,11 +166,15 @@ export const get = <W extends Workflow.Any>(
 export const resume = (
   workflow: Workflow.Any,
   executionId: string,
-  options?: { readonly steps?: ReadonlyArray<string> | undefined; readonly keepPayload?: boolean | undefined }
+  options?: {
+    readonly steps?: ReadonlyArray<string> | undefined
+    readonly keepPayload?: boolean | undefined
+    readonly skipBackoff?: boolean | undefined
+  }
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
   withWorkflow(workflow, (found, shared) =>
     Effect.gen(function* () {
-      yield* requireKnownOptions("WeftWorkflow.resume", options, { steps: true, keepPayload: true })
+      yield* requireKnownOptions("WeftWorkflow.resume", options, { steps: true, keepPayload: true, skipBackoff: true })
       const run = yield* CurrentRun
       if (run?.shared !== shared || (yield* CurrentStep) !== undefined)
         return (yield* inspect.resume(found, executionId, options)).isResumed

@@ -221,15 +221,21 @@ const resume = Command.make(
     keepPayload: toggle(
       "keep-payload",
       "If the error says that a child ran with a different payload, starts that child again with its stored one"
+    ),
+    skipBackoff: toggle(
+      "skip-backoff",
+      "Ends the backoffs of a suspended execution, so that its steps use their next attempts now"
     )
   },
-  Effect.fnUntraced(function* ({ error, executions, failed, json, keepPayload, name, steps, store }) {
+  Effect.fnUntraced(function* ({ error, executions, failed, json, keepPayload, name, skipBackoff, steps, store }) {
     if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
       return yield* refuse("Specify either executions, or --failed with or without --error. Nothing was resumed.")
     if (steps.length > 0 && executions.length !== 1)
       return yield* refuse("--step needs one execution. Nothing was resumed.")
+    if (skipBackoff && failed)
+      return yield* refuse("--skip-backoff needs executions, not --failed. Nothing was resumed.")
     const workflow = yield* open(name)
-    const request = { keepPayload, steps: steps.length > 0 ? steps : undefined }
+    const request = { keepPayload, skipBackoff, steps: steps.length > 0 ? steps : undefined }
     if (!failed) return yield* change(workflow, executions, "resume", { json, store }, request)
     const { left, resumed } = yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error), keepPayload)
     yield* printValue(json, resumed)

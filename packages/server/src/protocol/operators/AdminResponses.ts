@@ -288,12 +288,15 @@ export const ExecutionDetail = Struct({
   ...Execution.fields,
   /** The execution's value, or its error. */
   result: optional(Json),
+  /** The steps that wait for their next attempt, each with the attempt that has failed. */
+  backoffs: optional(List(Struct({ step: Text, attempt: Num, error: optional(Json), untilMillis: Num }))),
   /** Set if a resume must name one of these steps. `none` repeats no step. */
   steps: optional(List(Text)),
   /** Set if a child's payload was refused, so that a resume may keep the stored one. */
   canKeepPayload: optional(Flag),
   /**
-   * Distinguishes this failure from a later one. Pass it to a resume. It is "" unless the execution's job has failed.
+   * Distinguishes this failure from a later one. Pass it to a resume. It is "" unless the execution has failed, or is
+   * suspended in a backoff.
    */
   failureId: Text,
   isInterrupting: Flag,

@@ -131,7 +131,7 @@ export class AdminRpcs extends RpcGroup.make(
   /**
    * Returns whether there was such an execution to change. `steps` lists the steps that a resume repeats. `failureId`
    * comes from the `ExecutionDetail` that the caller has seen, so that the resume does not apply to a later failure.
-   * `keepPayload` is as in `WeftWorkflow.resume`.
+   * `keepPayload` and `skipBackoff` are as in `WeftWorkflow.resume`.
    */
   rpcWithPayload(
     "Admin.changeExecution",
@@ -141,6 +141,7 @@ export class AdminRpcs extends RpcGroup.make(
       action: Responses.ExecutionAction,
       steps: Schema.optional(Schema.Array(Schema.String)),
       keepPayload: Schema.optional(Schema.Boolean),
+      skipBackoff: Schema.optional(Schema.Boolean),
       failureId: Schema.optional(Schema.String)
     },
     Schema.Boolean

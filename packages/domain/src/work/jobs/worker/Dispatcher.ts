@@ -76,6 +76,7 @@ import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
 import { LendSlot, LentSlots } from "./LentSlots.ts"
+import { OwedTakes } from "./OwedTakes.ts"
 import { type LocalWork, localWork } from "../../../data/leases/LocalWork.ts"
 import type { RunningHandlers } from "../../../data/leases/workerLifecycle.ts"
 import type { ActivePeriod } from "./runWorker.ts"
@@ -91,8 +92,8 @@ export interface DispatchQueue<A, B> {
   readonly handlers: LeasedHandlers<ActiveJob<A>>
   /** Set if the worker shares its concurrency with other workers. It needs one permit for each job that it takes. */
   readonly permits: SharedPermits | undefined
-  /** A priority that more urgent jobs must not starve (`SharingOptions`). */
-  readonly fairPriority: number | undefined
+  /** Returns the priority that jobs of this one must not starve (`SharingOptions`). */
+  readonly fairPriority: ((priority: number) => number | undefined) | undefined
   /** Builds the effect that runs a job, which begins with `startInTimeSlice`. It must not call the user's code yet. */
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
@@ -214,11 +215,7 @@ export class Dispatcher<A, B> {
   private readonly delay: TakeDelay
   /** Set in a tenant's store. */
   private readonly local: LocalWork | undefined
-  /**
-   * Whether the last take was filled with jobs that are more urgent than `fairPriority`. To prevent starvation, the
-   * next take then goes to that priority.
-   */
-  private isFairPriorityNext = false
+  private readonly owedTakes = new OwedTakes()
   private isStopping = false
   private willPark = false
   private willNotify = false
@@ -444,7 +441,8 @@ export class Dispatcher<A, B> {
     const waiting = dispatch.readsFirst ? countWaiting(tx, cells, dispatch.attempts) : undefined
     const exists = count > 0 && ("open" in session || Sessions.exists(tx, session))
     const allowed = exists && waiting !== 0 ? this.admit(tx, dispatch) : 0
-    const priority = allowed > 0 ? this.fairPriorityIfNext(tx, dispatch) : undefined
+    // A take for recalled jobs is never limited to one priority, because it must find them all.
+    const priority = allowed > 0 && dispatch.recalls.length === 0 ? this.owedTakes.next(tx, cells) : undefined
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
       if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started, priority)
@@ -486,16 +484,6 @@ export class Dispatcher<A, B> {
     // A dispatch that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in
     // the same commit. The store would take these, too, and their starts would not be recorded.
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
-  }
-
-  /**
-   * Returns `fairPriority` if this take is owed to that priority, and such a job waits. A take for recalled jobs is
-   * never limited to one priority, because it must find them all.
-   */
-  private fairPriorityIfNext(tx: TxView, { recalls }: Dispatch<A, B>): number | undefined {
-    const { cells, fairPriority } = this.queue
-    if (!this.isFairPriorityNext || recalls.length > 0) return undefined
-    return tx.peek({ ...cells.waitingRange(fairPriority), limit: 1 }).length > 0 ? fairPriority : undefined
   }
 
   /** If the queue has a rate limit, records the starts of the jobs that a dispatch will take. */
@@ -561,8 +549,9 @@ export class Dispatcher<A, B> {
       const isFull = entries.length === allowed || mayBeTruncated(entries)
       // A take of one priority does not tell whether other jobs wait.
       this.state = isFull || priority !== undefined ? "busy" : joinsIdle || !hasTicks ? "idle" : "unknown"
-      this.isFairPriorityNext =
-        isFull && fairPriority !== undefined && entries.every((it) => cells.priorityAt(it.key) < fairPriority)
+      const last = fairPriority && entries.length > 0 ? cells.priorityAt(entries.at(-1)!.key) : undefined
+      if (this.state !== "busy") this.owedTakes.note(Infinity, undefined)
+      else if (last !== undefined) this.owedTakes.note(last, fairPriority!(last))
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
         if ("unreadable" in job) unreadable = job

@@ -21,7 +21,7 @@ import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { labelOf, type Outcome, prefixes } from "../stored/entries.ts"
 import { now } from "../stored/Executions.ts"
 import type { Schemas } from "../stored/outcomes.ts"
-import { describe } from "../stored/timeline.ts"
+import { describe, isBackoff } from "../stored/timeline.ts"
 
 type Signal = Schemas & { readonly name: string }
 
@@ -154,5 +154,7 @@ export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, cloc
   yield* run.patches.admit(labelOf("signal", name))
   const at = yield* run.guard(now)
   const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
-  if (!run.journal.has("clock", name)) run.journal.put("clock", name, { at, value }, "later")
+  if (run.journal.has("clock", name)) return
+  const failed = isBackoff(labelOf("signal", name)) && run.failures.latestOf(run.coroutineOf(yield* Effect.fiber))
+  run.journal.put("clock", name, { at, value, ...(failed && { failed }) }, "later")
 })

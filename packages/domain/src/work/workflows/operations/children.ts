@@ -22,6 +22,7 @@ import type { Item } from "../stored/items.ts"
 import type { Schemas } from "../stored/outcomes.ts"
 import type { Payload } from "../stored/Payload.ts"
 import { commandOf } from "../stored/resume.ts"
+import type { InvalidScheduling } from "../stored/scheduling.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import { refuseCompensation } from "./insideTransaction.ts"
 
@@ -44,15 +45,20 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   // the child as its owner, and gives up the ownership below.
   if (owned.stateOf(childSignal(child)) === "stopped")
     yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
-  if (!(yield* shared.executions.start(child, payload.json))) yield* shared.executions.disown(child)
+  if (!(yield* shared.executions.start(child, payload.json, payload.scheduling))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 
+type Refusal = OtherPayload | InvalidScheduling
+const refusals = ["OtherPayload", "InvalidScheduling"] as const
+
 /**
- * Records that a child was refused because it ran with another payload, and returns the message. A job truncates a long
- * error message in the middle, so the advice comes last.
+ * Returns why a child was refused, and records it if the child ran with another payload. A job truncates a long error
+ * message in the middle, so the advice comes last.
  */
-const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string => {
+const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, refusal: Refusal): string => {
+  if (refusal._tag === "InvalidScheduling") return refusal.message
+  const { difference, work } = refusal
   const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. First check ${listOf(work)}. Nothing ran again. To keep that payload, resume with --keep-payload (keepPayload). To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys`
   owned.refusals.push({ child, difference, text })
   return text
@@ -63,13 +69,13 @@ const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, w
  * steps in flight finish before the execution stops, and no handler of errors or compensation runs.
  */
 const workOf = (run: WorkflowRun, child: Ref, start: ReturnType<typeof startOwned>): Work => {
-  const pause = (error: OtherPayload) => {
+  const pause = (error: Refusal) => {
     const fault = noteRefusal(run, child, error)
     for (const wait of run.waits.values()) if (wait.name === childSignal(child)) wait.state = { _tag: "paused", fault }
   }
   return {
     _tag: "outside",
-    start: Effect.catchTag(start, "OtherPayload", (error) => Tx.onCommit(Effect.sync(() => pause(error))))
+    start: Effect.catchTag(start, refusals, (error) => Tx.onCommit(Effect.sync(() => pause(error))))
   }
 }
 
@@ -93,7 +99,7 @@ export const startChild = Effect.fnUntraced(function* (
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
       yield* asEngine(Tx.transact(start), run.shared).pipe(
-        Effect.catchTag("OtherPayload", (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),
+        Effect.catchTag(refusals, (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),
         Effect.orDie
       )
     return

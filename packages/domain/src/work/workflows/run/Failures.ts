@@ -23,6 +23,8 @@ export interface Failed {
   readonly errors: ReadonlyArray<unknown>
   /** Whether the workflow's body has waited for something else since this failure. */
   isFollowed: boolean
+  /** Set once its own coroutine, or an ancestor, has waited for something else. */
+  isHandled?: true
   /**
    * Set if only an operator may repeat this work: other work has begun since, or this is a step or a race, and it is
    * unclear which failure inside it was the cause.
@@ -84,13 +86,14 @@ export class Failures {
    * Called when a coroutine asks for a step, a signal, a sleep or a child. Marks the earlier failures of the same code,
    * which is the function or one step, as followed by something else.
    */
-  asked(label: string, { step }: Coroutine, hasCompensation: boolean): void {
+  asked(label: string, coroutine: Coroutine, hasCompensation: boolean): void {
     const [, name] = splitLabel(label)
     // The backoff of `Activity.retry` and a further attempt of the same step are not a reaction to the failure.
     if (name.includes(prefixes.retry)) return
     for (const [choice, failed] of this.all) {
-      if (!mayReactTo(failed, step) || choice === choiceOf(label)) continue
+      if (!mayReactTo(failed, coroutine.step) || choice === choiceOf(label)) continue
       failed.isFollowed = true
+      if (failed.coroutine.ancestry.includes(coroutine)) failed.isHandled = true
       failed.needsOperator ||= hasCompensation || (isWork(label) && !isTimer(name))
     }
   }
@@ -103,6 +106,12 @@ export class Failures {
     return [...this.all.values()].filter(
       ({ coroutine }) => coroutine.fiber.pollUnsafe() ?? ancestry.includes(coroutine)
     )
+  }
+
+  /** Returns the label of the failure with which a coroutine's latest wait has ended, or that of one of its forks. */
+  latestOf(coroutine: Coroutine): string | undefined {
+    return [...this.all.values()].findLast((it) => !it.isHandled && it.coroutine.ancestry.includes(coroutine))
+      ?.labels[0]
   }
 
   /**

@@ -26,7 +26,7 @@ import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { progressedAfterInterrupt } from "./decisions/delivery.ts"
-import { awaitedLabels, dueOf, faultToReport, waitsOnlyForOwnWork } from "./decisions/waitStatus.ts"
+import { awaitedBackoffs, awaitedLabels, dueOf, faultToReport, waitsOnlyForOwnWork } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -104,7 +104,7 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + recheckMillis : Infinity
   return {
     _tag: "Suspended",
-    labels: awaitedLabels(run),
+    labels: [...new Set([...awaitedLabels(run), ...awaitedBackoffs(run)])],
     dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
     probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
   }

@@ -5,9 +5,12 @@ import { isSameValue, isStruct } from "../../../backend/content.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { jsonCodec } from "./outcomes.ts"
+import type { Choice } from "./scheduling.ts"
 
 export interface Payload {
   readonly json: Schema.Json
+  /** Chooses the group and the priority that belong to this payload. */
+  readonly scheduling: Choice
   /** Says in words how a stored payload differs from this one. Returns `undefined` if it does not. */
   readonly differenceFrom: (stored: Schema.Json) => Effect.Effect<string | undefined>
 }
@@ -79,7 +82,10 @@ const difference = Effect.fnUntraced(
   Effect.orElseSucceed(() => "this code can't read the old one")
 )
 
-export const make = Effect.fnUntraced(function* (schema: Schema.Constraint, value: unknown): Effect.fn.Return<Payload> {
+export const make = Effect.fnUntraced(function* (
+  schema: Schema.Constraint,
+  value: unknown
+): Effect.fn.Return<Omit<Payload, "scheduling">> {
   const json = yield* Effect.orDie(jsonCodec(schema).encode(value))
   // The comparison runs in a commit of the run, but only the caller has the services of the Schema.
   const context = yield* Effect.context<never>()

@@ -218,7 +218,16 @@ export const Entry = Schema.Struct({
    * Set for a signal that each replay sends again. That is a signal that the function sends to its own execution, or
    * the winner of a race that must be run again, because its sides register compensations or start children.
    */
-  mustReplay: Schema.optionalKey(Schema.Boolean)
+  mustReplay: Schema.optionalKey(Schema.Boolean),
+  /** Only in `start`: the group and the priority of the execution (`scheduling.ts`). */
+  scheduling: Schema.optionalKey(
+    Schema.Struct({
+      group: Schema.optionalKey(Schema.Struct({ key: Schema.String, concurrency: Schema.Int })),
+      priority: Schema.optionalKey(Schema.Int)
+    })
+  ),
+  /** Only in the `clock` of a backoff: the label of the failure that has ended the attempt. */
+  failed: Schema.optionalKey(Schema.String)
 })
 export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }
 

@@ -10,10 +10,12 @@ import { shellWord } from "../../../core/shellWord.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
+import { endBackoffs } from "./backoffs.ts"
 import { bypassedPatches } from "./bypassedPatches.ts"
 import { childSignal, choiceOf, type Entry, type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
-import { type Executions, hasFailed, together } from "./Executions.ts"
+import { type Executions, hasFailed, suspendedOn, type Suspension, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
+import { isBackoff } from "./timeline.ts"
 
 /** The name of a workflow on the command line. */
 export const nameOf = (engine: string, tag: string): string => (engine === "workflow" ? tag : `${engine}/${tag}`)
@@ -35,26 +37,30 @@ export const stepsOf = ({ choices }: Halt): ReadonlyArray<string> => [
   none
 ]
 
-type Job = DJobs.Job<unknown>
+type Job = DJobs.Job<Suspension>
 
 /**
  * Returns an id that distinguishes one failure of an execution from the next. It is "" unless the execution's job has
- * failed.
+ * failed, or it is suspended in a backoff. The label of a backoff has the number of its attempt.
  */
 export const failureIdOf = (job: Job | undefined): string =>
-  job !== undefined && hasFailed(job) ? `${job.startedMillis}/${job.finishedMillis}` : ""
+  job !== undefined && hasFailed(job)
+    ? `${job.startedMillis}/${job.finishedMillis}`
+    : (suspendedOn(job)?.find(isBackoff) ?? "")
 
 export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
   Effect.map(executions.queue(tag).get(id), (job) => failureIdOf(Option.getOrUndefined(job)))
 
 /** Returns why a resume repeats nothing, or `undefined` if it does. */
-const whyNothingRepeats = (job: Job | undefined, failureId: string): string | undefined => {
+const whyNothingRepeats = (job: Job | undefined, failureId: string, skipBackoff = false): string | undefined => {
   if (job === undefined) return undefined
-  if (hasFailed(job))
+  const backsOff = suspendedOn(job)?.some(isBackoff)
+  if (hasFailed(job) || (backsOff && skipBackoff))
     return failureIdOf(job) === failureId ? undefined : "it has failed again since. Look at that failure first"
   if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it is already waiting for a worker"
   if (job.failure !== undefined) return undefined
-  return "it has not failed. It is replayed once, but its sleeps and backoffs keep their end times"
+  const advice = backsOff ? ". To retry now, resume with --skip-backoff (skipBackoff)" : ""
+  return `it has not failed. It is replayed once, but its sleeps and backoffs keep their end times${advice}`
 }
 
 export interface Request {
@@ -62,6 +68,8 @@ export interface Request {
   readonly steps?: ReadonlyArray<string> | undefined
   /** Lets the children whose payloads were refused start again with their stored ones. */
   readonly keepPayload?: boolean | undefined
+  /** Ends the backoffs that a suspended execution waits for. */
+  readonly skipBackoff?: boolean | undefined
   /** The failure that the caller has seen (`failureIdOf`). Default: the present one. */
   readonly failureId?: string | undefined
 }
@@ -110,7 +118,7 @@ export const keepPayloads = Effect.fnUntraced(function* (
 const resumeSeenFailure = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref,
-  { keepPayload, steps }: Request,
+  { keepPayload, skipBackoff, steps }: Request,
   failureId: string
 ): Effect.fn.Return<Resumed, StoreError, Store> {
   const [{ job, result }, entry] = yield* Effect.all([executions.find(ref), executions.entry(ref, "halt")], together)
@@ -122,12 +130,17 @@ const resumeSeenFailure = Effect.fnUntraced(function* (
       `it has ended without success. To rerun it from the beginning, remove it, and start it again: ${commandOf(executions, "remove", ref)}`
     )
   if (result !== undefined) return { isResumed: false }
-  const idle = whyNothingRepeats(job, failureId)
+  const idle = whyNothingRepeats(job, failureId, skipBackoff)
   if (idle !== undefined) {
     // A replay lets deployed code continue, for example past a sleep that it no longer has. A running execution is not
     // woken, because the extra run could repeat a failure that nobody has seen.
     yield* executions.wake(ref)
     return { isResumed: false, idle: because(idle) }
+  }
+  const waitsFor = suspendedOn(job)
+  if (waitsFor !== undefined) {
+    yield* Effect.andThen(endBackoffs(executions, ref, waitsFor), executions.wake(ref))
+    return { isResumed: true }
   }
   if (entry === undefined || (job !== undefined && !hasFailed(job))) {
     if (steps?.some((step) => step !== none) !== true) return { isResumed: yield* executions.resume(ref) }

@@ -74,11 +74,24 @@ export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: O
 const splitLast = (name: string) =>
   [name.slice(0, name.lastIndexOf("/")), name.slice(name.lastIndexOf("/") + 1)] as const
 
+const givenNameOf = (sleep: string): string => sleep.slice(clockPrefix.length).replace(/ \(for .*\)$/, "")
+
+export const isBackoff = (label: string): boolean => label.startsWith(labelOf("signal", clockPrefix + retryPrefix))
+
+/** Takes the name of a backoff, and returns the step and the attempt that have failed. */
+export const retryOf = (backoff: string) => {
+  const [step, attempt] = splitLast(givenNameOf(backoff).slice(retryPrefix.length))
+  return { step, attempt: Number(attempt) }
+}
+
 /** Returns the name under which people see a sleep: the one that the user gave it, or `backoff of STEP`. */
 const sleepName = (name: string): string => {
-  const given = name.slice(clockPrefix.length).replace(/ \(for .*\)$/, "")
-  return given.startsWith(retryPrefix) ? `backoff of ${splitLast(given.slice(retryPrefix.length))[0]}` : given
+  const given = givenNameOf(name)
+  return given.startsWith(retryPrefix) ? `backoff of ${retryOf(name).step}` : given
 }
+
+/** Operators see this many of the things that an execution waits for. */
+export const maxWaitsFor = 16
 
 /** Takes the label of something that a suspended execution waits for, and returns the kind and name to show for it. */
 export const awaited = (label: string): Pick<Event, "kind" | "name"> => {

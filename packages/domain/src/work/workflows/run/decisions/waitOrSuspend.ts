@@ -57,6 +57,12 @@ export const mayBeBehind = (run: WorkflowRun): boolean => {
   return waitsInMemory(run) || [...journal.all("clock").values()].some(isNewAndShort)
 }
 
+/**
+ * Whether the run has a permit of a group. Only a suspension frees that permit, and the very child that the run waits
+ * for may need it. So such a run does not stay just to save a replay.
+ */
+const hasPermit = ({ journal }: WorkflowRun): boolean => journal.get("start")!.scheduling?.group !== undefined
+
 /** Whether the run stays for the sleep that ends at `dueMillis`. */
 const staysForSleep = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
   let millis = dueMillis - nowMillis
@@ -83,7 +89,7 @@ const lingerMillis = (run: WorkflowRun): number => {
   const children = run.journal.all("owned").size
   const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
   return Math.max(
-    lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
+    lingers && !hasPermit(run) ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
     absent.length > 0 ? fiberWaitMillis : 0,
     // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber awaits a
     // promise and the run suspended, each replay would start it anew. So the run stays for up to `settleTime`.
@@ -101,11 +107,10 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Dec
   // run. So the code has changed, and the stored event is discarded.
   const cancelled = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (cancelled !== undefined) return { _tag: "discardEvent", wait: cancelled }
-  if (staysForSleep(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
+  if (!hasPermit(run) && staysForSleep(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
-  return (
-    stay ??
-    (isPinned(run) || lendsSlotUntil(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
-  )
+  if (stay !== undefined) return stay
+  const lends = isPinned(run) || (!hasPermit(run) && lendsSlotUntil(run, dueMillis))
+  return lends ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" }
 }

@@ -4,6 +4,7 @@
  */
 import { type Entry, isTimer, isWork, labelOf } from "../../stored/entries.ts"
 import { isUnfinished, progressOf } from "../../stored/progress.ts"
+import { isBackoff, maxWaitsFor } from "../../stored/timeline.ts"
 import { hasLostRace, isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { waitsInMemory } from "./blockedFibers.ts"
@@ -128,12 +129,17 @@ export const unfinishedSteps = (run: WorkflowRun): ReadonlyArray<Wait> =>
 export const waitsOnlyForOwnWork = ({ waits }: WorkflowRun): boolean =>
   waits.size > 0 && [...waits.values()].every(({ label, state }) => isWork(label) && state._tag !== "waitsForData")
 
-/** How many of the things that an execution waits for are named in its job. */
-const maxWaitsFor = 16
-
 /** Returns the labels of what an idle run waits for, as operators see them. */
 export const awaitedLabels = ({ owned, waits }: WorkflowRun): ReadonlyArray<string> => {
   const shown = [...waits.values()].filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
   const stopping = owned.namesIn("stopping").map((name) => labelOf("signal", name))
   return [...new Set([...shown.map(({ label }) => label), ...stopping])].slice(0, maxWaitsFor)
 }
+
+/** The maximum number of backoffs that a suspended execution lists in its job, for `get` and `skipBackoff`. */
+const maxBackoffs = 1_000
+
+export const awaitedBackoffs = ({ waits }: WorkflowRun): ReadonlyArray<string> =>
+  Array.from(waits.values(), ({ label }) => label)
+    .filter(isBackoff)
+    .slice(0, maxBackoffs)
