@@ -26,7 +26,7 @@ export type What =
   // A plain step calls the bank. The value is its idempotency key and its amount.
   | "calls"
   // The operator has done something.
-  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
+  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed" | "skipsBackoff")
   // `aborted`: the operator has aborted an execution. `forced`: the same, although no error message advised it. `kept`:
   // a child has kept its old payload.
   | ("aborted" | "forced" | "kept")

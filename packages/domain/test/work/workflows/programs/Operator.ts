@@ -45,15 +45,17 @@ const maxResumes = 2
 export class Operator {
   private readonly ledger: Writer
   private root: Start
+  private readonly skipsBackoffs: boolean
   /** How often each life has halted. */
   private readonly halts = new Map<string, number>()
   private readonly served = new Set<string>()
   private readonly ended = new Set<string>()
 
   constructor(ledger: Writer, scenario: Scenario, life: string) {
-    const { halts = false, program, seed } = scenario
+    const { groupLimit, halts = false, program, seed, skipsBackoffs = false } = scenario
+    this.skipsBackoffs = skipsBackoffs
     this.ledger = ledger
-    this.root = { key: `${seed}`, life, place: life, amount: 1, program, halts, since: ledger.now() }
+    this.root = { key: `${seed}`, life, place: life, amount: 1, program, halts, groupLimit, since: ledger.now() }
   }
 
   start() {
@@ -149,6 +151,9 @@ export class Operator {
         } else if (it.state === "failed" && this.ledger.now() > since + maxFlawMillis / 2) {
           this.ledger.note({ what: "halted", life, value: `${it.failure}` })
           yield* this.repair(it.start, it.id, `${it.failure}`, it.steps)
+        } else if (this.skipsBackoffs && "backoffs" in it) {
+          this.ledger.note({ what: "skipsBackoff", life })
+          yield* inspect.resume(foundOf(it.start), it.id, { skipBackoff: true, failureId: it.failureId })
         }
       }
       return found.every(({ state }) => state === "ended")

@@ -117,6 +117,10 @@ export interface Scenario {
   readonly halts?: true
   readonly twoWorkers?: true
   readonly hasUnequalLoad?: true
+  /** The executions have priorities, and are in one group with this concurrency (`groups.ts`). */
+  readonly groupLimit?: number
+  /** The operator ends each backoff that it sees. */
+  readonly skipsBackoffs?: true
   /**
    * Leases and the grace period of a stop are short, and reports are off. Without this, all options have their
    * defaults.

@@ -1,6 +1,7 @@
 /** Generates a random workflow scenario (`Program.ts`) from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
 import { withCorrection } from "./corrections.ts"
+import { withGroups } from "./groups.ts"
 import { interruptedStepScenario } from "./interruptedSteps.ts"
 import { batchScenario, failedCompensationScenario } from "./manyFailures.ts"
 import { withNestedSteps } from "./nestedSteps.ts"
@@ -289,8 +290,12 @@ export const generate = (seed: number, maxNapMillis = Infinity): Scenario => {
 
 const themes = [timerScenario, failedCompensationScenario, timerScenario, batchScenario]
 
-/** Returns all scenarios of a seed. The second is small, and only for simulated time. */
-export const scenariosOf = (seed: number): ReadonlyArray<Scenario> => [
-  generate(seed),
-  themes[seed % themes.length]!(new Prng(seed).fork(), seed)
-]
+/**
+ * Returns all scenarios of a seed. The second is small, and only for simulated time. Half of the seeds repeat both in a
+ * group.
+ */
+export const scenariosOf = (seed: number): ReadonlyArray<Scenario> => {
+  const plain = [generate(seed), themes[seed % themes.length]!(new Prng(seed).fork(), seed)]
+  const random = new Prng(seed).fork().fork()
+  return random.chance(0.5) ? [...plain, ...plain.flatMap((it) => withGroups(random, it))] : plain
+}

@@ -1,5 +1,6 @@
 /** Runs a workflow scenario and returns its violations of `laws.ts`. Shrinks a failing scenario for the report. */
 import { replacedSteps } from "./corrections.ts"
+import { exceededLimits } from "./groups.ts"
 import { type Fault, faultsOf } from "./laws.ts"
 import { printEvents } from "./Ledger.ts"
 import { print, type Scenario } from "./Program.ts"
@@ -14,7 +15,11 @@ export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> =
     (isCalm || scenario.incidents.some(({ kind }) => kind === "stop")) &&
     !scenario.incidents.some(({ change }) => change)
   const events = await simulate(scenario)
-  return [...faultsOf(events, isCalm ? 600 : Infinity, hasGrace), ...(scenario.cutsOff ? replacedSteps(events) : [])]
+  return [
+    ...faultsOf(events, isCalm ? 600 : Infinity, hasGrace),
+    ...exceededLimits(scenario, events),
+    ...(scenario.cutsOff ? replacedSteps(events) : [])
+  ]
 }
 
 export const describeFault = async (scenario: Scenario, { law }: Fault): Promise<string> => {

@@ -325,7 +325,8 @@ const waits: Record<string, Law> = {
       const body = { node: node.parts[0]! }
       for (const { at, attempt } of life.all("fails", body)) {
         const next = life.all("begins", body).find((it) => it.at > at && it.attempt === attempt! + 1)
-        if (next && next.at < at + (node.millis ?? 0) - clockErrorMillis) yield nameOf(node)
+        const isSkipped = next && life.all("skipsBackoff").some((it) => it.at > at && it.at < next.at)
+        if (next && !isSkipped && next.at < at + (node.millis ?? 0) - clockErrorMillis) yield nameOf(node)
       }
     }
   }
