@@ -8,8 +8,6 @@ import { Life } from "./Life.ts"
 import { allNodes, is, type Node, type Scenario } from "./Program.ts"
 
 export const withGroups = (random: Prng, scenario: Scenario): ReadonlyArray<Scenario> => {
-  // A timer outside a step keeps its permit, so a child of the same group would never run.
-  if (allNodes(scenario.program).some((node) => is(node, "timer", "timeout"))) return []
   // That scenario needs an execution that stays in its worker during a sleep, which none in a group does.
   if (scenario.hasUnequalLoad) return []
   return [{ ...scenario, groupLimit: random.pick([1, 1, 2]), ...(random.chance(0.5) && { skipsBackoffs: true }) }]
