@@ -45,6 +45,6 @@ describe("no take starves", () => {
       30 * slack
     ))
 
-  it(`while its own process runs two-phase takes (${replayVariables(seed)})`, async () =>
+  it(`while its own process reserves items (${replayVariables(seed)})`, async () =>
     expect(await longest("queue.poll", { processes: 3, callsPerRoundTrip: 8, calls: 800 })).toBeLessThan(60 * slack))
 })

@@ -119,8 +119,8 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
     expect(seen.runs).toEqual(Array.makeBy(24, (i) => `${i} #1`))
   })
 
-  it("after a conflict with another process, slots work alone for a while", async () => {
-    expect((await play(kind, { count: 48, event: "rival" })).commits).toBeGreaterThan(40)
+  it("after a conflict with another process, slots still share their commits", async () => {
+    expect((await play(kind, { count: 48, event: "rival" })).commits).toBeLessThan(30)
   })
 
   it("a busy worker does not starve a taker that is further from the store", () => {

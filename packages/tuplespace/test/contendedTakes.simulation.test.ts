@@ -1,6 +1,6 @@
 /**
  * Takers in several processes empty one tuple space (`bag`), and each task must be taken once. Under contention they
- * use two-phase takes: append a ticket, then take the tuple at that ticket's position ("Two-phase take" in TUPLES.md).
+ * use reservations: append a ticket, then take the tuple at that ticket's position ("Reserve" in TUPLES.md).
  * The store is 1 ms away, in simulated time.
  */
 import * as Effect from "effect/Effect"
@@ -30,7 +30,7 @@ const addsTicket = ({ writes }: CommitRequest): boolean =>
   writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("shown"))
 
 /**
- * Whether a commit is the first phase of a two-phase take. A waiting take also adds a ticket, but reads its session.
+ * Whether a commit is a reservation. A waiting take also adds a ticket, but reads its session.
  */
 const isReservation = (request: CommitRequest): boolean =>
   addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
@@ -91,7 +91,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     return cost
   })
   const cost = await sim.run(Effect.scoped(program))
-  return { ...cost, twoPhaseTakes: counts.twoPhaseTakes, priorities: counts.priorities, got }
+  return { ...cost, reservations: counts.reservations, priorities: counts.priorities, got }
 }
 
 const take: Consume = (got) => Effect.map(bag.take(task), ([, n]) => got.push(n))
@@ -108,9 +108,9 @@ it.each([
   ["take", take],
   ["takeLeased", lease],
   ["takeIfPresent", poll]
-])("%s: one process needs no two-phase take, and more processes are faster and keep the order", async (_, consume) => {
+])("%s: one process needs no reservation, and more processes are faster and keep the order", async (_, consume) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.twoPhaseTakes).toBe(0)
+  expect(one.reservations).toBe(0)
   expect(four.millis).toBeLessThan(one.millis / 2)
   expect(many.millis).toBeLessThan(four.millis / 2)
   expect(many.conflicts).toBeLessThan(tasks.length / 4)
@@ -118,20 +118,20 @@ it.each([
   for (const own of many.got) expect(own).toEqual(own.toSorted((a, b) => a - b))
 })
 
-it("a taker that waits for other tuples doesn't slow two-phase takes down", async () => {
+it("a taker that waits for other tuples doesn't slow reservations down", async () => {
   const { conflicts, callsPerTask } = await drain(4, take, { beside: bag.take([any, -1]) })
   expect(conflicts).toBeLessThan(tasks.length / 10)
   expect(callsPerTask).toBeLessThan(6)
 })
 
-it("two-phase takes leave a tuple to an earlier taker with another template, until its session ends", async () => {
+it("reservations leave a tuple to an earlier taker with another template, until its session ends", async () => {
   const arrived: Array<number> = []
   const consume: Consume = (got) => Effect.map(bag.take(task), ([, n]) => arrived.push(n) + got.push(n))
   await drain(4, consume, { rival: bag.take([any, 100]) })
   expect(arrived.at(-1)).toBe(100)
 })
 
-it("two-phase takes find tuples whose backoff has ended at their old positions", async () => {
+it("reservations find tuples whose backoff has ended at their old positions", async () => {
   const failing = StoreTupleSpace.make("bag", {
     tuple: Schema.Tuple([Schema.String, Schema.Int]),
     redeliverAfter: 2_000
@@ -142,13 +142,13 @@ it("two-phase takes find tuples whose backoff has ended at their old positions",
   for (const own of got) expect(own).toEqual(own.toSorted((a, b) => a - b))
 })
 
-it("two-phase takes skip expired tuples", async () => {
+it("reservations skip expired tuples", async () => {
   const expiring = bag.out(["task", -1], { timeToLive: 1 })
   const fill = Effect.forEach(tasks, (i) => Effect.andThen(i % 40 === 9 ? expiring : Effect.void, bag.out(["task", i])))
   expect((await drain(4, take, { fill })).callsPerTask).toBeLessThan(7)
 })
 
-it("two-phase takes skip the tuples that only share an index entry with their template", async () => {
+it("reservations skip the tuples that only share an index entry with their template", async () => {
   // An index has the same entry for `undefined` and for all objects.
   const Note = Schema.UndefinedOr(Schema.Struct({ text: Schema.String }))
   const notes = StoreTupleSpace.make("notes", { tuple: Schema.Tuple([Note, Schema.Int]) })
@@ -156,18 +156,18 @@ it("two-phase takes skip the tuples that only share an index entry with their te
   const add = (i: number) =>
     Effect.andThen(i === 150 ? notes.out([{ text: "" }, -1]) : Effect.void, notes.out([undefined, i]))
   const consume: Consume = (got) => Effect.map(notes.take(plain), ([, n]) => got.push(n))
-  const { twoPhaseTakes } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
-  expect(twoPhaseTakes).toBeGreaterThan(20)
+  const { reservations } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
+  expect(reservations).toBeGreaterThan(20)
 })
 
-it("takers that have waited continue with two-phase takes, and don't delay the producer", async () => {
+it("takers that have waited continue with reservations, and don't delay the producer", async () => {
   const produce = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: 8 })
   const { callsPerTask, priorities } = await drain(16, take, { beside: Effect.delay(produce, 200), fill: Effect.void })
   expect(priorities).toBe(0)
   expect(callsPerTask).toBeLessThan(15)
 })
 
-it("takeIfPresent and takeAll find the tasks behind those that two-phase takes have reserved", async () => {
+it("takeIfPresent and takeAll find the tasks behind those that reservations have reserved", async () => {
   const mixed: Consume = (got, process) => {
     if (process > 0) return take(got, process)
     const rest = Effect.map(bag.takeAll(task), (all) => got.push(...all.map(([, n]) => n)))
@@ -180,7 +180,7 @@ it("takes lose no task if they are interrupted and replies are lost", async () =
   let takes = 0
   const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(20)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).reservations).toBeGreaterThan(20)
 })
 
 it("a taker whose session ends between its ticket and its take gets no task under that session", async () => {
@@ -227,16 +227,16 @@ it("a taker whose session ends between its ticket and its take gets no task unde
   situations.assertAllReached()
 })
 
-it("a two-phase take leaves no ticket behind if the store refuses to read its position", async () => {
+it("a reservation leaves no ticket behind if the store refuses to read its position", async () => {
   const tooLarge = makeError(new LimitExceeded({ message: "Too large", limit: "answerBytes", max: 0, actual: 1 }))
   let refusals = 0
   const wrap: Options["wrap"] = (backend) => {
-    let twoPhaseTakes = 0
+    let reservations = 0
     let isRefusing = false
     return {
       ...backend,
       commit: (requests) => {
-        isRefusing = requests.some(isReservation) && ++twoPhaseTakes % 8 === 3
+        isRefusing = requests.some(isReservation) && ++reservations % 8 === 3
         return backend.commit(requests)
       },
       read: (request) => {

@@ -119,8 +119,8 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
     mayRequeue:
       hasOutages(plan) ||
       plan.calls.some(({ steps }) => operationsOf(steps).some((operation) => rowOf(operation).requeues)) ||
-      // A two-phase take returns its items if the codec waits there for the first time (see modelling-in-depth.md).
-      // No process can know that beforehand, and without two-phase takes, competing takers are 2.5 times slower.
+      // A take that reserves returns its items if the codec waits there for the first time (see modelling-in-depth.md).
+      // No process can know that beforehand, and without reservations, competing takers are 2.5 times slower.
       plan.schemas.value === "sometimesWaits" ||
       hasEvent(plan, "deploy", "drop") ||
       plan.calls.some(

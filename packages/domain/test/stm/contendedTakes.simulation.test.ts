@@ -1,5 +1,5 @@
 /**
- * Consumers in several processes take from one queue. Under contention they switch to two-phase takes, in which the
+ * Consumers in several processes take from one queue. Under contention they switch to reservations, in which the
  * store picks the items without a read, and each item must still arrive once. The store is 1 ms away, in simulated
  * time.
  */
@@ -76,11 +76,12 @@ it.each([
   ["take", take, 5],
   ["process", process, 8]
 ])(
-  "%s: a single consumer uses no two-phase take, and 16 consumers rarely conflict and get items in order",
+  "%s: a single consumer uses no reservation, and 16 consumers rarely conflict and get items in order",
   async (_, consume, maxCalls) => {
     const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-    expect(one.twoPhaseTakes).toBe(0)
-    expect(many.conflicts).toBeLessThan(items.length / 10)
+    expect(one.reservations).toBe(0)
+    // Each process loses twice before it reserves.
+    expect(many.conflicts).toBeLessThan(3 * 16)
     expect(many.callsPerItem).toBeLessThan(maxCalls)
     expect(four.millis).toBeLessThan(one.millis / 1.5)
     expect(many.millis).toBeLessThan(one.millis / 6)
@@ -88,22 +89,22 @@ it.each([
   }
 )
 
-it("two-phase takes go by priority, and by the order of offers within a priority", async () => {
+it("reservations go by priority, and by the order of offers within a priority", async () => {
   const priorities = Array.from({ length: items.length / 8 }, (_, i) => (i * 7) % (items.length / 8))
   const fill = Effect.forEach(priorities, (n) => ranked.offerAll(items.slice(8 * n, 8 * n + 8), { priority: n - 20 }))
   const consume: Consume = (got, index) =>
     index % 2 === 0
       ? Effect.map(ranked.take, (item) => got.push(item))
       : ranked.process((item) => Effect.sync(() => got.push(item)))
-  const { twoPhaseTakes, got } = await drain(4, consume, { fill })
-  expect(twoPhaseTakes).toBeGreaterThan(100)
+  const { reservations, got } = await drain(4, consume, { fill })
+  expect(reservations).toBeGreaterThan(100)
   expectAscending(got)
 })
 
 it.each([
   ["queue", queue],
   ["priority queue", ranked]
-])("%s: two-phase takes get no delayed item early, and skip none that is due", async (_, source) => {
+])("%s: reservations get no delayed item early, and skip none that is due", async (_, source) => {
   const [delayed, others] = [items.slice(0, 8), items.slice(8)]
   const urgent = { delay: 200, priority: source === ranked ? -1 : 0 }
   let dueMillis = 0
@@ -118,7 +119,7 @@ it.each([
       takes.push({ item, began, ended })
       got.push(item)
     })
-  expect((await drain(4, consume, { fill })).twoPhaseTakes).toBeGreaterThan(100)
+  expect((await drain(4, consume, { fill })).reservations).toBeGreaterThan(100)
   const ends = takes.filter(({ item }) => delayed.includes(item)).map(({ ended }) => ended)
   expect(Math.min(...ends)).toBeGreaterThanOrEqual(dueMillis)
   // A take that began after the delayed items were due gets another item only once all delayed items are gone.
@@ -158,26 +159,26 @@ it("polls lose no item if replies are lost", async () => {
     Effect.flatMap(process % 2 === 0 ? Effect.map(queue.poll, Option.toArray) : queue.pollUpTo(3), (taken) =>
       got.push(...taken) > 0 && taken.length > 0 ? Effect.void : Effect.sleep(10)
     )
-  expect((await drain(4, poll, { loseEvery: 5 })).twoPhaseTakes).toBeGreaterThan(100)
+  expect((await drain(4, poll, { loseEvery: 5 })).reservations).toBeGreaterThan(100)
 })
 
 it("takes lose no item if they are interrupted", async () => {
   let takes = 0
   const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(50)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).reservations).toBeGreaterThan(50)
 })
 
 it("process loses no item and repeats none if it is interrupted before its handler", async () => {
   let takes = 0
   const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(process(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(50)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).reservations).toBeGreaterThan(50)
 })
 
 it.each([
   ["take", take],
   ["process", process]
-])("%s: items are requeued if a process dies during a two-phase take", async (_, consume) => {
+])("%s: items are requeued if a process dies during a reservation", async (_, consume) => {
   expect((await drain(4, consume, { dying: 2 })).millis).toBeGreaterThan(10_000)
 })

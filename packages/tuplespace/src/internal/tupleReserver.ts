@@ -48,7 +48,7 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
   const takers = { cells, compiled, templates: watcher.templates }
   return {
     key: cells.keys.tickets + templateKey,
-    canReserve: (tx) => cells.isReady(tx, compiled),
+    canReserve: (tx) => cells.guessIsReady(tx, compiled),
     isBehindOthers: (tx, count) => isBusy(tx, takers, count),
     reserve: (tx, reservation) => {
       const content = ticketContent(reservation.session.id, nonceOf(reservation), compiled.fields)

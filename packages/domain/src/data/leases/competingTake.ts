@@ -21,6 +21,7 @@ import type { Engine } from "../../stm/engine/Engine.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { withoutYield } from "../../stm/kernel/withoutYield.ts"
 import { isAfterWait } from "../../stm/operations/waits.ts"
+import { assume } from "../../stm/reads/guesses.ts"
 import { eventually, releaseInBackground } from "../../stm/run/eventually.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import * as Sessions from "../sessions/Sessions.ts"
@@ -174,6 +175,7 @@ export const collectOwn = <A>(
   const { count, session } = reserved
   const collected = Reservations.collect(reserver, reserved, (step) =>
     operationOf(request)(label, (tx) => {
+      if (session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
       const isUsable = Sessions.exists(tx, session) && !session.isLost() && !base.waitsForCodec
       return step(tx, isUsable ? count : 0)
     })
