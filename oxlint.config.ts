@@ -173,6 +173,11 @@ const attempt: Ban = {
   message: "Operations use TxView. Only stm/ and the `participants` in oxlint.config.ts know Attempt."
 }
 
+const onlySharedParts: Ban = {
+  regex: `^\\.\\./collections/${noneOf(["base/"])}`,
+  message: "leases/ has what queues, tuple spaces and jobs share, and imports none of them."
+}
+
 /** The files outside `stm/` that take part in a transaction through its hooks, or run attempts. */
 const participants = [
   "data/collections/View.ts",
@@ -239,6 +244,7 @@ const layers = [
   ...coreRules("packages/domain"),
   ...domainOrder.flat().map(domainLayer),
   layer("domain", ["stm/kernel/*"], onlyContract),
+  layer("domain", ["data/leases/*"], laterThan("data/leases/"), attempt, onlySharedParts),
   ...participants.map((files) => layer("domain", [files], laterThan(files))),
   ...cleanups.map((file) => layer("domain", [file], laterThan(file, "work/jobs/stored/"), attempt)),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),

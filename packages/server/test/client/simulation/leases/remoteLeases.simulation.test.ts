@@ -20,7 +20,8 @@ const mustOccur = [
   ...kindsOf("conflict with a server", kinds),
   ...["jobs", "queue"].map((kind) => `conflict with a local worker: ${kind}`),
   // `Probe.ts` has the situations that a label can require.
-  ...kinds.map((kind) => `committed: ${kind}.lease`),
+  ...kinds.flatMap((kind) => [`committed: ${kind}.lease`, `committed: ${kind}.lease.collect`]),
+  "calls cut before: *.lease.collect",
   ...aimedFaults.flatMap((fault) => [`${fault} before a commit`, `${fault} after a commit`])
 ]
 

@@ -1,0 +1,236 @@
+/**
+ * Faults between the two commits of a take that reserves (`reservations.ts`), and what competition costs. Two servers are
+ * 1 ms away from the store, in simulated time.
+ */
+import { Effect, Fiber, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DMap, Store, Tx } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import type { CommitRequest } from "@weft/domain/core/commits/Commit"
+import { commitUnknown } from "@weft/domain/internal/errors"
+import { until } from "@weft/domain/test/until"
+import { Collections } from "@weft/server"
+import { type SimulatedApi, withApi } from "../../packages/server/test/support/simulatedApi.ts"
+import type { Step } from "../outages/table.ts"
+import { type Handler, items, jobs, type Kind, tuples } from "./kinds.ts"
+
+const values = Array.from({ length: 240 }, (_, i) => `${i}`)
+
+/** Whether a commit writes the cleanup action of a reservation. While there is a backlog, each ticket is one. */
+const isReservation = ({ writes }: CommitRequest): boolean =>
+  writes.some(
+    (write) =>
+      "value" in write && /"kind":"(moveBack|reservedJobs|ticket)"/.test(Buffer.from(write.value.bytes).toString())
+  )
+
+type Fault = Effect.Effect<unknown, any, any>
+
+const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: { readonly work: any }) {
+  const counts = { reservations: [0, 0], commits: 0, conflicts: 0 }
+  const runs: Array<string> = []
+  const first: { isDead: boolean; skips: number; fault: Fault | undefined } = { isDead: false, skips: 0, fault: undefined }
+  const watched = (server: number) => (store: Backend["Service"]) => {
+    const unlessDead = <A, E>(call: Effect.Effect<A, E>) =>
+      Effect.suspend(() => (server === 0 && first.isDead ? Effect.never : call))
+    const commit = Effect.fnUntraced(function* (requests: ReadonlyArray<CommitRequest>) {
+      const replies = yield* unlessDead(store.commit(requests))
+      for (const { _tag } of replies) counts[_tag === "Committed" ? "commits" : "conflicts"]++
+      if (!requests.some((each, i) => isReservation(each) && replies[i]!._tag === "Committed")) return replies
+      counts.reservations[server]!++
+      const { fault } = first
+      if (server !== 0 || fault === undefined || first.skips-- > 0) return replies
+      first.fault = undefined
+      yield* fault
+      return yield* unlessDead(Effect.succeed(replies))
+    })
+    // The cast is right, because each fault has got its store.
+    return { ...store, commit, read: (request) => unlessDead(store.read(request)) } as Backend["Service"]
+  }
+  const stores = [yield* site.serve("s0", 1, watched(0)), yield* site.serve("s1", 1, watched(1))]
+  const local = (step: Step) => site.local(step) as Effect.Effect<any, unknown>
+  yield* local(Tx.transact(Effect.forEach(values, (value) => kind.put(api.work, value))))
+  const note: Handler = ({ number, value }) => Effect.sync(() => runs.push(`${value} #${number}`))
+  const connect = Effect.fnUntraced(function* (servers: ReadonlyArray<string>) {
+    const client = yield* site.connect(servers)
+    const { work } = Collections.remote<any>(api)
+    const start = (handler = note) => client.start(kind.worker(work, handler, { concurrency: 4 }))
+    return { host: client.host, start }
+  })
+  const startOn = (server: string, handler = note) => Effect.flatMap(connect([server]), ({ start }) => start(handler))
+  const untilRuns = (count: number, seconds: number) =>
+    until(() => runs.length >= count, { pause: Effect.sleep(10), maxPauses: 100 * seconds, what: `${count} runs` })
+  return {
+    connect,
+    counts,
+    local,
+    note,
+    runs,
+    startOn,
+    untilRuns,
+    inProcess: (i: number, step: Step) => Effect.forkChild(Effect.provideService(step, Store, stores[i]!)),
+    /** Lets both servers compete until they reserve, and stops their workers. */
+    compete: Effect.gen(function* () {
+      const workers = [yield* startOn("s0"), yield* startOn("s1")]
+      yield* until(() => Math.min(...counts.reservations) > 0, { pause: Effect.sleep(1), what: "reservations" })
+      yield* Effect.andThen(Fiber.interruptAll(workers), Effect.sleep(100))
+    }),
+    /** Runs `fault` when a reservation of the first server has committed, before that server learns of it. */
+    afterReservation: (fault: Fault, skips = 0) => Object.assign(first, { fault, skips }),
+    kill: Effect.sync(() => {
+      first.isDead = true
+      site.network.kill(site.world.hosts.find(({ name }) => name === "s0")!)
+    }),
+    /** Drains the rest through the second server. Each value must have had one delivery. */
+    expectAllWithin: Effect.fnUntraced(function* (seconds: number, expected = values) {
+      yield* until(() => first.fault === undefined, { pause: Effect.sleep(1), what: "the fault" })
+      yield* startOn("s1")
+      yield* Effect.andThen(untilRuns(expected.length, seconds), Effect.sleep(100))
+      expect(runs.toSorted()).toEqual(expected.map((value) => `${value} #1`).toSorted())
+      first.isDead = false
+    })
+  }
+})
+
+type Stage = Effect.Success<ReturnType<typeof setUp>>
+
+const lostReply = Effect.fail(commitUnknown("The reply was lost", { client: "", sequence: 0 }))
+
+/** Less than a lease, so that no end of a session has helped. */
+const soon = 5
+/** As for the items of a dead worker. */
+const afterLease = 30
+
+describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) => {
+  const api = { work: kind.make({ value: Schema.String }) }
+  const onStage = (test: (stage: Stage, site: SimulatedApi) => Effect.fn.Return<void, unknown, any>) => () =>
+    withApi(api, function* (site) {
+      yield* test(yield* setUp(site, kind, api), site)
+    } as Parameters<typeof withApi>[1])
+
+  describe("a client's reservation costs no delivery", () => {
+    it(
+      "if its reply is lost",
+      onStage(function* ({ afterReservation, compete, expectAllWithin, startOn }) {
+        yield* compete
+        afterReservation(lostReply)
+        yield* startOn("s0")
+        yield* expectAllWithin(soon)
+      })
+    )
+
+    it(
+      "if its server dies",
+      onStage(function* ({ afterReservation, compete, connect, expectAllWithin, kill }) {
+        yield* compete
+        afterReservation(kill)
+        yield* (yield* connect(["s0", "s1"])).start()
+        yield* expectAllWithin(soon)
+      })
+    )
+
+    it(
+      "if its server dies, and its worker stops",
+      onStage(function* ({ afterReservation, compete, connect, expectAllWithin, kill }) {
+        yield* compete
+        afterReservation(Effect.map(kill, () => worker.interruptUnsafe()))
+        const worker = yield* (yield* connect(["s0", "s1"])).start()
+        yield* expectAllWithin(soon)
+      })
+    )
+
+    it(
+      "if its server and its client die",
+      onStage(function* ({ afterReservation, compete, connect, expectAllWithin, kill }, { network }) {
+        yield* compete
+        const client = yield* connect(["s0"])
+        afterReservation(Effect.map(kill, () => network.kill(client.host)))
+        yield* client.start()
+        yield* expectAllWithin(afterLease)
+      })
+    )
+  })
+
+  describe("the reservation of a local `process` costs no delivery", () => {
+    const processOne = ({ inProcess, note }: Stage) => inProcess(0, kind.ways.process!(api.work, note))
+
+    it(
+      "if its process dies",
+      onStage(function* (stage) {
+        yield* stage.compete
+        stage.afterReservation(stage.kill)
+        yield* processOne(stage)
+        yield* stage.expectAllWithin(afterLease)
+      })
+    )
+
+    it(
+      "if its caller is interrupted, and its reply is lost",
+      onStage(function* (stage) {
+        yield* stage.compete
+        stage.afterReservation(Effect.suspend(() => (taker.interruptUnsafe(), lostReply)))
+        const taker = yield* processOne(stage)
+        yield* stage.expectAllWithin(soon)
+      })
+    )
+  })
+
+  if (kindName !== "jobs")
+    it.each(["a lost reply", "a stop"])("the reservation of a worker's slots costs no delivery after %s", (fault) =>
+      onStage(function* ({ afterReservation, compete, expectAllWithin, inProcess, note }) {
+        yield* compete
+        // The first takes of the slots are their own.
+        afterReservation(fault === "a stop" ? Effect.sync(() => worker.interruptUnsafe()) : lostReply, 6)
+        const worker = yield* inProcess(0, kind.worker(api.work, note, { concurrency: 4 }))
+        yield* expectAllWithin(soon)
+      })()
+    )
+
+  if (kindName === "jobs")
+    it(
+      "a job that is cancelled while it is reserved does not start",
+      onStage(function* ({ afterReservation, compete, expectAllWithin, local, startOn }) {
+        yield* compete
+        const expected = [...values]
+        const cancel = Effect.flatMap(api.work.list("active"), ([job]: Array<any>) => {
+          expected.splice(expected.indexOf(job.value.value), 1)
+          return api.work.cancel(job.id)
+        })
+        afterReservation(local(cancel))
+        yield* startOn("s0")
+        yield* expectAllWithin(soon, expected)
+      })
+    )
+
+  it(
+    "one server never reserves, and needs one commit for the slots of a worker",
+    onStage(function* ({ counts, startOn, untilRuns }) {
+      yield* Effect.all([startOn("s0"), startOn("s0")])
+      yield* untilRuns(200, soon)
+      expect([counts.reservations, counts.conflicts]).toEqual([[0, 0], 0])
+      expect(counts.commits).toBeLessThan(200 / 3)
+    })
+  )
+
+  it(
+    "two servers need two commits for them, and soon stop conflicting",
+    onStage(function* ({ counts, startOn, untilRuns }) {
+      yield* Effect.all([startOn("s0"), startOn("s1")])
+      yield* untilRuns(200, soon)
+      expect(counts.conflicts).toBeLessThan(12)
+      expect(counts.commits).toBeLessThan((2 * 200) / 3)
+    })
+  )
+
+  if (kindName === "items")
+    it(
+      "takes in transactions take turns, and so rarely conflict",
+      onStage(function* ({ counts, inProcess, runs, untilRuns }) {
+        const done = DMap.make("done", { key: Schema.String, value: Schema.Boolean })
+        const take = Tx.transact(Effect.tap(api.work.take as Effect.Effect<string>, (value) => done.set(value, true)))
+        const loop = Effect.forever(Effect.flatMap(take, (value) => Effect.sleep(3 + (runs.push(value) % 7))))
+        for (const process of [0, 0, 0, 0, 1, 1, 1, 1]) yield* inProcess(process, loop)
+        yield* untilRuns(200, soon)
+        expect(counts.conflicts).toBeLessThan(20)
+      })
+    )
+})
