@@ -65,7 +65,8 @@ export const handleNext = <H extends Held, B>(
     Effect.fnUntraced(function* (restore) {
       const held = (previous = yield* take(restore, previous))
       const ran = yield* Effect.exit(runWhileLeased(held, start, track))
-      const exit = yield* failIfInterruptedByItself(held, ran, restore)
+      // A stop may reach the handler before it reaches this fiber, because the fibers in between can yield.
+      const exit = running.stopping.isOpen() ? ran : yield* failIfInterruptedByItself(held, ran, restore)
       if (exit !== ran && exit._tag === "Failure") yield* logFailure(held, exit.cause)
       // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
       // uninterruptible child fiber, so the worker still waits for it before it ends.
