@@ -309,7 +309,7 @@ export class Dispatcher<A, B> {
         readsFirst,
         mayClose: !hasTicks && hasNoRun && this.succeeded.length > 0 && (readsFirst || this.state === "idle"),
         attempts: new Set(),
-        succeeded: this.succeeded.splice(0, maxTakenJobs),
+        succeeded: this.succeeded.slice(0, maxTakenJobs),
         count: free,
         joinsIdle: hasTicks && free > 0 && (this.state === "unknown" || (this.state === "woken" && free > 1)),
         recalls: this.recalls.slice(0, free),
@@ -376,8 +376,13 @@ export class Dispatcher<A, B> {
   private runDispatch(dispatch: Dispatch<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
     // The succeeded jobs whose completion is not known to be committed.
-    let open = dispatch.succeeded
-    const started = Effect.flatMap(this.commit(dispatch), ({ taken, value }) => {
+    let open: ReadonlyArray<Succeeded<A, B>> = []
+    // The fiber may be interrupted before `undo` is its finalizer. So the jobs stay where `stop` finds them until then.
+    const committed = Effect.suspend(() => {
+      open = this.succeeded.splice(0, dispatch.succeeded.length)
+      return this.commit(dispatch)
+    })
+    const started = Effect.flatMap(committed, ({ taken, value }) => {
       const { allowed, exists, lost } = value
       const { session } = dispatch
       open = []
