@@ -1,22 +1,31 @@
-/** A TCP reset crashes no client, and makes no server log an error. */
+/** A TCP reset crashes no client, makes no server log an error, and is never missed. */
 import * as net from "node:net"
+import type { Duplex } from "node:stream"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as References from "effect/References"
 import * as Scope from "effect/Scope"
+import type { Socket } from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { expect, it } from "vitest"
-import { connectToAny } from "../../src/client/transport/failover.ts"
-import { tcpTransport } from "../../src/client/transport/nodeTransports.ts"
+import { Servers } from "../../src/client/Servers.ts"
+import { connectToAny, layerProtocol } from "../../src/client/transport/failover.ts"
+import { nodeWebSocketTransport, tcpTransport } from "../../src/client/transport/nodeTransports.ts"
 import { greet } from "../../src/protocol/connection/handshake.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
+import { listen } from "../../src/serve/net/listen.ts"
+import { WebSocketStream } from "../../src/serve/net/webSockets.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { run } from "../support/served.ts"
+import { run, serve } from "../support/served.ts"
+
+const close = (socket: Duplex) =>
+  Effect.callback<void>((resume) => void socket.destroy().once("close", () => resume(Effect.void)))
 
 it("a reset after the client has closed its connection causes no uncaught exception", () =>
   run(
@@ -51,6 +60,40 @@ it("a reset after the client has closed its connection causes no uncaught except
       accepted[0]!.resetAndDestroy()
       yield* Effect.sleep("100 millis")
       expect(unhandled).toEqual([])
+    })
+  ))
+
+it("a client connects again if its connection has closed between the handshake and the first read", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve({})
+      const tcp = tcpTransport({})
+      let connections = 0
+      const connect: typeof tcp.connect = (...args) =>
+        Effect.tap(tcp.connect(...args), ({ socket }) => (++connections === 1 ? close(socket) : Effect.void))
+      const servers = Context.get(
+        yield* Layer.build(layerProtocol([{ host: "127.0.0.1", port }], { ...tcp, connect })),
+        Servers
+      )
+      while (!servers.isConnected()) yield* Effect.sleep("5 millis")
+      expect(connections).toBe(2)
+    })
+  ))
+
+it("a server stops serving a WebSocket that has closed between the handshake and the first read", () =>
+  run(
+    Effect.gen(function* () {
+      // The server waits for its store at the end of the handshake.
+      const untilCurrent = Effect.flatMap(WebSocketStream, (stream) => close(stream!))
+      const watch = { addClient: () => () => {}, onLate: () => {}, untilCurrent }
+      const server = yield* listen({ port: 0, watch, webSockets: {} }, () => Context.empty())
+      const ended = Latch.makeUnsafe()
+      const read = (connection: Socket) => Effect.scoped(Effect.flatMap(connection.reader, ({ pull }) => pull))
+      yield* Effect.forkScoped(server.run((connection) => Effect.ensuring(read(connection), ended.open)))
+      const { port } = server.address as { readonly port: number }
+      const { socket } = yield* connectToAny([{ host: "127.0.0.1", port }], nodeWebSocketTransport({}))
+      yield* Effect.flip(socket.reader)
+      yield* ended.await
     })
   ))
 

@@ -10,6 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Server } from "../../protocol/connection/url.ts"
 import { batchWrites } from "../../protocol/connection/batchWrites.ts"
 import { introduce } from "../../protocol/connection/handshake.ts"
+import { noticeEarlyClose } from "../../protocol/connection/noticeEarlyClose.ts"
 import { layerSerialization } from "../../protocol/store/StoreRpcs.ts"
 import type { LoginOptions } from "./ClientLogin.ts"
 import { certificateError, type Connection, type Transport } from "./dial.ts"
@@ -48,7 +49,8 @@ interface Credentials {
 
 export const tcpTransport = (credentials: Credentials): Transport<net.Socket> => ({
   connect: (server, openSockets, onProgress) => connect(server, credentials, openSockets, onProgress),
-  socketOf: (open, current) => Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(socket, current)),
+  socketOf: (open, current) =>
+    Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(noticeEarlyClose(socket, current), current)),
   serialization: layerSerialization
 })
 

@@ -20,6 +20,7 @@ import type { Refused } from "../../auth/refusals.ts"
 import { batchWrites } from "../../protocol/connection/batchWrites.ts"
 import { greet, keepWaiting, type ServerState, refuse } from "../../protocol/connection/handshake.ts"
 import type { Claims } from "../../protocol/connection/introduction.ts"
+import { noticeEarlyClose } from "../../protocol/connection/noticeEarlyClose.ts"
 import type { TokenCheck } from "../../protocol/connection/tokenProof.ts"
 import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
@@ -189,7 +190,8 @@ export const admitClients = (
                 const account = Context.get(context, CurrentAccount)
                 const untilRead = untilReadOf(stream, account)
                 const intake = caller._tag === "EndUser" ? intakeOf(account!) : undefined
-                const batched = batchWrites(connection, () => stream)
+                const current = () => stream
+                const batched = batchWrites(noticeEarlyClose(connection, current), current)
                 const limited = readingAfter(withKeepAlive(batched, socket, stream), untilRead)
                 return handler(intake === undefined ? limited : readingWithPermits(limited, intake)).pipe(
                   (served) => untilExpiry(caller, socket, served),
