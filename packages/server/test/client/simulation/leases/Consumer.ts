@@ -7,7 +7,7 @@ import type * as ServerFunction from "../../../../src/ServerFunction.ts"
 import type { Host } from "../Host.ts"
 import { outcomeOf } from "../User.ts"
 import type { World } from "../World.ts"
-import { api, colors, type Kind, kinds, remote } from "./api.ts"
+import { apiOfProcess, colors, type Kind, kinds, remote } from "./api.ts"
 import type { Deliveries, Delivery } from "./check.ts"
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
@@ -63,6 +63,7 @@ export class Consumer {
   pending = 0
   private readonly world: World
   private readonly stage: Stage
+  private readonly handles: typeof remote
   private fork: (work: Work) => unknown = () => {}
 
   constructor(stage: Stage, name: string, isSteady: boolean, isLocal = false) {
@@ -71,6 +72,8 @@ export class Consumer {
     this.stage = stage
     this.isSteady = isSteady
     this.isLocal = isLocal
+    // A local handle differs only in the service that it needs, and gives its handlers no `lease`.
+    this.handles = isLocal ? (apiOfProcess() as unknown as typeof remote) : remote
     this.takers = Array.from({ length: isLocal ? 1 : prng.between(1, 3) }, (_, i): Taker => {
       const kind = prng.pick(stage.used)
       if (stage.isCompetition && i === 0 && (isLocal || prng.chance(0.75)))
@@ -129,8 +132,7 @@ export class Consumer {
 
   private take(taker: Taker): Work {
     const { color, kind, slots, way } = taker
-    // A local handle differs only in the service that it needs, and gives its handlers no `lease`.
-    const { jobs, queue, tuples } = this.isLocal ? (api as unknown as typeof remote) : remote
+    const { jobs, queue, tuples } = this.handles
     const template = [color ?? any, any] as const
     const options = { concurrency: slots, grace: this.world.prng.pick([0, 50]) }
     let last: Delivery | undefined

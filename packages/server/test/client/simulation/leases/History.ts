@@ -21,7 +21,7 @@ import { Network } from "../Network.ts"
 import { playHistory } from "../play.ts"
 import { leaseMillis } from "../User.ts"
 import type { World } from "../World.ts"
-import { api, colors, finished, type Gauge, gaugeOf, type Kind, kinds, put } from "./api.ts"
+import { api, apiOfProcess, colors, finished, type Gauge, gaugeOf, type Kind, kinds, put } from "./api.ts"
 import { checkCounts, checkDeliveries, type Deliveries, type Delivery, leftovers, lostItems } from "./check.ts"
 import { Consumer, type Stage } from "./Consumer.ts"
 import { aimedFaults, type Moment, Probe } from "./Probe.ts"
@@ -87,7 +87,7 @@ class History implements Stage {
       faultRate: isCompetition || prng.chance(0.25) ? prng.pick([0, 0.003, 0.015]) : undefined,
       serve: (options, name) =>
         Layer.provide(
-          StoreServer.layerWith(api, options),
+          StoreServer.layerWith(apiOfProcess(), options),
           Layer.effectDiscard(this.probe.watchServer(name, (moment) => this.aimAt(moment)))
         )
     })

@@ -16,7 +16,8 @@ export const colors = ["red", "blue"]
 const redelivery = { maxDeliveries: 1000, redeliverAfter: 0 }
 
 /** The result of a job is the name of the delivery that has completed it. */
-const jobs = DJobs.make("jobs", { value: Schema.String, result: Schema.String, retry: Schedule.forever })
+const declareJobs = () => DJobs.make("jobs", { value: Schema.String, result: Schema.String, retry: Schedule.forever })
+const jobs = declareJobs()
 const queue = DQueue.make("queue", { value: Schema.String, ...redelivery })
 const tuples = StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([Schema.String, Schema.String]), ...redelivery })
 
@@ -36,6 +37,12 @@ const finish = ServerFunction.make("finish", {
 })
 
 export const api = { jobs, queue, tuples, finish }
+
+/**
+ * Returns the API for one process. A declaration of jobs remembers the backoffs of failed runs. If all shared one, a
+ * replay would find those of the first play, and take other steps.
+ */
+export const apiOfProcess = (): typeof api => ({ ...api, jobs: declareJobs() })
 
 export const remote = Collections.remote(api)
 
