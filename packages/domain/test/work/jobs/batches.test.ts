@@ -8,7 +8,11 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
+import { commitUnknown } from "../../../src/backend/errors.ts"
 import { DJobs, type Store } from "../../../src/index.ts"
+import { callSite, Definition } from "../../../src/stm/interop/Definition.ts"
+import { Batches } from "../../../src/work/jobs/worker/Batches.ts"
+import { RunObserver } from "../../../src/work/jobs/worker/observeRun.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { makeProcesses } from "./model/processes.ts"
 
@@ -125,3 +129,13 @@ for (const how of ["fails", "times out"])
     yield* Effect.timeoutOption(rows.batchWorker(insertAll, { size: 20, wait: 50 }), "1 minute")
     expect(inserted.size).toBe(19)
   })
+
+simulate("a recheck whose outcome is unknown is repeated, and does not fail its job", function* () {
+  const handler = () => Effect.succeed([Exit.succeed("sent")])
+  const definition = Definition.ofHandler("jobs", handler, callSite())
+  const batches = yield* Batches.make(new RunObserver("jobs"), definition, handler, { size: 2, wait: 100 })
+  const unknown = commitUnknown("no response", { client: "a", sequence: 1 })
+  let rechecks = 0
+  const recheck = Effect.suspend(() => (++rechecks === 1 ? Effect.fail(unknown) : Effect.succeed(0)))
+  expect(yield* batches.run("a", { id: "a" }, () => recheck)).toBe("sent")
+})

@@ -207,9 +207,13 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   /** Rechecks these jobs. The run of a job that must not start is interrupted, as by a cancel. */
   private recheck(members: ReadonlyArray<BatchedJob<A, B, Run>>): Effect.Effect<void, never, any> {
     const began = monotonicMillis(this.clock)
-    const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
-      concurrency: "unbounded"
-    })
+    // An error costs the job an attempt, although its handler has not begun. So a recheck whose outcome is unknown is
+    // repeated. If it has postponed the job, the next one also returns `null`.
+    const ask = (each: BatchedJob<A, B, Run>) =>
+      Effect.retry(each.recheck(began - each.gatheredMillis), {
+        while: ({ reason }) => reason._tag === "CommitUnknown"
+      })
+    const asked = Effect.forEach(members, (each) => Effect.exit(ask(each)), { concurrency: "unbounded" })
     return Effect.map(asked, (results) => {
       for (const [i, member] of members.entries()) {
         const result = results[i]!
