@@ -28,7 +28,11 @@ type Fault = Effect.Effect<unknown, any, any>
 const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: { readonly work: any }) {
   const counts = { reservations: [0, 0], commits: 0, conflicts: 0 }
   const runs: Array<string> = []
-  const first: { isDead: boolean; skips: number; fault: Fault | undefined } = { isDead: false, skips: 0, fault: undefined }
+  const first: { isDead: boolean; skips: number; fault: Fault | undefined } = {
+    isDead: false,
+    skips: 0,
+    fault: undefined
+  }
   const watched = (server: number) => (store: Backend["Service"]) => {
     const unlessDead = <A, E>(call: Effect.Effect<A, E>) =>
       Effect.suspend(() => (server === 0 && first.isDead ? Effect.never : call))

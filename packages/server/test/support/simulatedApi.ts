@@ -80,7 +80,15 @@ const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}, setting: Setting) 
       Effect.forkChild(use(call), { startImmediately: true })
     return { host, requests, sent, start, use }
   })
-  return { connect, listenAs, local: Effect.provideContext(yield* Layer.build(open(store))), network, serve, sim, world }
+  return {
+    connect,
+    listenAs,
+    local: Effect.provideContext(yield* Layer.build(open(store))),
+    network,
+    serve,
+    sim,
+    world
+  }
 })
 
 export type SimulatedApi = Effect.Success<ReturnType<typeof setUp>>
