@@ -4,10 +4,11 @@
  */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DMap, Store, Tx } from "@weft/domain"
+import { DMap, Sessions, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
-import { commitUnknown } from "@weft/domain/internal/errors"
+import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/test/until"
 import { Collections } from "@weft/server"
 import { type SimulatedApi, withApi } from "../../packages/server/test/support/simulatedApi.ts"
@@ -28,14 +29,13 @@ type Fault = Effect.Effect<unknown, any, any>
 const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: { readonly work: any }) {
   const counts = { reservations: [0, 0], commits: 0, conflicts: 0 }
   const runs: Array<string> = []
-  const first: { isDead: boolean; skips: number; fault: Fault | undefined } = {
-    isDead: false,
-    skips: 0,
-    fault: undefined
+  /** The first server or process. While it is dead or cut off, `instead` replaces its calls of the store. */
+  const first: { instead?: Effect.Effect<never, StoreError> | undefined; skips: number; fault?: Fault | undefined } = {
+    skips: 0
   }
   const watched = (server: number) => (store: Backend["Service"]) => {
-    const unlessDead = <A, E>(call: Effect.Effect<A, E>) =>
-      Effect.suspend(() => (server === 0 && first.isDead ? Effect.never : call))
+    const unlessDead = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E | StoreError> =>
+      Effect.suspend(() => (server === 0 && first.instead) || call)
     const commit = Effect.fnUntraced(function* (requests: ReadonlyArray<CommitRequest>) {
       const replies = yield* unlessDead(store.commit(requests))
       for (const { _tag } of replies) counts[_tag === "Committed" ? "commits" : "conflicts"]++
@@ -47,8 +47,10 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
       yield* fault
       return yield* unlessDead(Effect.succeed(replies))
     })
+    const read: typeof store.read = (request) => unlessDead(store.read(request))
+    const outcome: typeof store.outcome = (id) => unlessDead(store.outcome(id))
     // The cast is right, because each fault has got its store.
-    return { ...store, commit, read: (request) => unlessDead(store.read(request)) } as Backend["Service"]
+    return { ...store, commit, outcome, read } as Backend["Service"]
   }
   const stores = [yield* site.serve("s0", 1, watched(0)), yield* site.serve("s1", 1, watched(1))]
   const local = (step: Step) => site.local(step) as Effect.Effect<any, unknown>
@@ -81,8 +83,19 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
     /** Runs `fault` when a reservation of the first server has committed, before that server learns of it. */
     afterReservation: (fault: Fault, skips = 0) => Object.assign(first, { fault, skips }),
     kill: Effect.sync(() => {
-      first.isDead = true
+      first.instead = Effect.never
       site.network.kill(site.world.hosts.find(({ name }) => name === "s0")!)
+    }),
+    /** Loses a reply, and cuts the first server off from the store for a minute. */
+    outage: Effect.gen(function* () {
+      first.instead = Effect.fail(unavailable("Down"))
+      yield* Effect.forkDetach(
+        Effect.delay(
+          Effect.sync(() => (first.instead = undefined)),
+          "1 minute"
+        )
+      )
+      return yield* lostReply
     }),
     /** Drains the rest through the second server. Each value must have had one delivery. */
     expectAllWithin: Effect.fnUntraced(function* (seconds: number, expected = values) {
@@ -90,7 +103,7 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
       yield* startOn("s1")
       yield* Effect.andThen(untilRuns(expected.length, seconds), Effect.sleep(100))
       expect(runs.toSorted()).toEqual(expected.map((value) => `${value} #1`).toSorted())
-      first.isDead = false
+      first.instead = undefined
     })
   }
 })
@@ -179,14 +192,25 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
   })
 
   if (kindName !== "jobs")
-    it.each(["a lost reply", "a stop"])("the reservation of a worker's slots costs no delivery after %s", (fault) =>
-      onStage(function* ({ afterReservation, compete, expectAllWithin, inProcess, note }) {
-        yield* compete
-        // The first takes of the slots are their own.
-        afterReservation(fault === "a stop" ? Effect.sync(() => worker.interruptUnsafe()) : lostReply, 6)
-        const worker = yield* inProcess(0, kind.worker(api.work, note, { concurrency: 4 }))
-        yield* expectAllWithin(soon)
-      })()
+    it.each(["a lost reply", "an outage", "a stop"] as const)(
+      "the reservation of a worker's slots costs no delivery after %s",
+      (fault) =>
+        onStage(function* ({ afterReservation, compete, expectAllWithin, inProcess, note, outage }) {
+          yield* compete
+          const faults = {
+            "a lost reply": lostReply,
+            "an outage": outage,
+            "a stop": Effect.sync(() => worker.interruptUnsafe())
+          }
+          // The first takes of the slots are their own.
+          afterReservation(faults[fault], 6)
+          const work = kind.worker(api.work, note, { concurrency: 4 })
+          const worker: Fiber.Fiber<unknown, unknown> = yield* inProcess(
+            0,
+            Effect.provideService(work, Sessions.Lease, "1 hour")
+          )
+          yield* expectAllWithin(fault === "an outage" ? 90 : soon)
+        })()
     )
 
   if (kindName === "jobs")
