@@ -11,6 +11,7 @@ import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/test/until"
 import { Collections } from "@weft/server"
+import { is } from "@weft/tuplespace/TupleSpace"
 import { type SimulatedApi, withApi } from "../../packages/server/test/support/simulatedApi.ts"
 import type { Step } from "../outages/table.ts"
 import { type Handler, items, jobs, type Kind, tuples } from "./kinds.ts"
@@ -261,4 +262,20 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
         expect(counts.conflicts).toBeLessThan(20)
       })
     )
+})
+
+it("a client that can read none of the tuples behind a waiting taker does not keep reserving them", () => {
+  const api = { work: tuples.make({ value: Schema.String }) }
+  const ofClient = { work: tuples.make({ value: Schema.String.check(Schema.makeFilter((text) => text === "other")) }) }
+  return withApi(api, function* (site) {
+    const { counts, inProcess, note, runs } = yield* setUp(site, tuples, api)
+    yield* inProcess(1, api.work.take([is(Schema.String.check(Schema.makeFilter(() => false)))]))
+    const client = yield* site.connect("s0", {}, ofClient)
+    yield* client.start(tuples.worker(Collections.remote<any>(ofClient).work, note, { concurrency: 4 }))
+    yield* Effect.sleep("8 seconds")
+    const before = counts.reservations[0]
+    yield* Effect.sleep("1 second")
+    expect(before).toBeGreaterThan(0)
+    expect([runs, counts.reservations[0]]).toEqual([[], before])
+  } as Parameters<typeof withApi>[1])
 })

@@ -82,6 +82,7 @@ const lossesBeforeReserving = 2
 /** After this many reservations, a take reads again, to find out whether the other processes are still there. */
 const reservationsInARow = 256
 
+/** Takes conflict far more often than ends do. So a transaction that ends leases takes only in so many attempts. */
 const maxAttemptsWithTake = 3
 
 /** An engine remembers competition for at most this many keys. */
@@ -130,7 +131,6 @@ export const reserve = (tx: TxView, reserver: Reserver<unknown>, reservation: Re
   return Object.assign(() => ({ ...reservation, note, ...outcome() }), { note })
 }
 
-/** Takes conflict far more often than ends do. So a transaction that ends leases takes only in its first attempts. */
 export const mayTakeBesideEnds = (tx: TxView): boolean => attemptNumberOf(tx) <= maxAttemptsWithTake
 
 /** Returns the take of a batch or an exchange, for all its attempts. It takes by `read`, or reserves. */
