@@ -115,6 +115,21 @@ law("a parent leaves its permit to its children, however many or quick", functio
   assert.strictEqual(yield* shop.app.call(shop.workflow.execute({ key: "a hasty" })), "in time")
 })
 
+law("a parent is not replayed for each child of another workflow, and soon frees its permit", function* () {
+  const child = yield* scenario(() => work("work", 500), { workflow: "Child", concurrency: 1 })
+  let runs = 0
+  const children = Effect.forEach(range(40), (i) => child.workflow.execute({ key: `${i}` }), { concurrency: 40 })
+  const parent = inOrder(
+    Effect.sync(() => runs++),
+    children
+  )
+  const { app, secondsOf, start } = yield* open((key) => (key === "a" ? parent : Effect.void))
+  yield* Effect.all([app.work, child.work, start("a")])
+  assert.strictEqual(yield* secondsOf("a next"), 5)
+  yield* secondsOf("a")
+  assert.isAtMost(runs, 5)
+})
+
 law("an execution that waits for its group is ready, also if that is paused", function* () {
   const { app, found, start, startMany, stateOf } = yield* open(() => work())
   const queue = executions.queue("Law")

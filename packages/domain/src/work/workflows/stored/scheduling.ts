@@ -46,7 +46,7 @@ const SchedulingOf = Context.Reference<(payload: any) => Scheduling>("@weft/doma
  * - Errors: if the function throws or returns an invalid value, nothing is started, and `execute` dies. A parent stops
  *   as failed instead, and waits to be resumed.
  * - Cost: a few reads for each run in a group. Such an execution suspends at every sleep and child, and replays its
- *   journal afterwards.
+ *   journal afterwards. With more than 16 children of other workflows, it first waits for up to 5 seconds.
  */
 export const withScheduling = <W extends Workflow.Workflow<any, any, any, any>>(
   workflow: W,

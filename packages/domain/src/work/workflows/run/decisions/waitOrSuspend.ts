@@ -2,7 +2,7 @@
  * Decides whether a run with nothing to deliver or start stays in its process, or suspends. A suspension frees the
  * worker, but costs some commits and a replay.
  */
-import type { Entry } from "../../stored/entries.ts"
+import { childSignal, type Entry } from "../../stored/entries.ts"
 import type { Wait } from "../Wait.ts"
 import { wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
@@ -25,9 +25,9 @@ const longJournal = { minEntries: 60, maxMillis: 60_000 }
 /**
  * A parent with more than `minChildren` children does not suspend immediately, but waits for the next child to end:
  * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the total cost
- * would be quadratic.
+ * would be quadratic. A run in a group does so only for its first `maxPermitMillis`, because it holds up that group.
  */
-const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
+const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000, maxPermitMillis: 5_000 }
 
 /** The longest sleep inside a step for which the run stays in its process. */
 const maxSleepInStepMillis = 3_600_000
@@ -57,10 +57,7 @@ export const mayBeBehind = (run: WorkflowRun): boolean => {
   return waitsInMemory(run) || [...journal.all("clock").values()].some(isNewAndShort)
 }
 
-/**
- * Whether the run has a permit of a group. Only a suspension frees that permit, and the very child that the run waits
- * for may need it. So such a run does not stay just to save a replay.
- */
+/** Whether the run has a permit of a group. Only a suspension frees that permit, so such a run stays for no sleep. */
 const hasPermit = ({ journal }: WorkflowRun): boolean => journal.get("start")!.scheduling?.group !== undefined
 
 /** Whether the run stays for the sleep that ends at `dueMillis`. */
@@ -83,13 +80,22 @@ const lendsSlotUntil = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, d
   !mustLeave &&
   ![...waits.values()].some(({ state }) => state._tag === "paused")
 
+/** Returns how long after its last event a parent waits for the next child to end (`linger`). */
+const childWaitMillis = (run: WorkflowRun): number => {
+  const children = run.journal.all("owned").size
+  const active = children > linger.minChildren ? run.owned.namesIn("running", "released", "stopping") : []
+  const millis = active.length > 0 ? Math.min(children * linger.millisEach, linger.maxMillis) : 0
+  if (!hasPermit(run)) return millis
+  // Each workflow has its own groups, so only a child of the same workflow may need this very permit.
+  if (active.some((name) => name.startsWith(childSignal([run.ref[0], ""])))) return 0
+  return Math.min(millis, run.startMillis + linger.maxPermitMillis - run.lastEventMillis)
+}
+
 /** Returns how long after its last event the run delays a suspension, because more is likely to happen. */
 const lingerMillis = (run: WorkflowRun): number => {
   const absent = run.coroutines.absent()
-  const children = run.journal.all("owned").size
-  const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
   return Math.max(
-    lingers && !hasPermit(run) ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
+    childWaitMillis(run),
     absent.length > 0 ? fiberWaitMillis : 0,
     // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber awaits a
     // promise and the run suspended, each replay would start it anew. So the run stays for up to `settleTime`.
