@@ -180,8 +180,10 @@ for (const [what, wake] of Object.entries(wakeUps))
     const body = (key: string) => inOrder(note(key), key === "a" ? signal("go") : Effect.void)
     const shop = yield* open(body, (key) => ({ group: { key: "all" }, priority: key === "a" ? -1 : 0 }))
     const [worker] = yield* Effect.all([shop.app.work, shop.start("a"), wait3s])
-    yield* Effect.all([worker.stop, shop.startMany("b", 3), wake(shop), shop.app.work, wait3s])
-    assert.deepStrictEqual(log, ["a", "b 0", "a", "b 1", "b 2"])
+    yield* Effect.all([worker.stop, shop.startMany("b", 3), wake(shop)])
+    assert.deepInclude(yield* executions.queue("Law").group("all").counts, { waiting: 1, blocked: 3 })
+    yield* Effect.all([shop.app.work, wait3s])
+    assert.deepStrictEqual(log, ["a", "a", "b 0", "b 1", "b 2"])
   })
 
 for (const [where, scheduling, concurrency] of [
@@ -225,6 +227,25 @@ for (const [where, scheduling, concurrency] of [
     assert.deepStrictEqual(log, ["a", "a urgent !-1", "a next"])
   })
 }
+
+law("an urgent execution takes the permit of one that still waits for a worker", function* ({ log, note }) {
+  const body = (key: string) => inOrder(note(key), work())
+  const { app, secondsOf, start, startMany } = yield* open(body, limited(2), { concurrency: 1 })
+  yield* Effect.all([app.work, ...["b", "c", "d"].map((key) => startMany(key, 1)), wait3s])
+  yield* Effect.forEach(["a z !2", "a y !1", "a x !2", "a w !-1", "a v !1", "b urgent !-1"], start)
+  yield* secondsOf("a x !2")
+  const first = ["b 0", "a w !-1", "b urgent !-1", "c 0", "d 0"]
+  assert.deepStrictEqual(log, [...first, "a y !1", "a v !1", "a z !2", "a x !2"])
+})
+
+law("an urgent execution with a lower limit takes no permit of a full group", function* () {
+  const { app, secondsOf, start, startMany } = yield* open(
+    () => work(),
+    (key) => limited(key.includes("!") ? 1 : 2)(key)
+  )
+  yield* Effect.all([startMany("a", 2), start("a !-1"), app.work])
+  assert.strictEqual(yield* secondsOf("a !-1"), 20)
+})
 
 law("an urgent wake-up in a group overtakes those that were due before it", function* () {
   const { app, start, startMany, stateOf } = yield* open((key) => sleep("s", key.includes("!") ? 20_000 : 10_000))

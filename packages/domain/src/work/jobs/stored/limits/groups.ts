@@ -28,7 +28,7 @@ import { keysAfter, type StoredJob } from "../JobKeys.ts"
 import type { Group, JobMetadata } from "../JobValue.ts"
 import { startMillis } from "../newJob.ts"
 import { missesDeadline } from "../times/deadlines.ts"
-import { passTurn } from "./byPriority.ts"
+import { passTurn, rankOf, takeOverPermit } from "./byPriority.ts"
 import * as Gates from "./gates.ts"
 
 /** The maximum number of jobs in the first read of a blocked queue, when several permits may be free. */
@@ -112,7 +112,10 @@ export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMet
   tx.prefetch(keys, ranges)
   const range = tailRange(cells, key)
   const [last] = tx.range(range)
-  const permit = last === undefined ? findFreePermit(cells.groups.permitsOf(tx, key), concurrency) : undefined
+  let permit = last === undefined ? findFreePermit(cells.groups.permitsOf(tx, key), concurrency) : undefined
+  // No job that waits with a permit is less urgent than the last blocked one, so most joins need not read the permits.
+  if (byPriority && (last === undefined || rankOf(metadata.priority) < rankOf(cells.jobAt(last).metadata.priority)))
+    permit ??= takeOverPermit(tx, cells, metadata)
   if (permit !== undefined) return { ...metadata, permit }
   // In a group by priority, the position only says that the job is in the blocked queue.
   const position = last === undefined || byPriority ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
