@@ -171,6 +171,9 @@ describe("no refusal hits", () => {
     "a sleep of no time": Effect.sleep(0),
     "a timeout without end": Effect.timeout(step("a", Effect.void), Infinity),
     "a timer in a nested step": step("outer", step("inner", Effect.sleep(10))),
+    "a timer in a step that uses the function's context": Effect.flatMap(Effect.context<never>(), (context) =>
+      step("a", Effect.provideContext(Effect.sleep(10), context))
+    ),
     "a codec that sleeps, in a step's result": Activity.make({
       name: "a",
       success: Slow,
