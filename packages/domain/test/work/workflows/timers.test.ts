@@ -119,12 +119,19 @@ describe("a cancel", () => {
     assert.strictEqual(yield* app.state, "ended")
   })
 
-  law("runs the release behind a sleep that a deploy has added", function* ({ does, log }) {
+  law("runs the release behind a sleep that a deploy has added, however long", function* ({ does, log }) {
     let added: WorkflowCode = Effect.void
     const app = yield* scenario(() => inOrder(added, rental(does, nineDays)))
     yield* Effect.all([app.work, app.start, wait3s])
-    added = Effect.sleep("10 seconds")
+    added = Effect.sleep("1 day")
     yield* Effect.all([app.resume, wait3s, app.interrupt, Effect.exit(app.result)])
+    assert.deepStrictEqual(log, ["take", "return"])
+  })
+
+  law("does not shorten a sleep in a release", function* ({ does, log }) {
+    const app = yield* scenario(() => rental(does, Effect.void, Effect.delay(does("return"), "10 minutes")))
+    yield* Effect.all([app.work, app.start, wait3s, app.interrupt])
+    assert.isAtLeast(yield* millisOf(Effect.exit(app.result)), 600_000)
     assert.deepStrictEqual(log, ["take", "return"])
   })
 

@@ -15,17 +15,21 @@ export const fiberWaitMillis = 1_000
 export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
   run.coroutines.absent(step).some((it) => it.isAwaited)
 
+/** Whether an earlier run has finished a step before any interrupt, and this replay has yet to reach that step. */
+export const isBehindFinishedStep = ({ journal, uses }: WorkflowRun): boolean =>
+  [...journal.all("step")].some(
+    ([name, { compensates, isAfterInterrupt }]) =>
+      !uses.has(labelOf("step", name)) && compensates === undefined && !isAfterInterrupt
+  )
+
 /**
  * Holds back an interrupt for up to `settleTime`, while a promise keeps the replay from a step that an earlier run has
  * finished. That step may have acquired something, and the interrupt would skip its release.
  */
 export const waitForFinishedSteps = (run: WorkflowRun): Decision | undefined => {
-  const { coroutines, journal, lastEventMillis, shared, uses } = run
+  const { coroutines, lastEventMillis, shared } = run
   if (!waitsInMemory(run) || !coroutines.absent().some(wakesByItself)) return undefined
-  for (const [name, { compensates, isAfterInterrupt }] of journal.all("step"))
-    if (!uses.has(labelOf("step", name)) && compensates === undefined && !isAfterInterrupt)
-      return waitUntil(run, lastEventMillis + shared.settleMillis)
-  return undefined
+  return isBehindFinishedStep(run) ? waitUntil(run, lastEventMillis + shared.settleMillis) : undefined
 }
 
 /**
