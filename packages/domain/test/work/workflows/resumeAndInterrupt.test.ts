@@ -131,6 +131,17 @@ describe("resuming the parent of a failed child", () => {
         assert.strictEqual(keys.size, keyCount)
       })
 
+  for (const hasBooked of [true, false])
+    law(`asks after a step in onInterrupt only if it has done other work: ${hasBooked}`, function* ({ does, log }) {
+      const booking = inOrder(hasBooked ? does("book") : Effect.void, signal("confirmed"))
+      const child = yield* scenario(() => Effect.onInterrupt(booking, () => does("cancel")), { workflow: "Child" })
+      const app = yield* scenario(() => inOrder(race(executeChild(child), sleep("limit", 2_000)), executeChild(child)))
+      yield* Effect.all([app.work, child.work, app.start, wait3s, wait3s, child.send("confirmed"), wait3s])
+      assert.strictEqual(yield* child.state, hasBooked ? "failed" : "ended")
+      if (hasBooked) yield* Effect.all([resumeWith(child, "book", "cancel"), app.result])
+      assert.deepStrictEqual(log, hasBooked ? ["book", "cancel", "book"] : ["cancel"])
+    })
+
   law("does not ask about a failed step if such a compensation has done no work", function* ({ log }) {
     const idle = Workflow.withCompensation(Effect.void, () => sleep("pause", 10))
     const charge = flaky(log, "charge")

@@ -107,9 +107,11 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const entryOf = (label: string) => journal.get(...splitLabel(label))
   const keptLabels = all.filter((label) => hasEffect(label) && !undoneLabels.has(label))
   const succeeded = keptLabels.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
-  const finalizerWork = [...compensationWork].flatMap(([label, { value }]) =>
-    value.startsWith("finalizers") && hasEffect(label) ? label : []
-  )
+  // The function has finalizers of its own, such as `onInterrupt`. Their steps have begun after the interrupt.
+  const afterInterrupt = keptLabels.filter((label) => entryOf(label)!.isAfterInterrupt)
+  const finalizerWork = [...compensationWork]
+    .flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : []))
+    .concat(afterInterrupt)
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
   // to no step, an operator who has undone work by hand because no compensation did, and the interruption of a child
   // that a step had started.
@@ -122,7 +124,7 @@ export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefin
   const started = finalizerWork.length === 0 ? [] : startedSteps(journal.loaded)
   const unsure = started.filter((label) => hasEffect(label) && !undoneLabels.has(label) && !compensationWork.has(label))
   const doubted = [...new Set([...succeeded, ...unsure])]
-  const isInDoubt = doubts.length > 0 && doubted.length > 0
+  const isInDoubt = doubts.length > 0 && doubted.some((label) => !afterInterrupt.includes(label))
   const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
   if (chosen === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
