@@ -154,7 +154,8 @@ export const get = <W extends Workflow.Any>(
  * stored payload. That applies once, and only if the fields that differ are those that the error names.
  *
  * If it is suspended, `skipBackoff: true` ends the `backoffs` that `get` shows, so that these steps use their next
- * attempts now. Other sleeps keep their end times, and so do the backoffs of its children.
+ * attempts now. Other sleeps keep their end times, and so do the backoffs of its children. An execution that backs off
+ * inside a step for up to an hour is running, and not suspended.
  *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
  * not exist. A suspended one is replayed once, but its sleeps keep their end times.

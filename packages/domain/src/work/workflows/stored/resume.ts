@@ -57,6 +57,7 @@ const whyNothingRepeats = (job: Job | undefined, failureId: string, skipBackoff 
   const backsOff = suspendedOn(job)?.some(isBackoff)
   if (hasFailed(job) || (backsOff && skipBackoff))
     return failureIdOf(job) === failureId ? undefined : "it has failed again since. Look at that failure first"
+  if (job.state === "active" && skipBackoff) return "it is running. Only a backoff outside a step can be skipped"
   if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it is already waiting for a worker"
   if (job.failure !== undefined) return undefined
   const advice = backsOff ? ". To retry now, resume with --skip-backoff (skipBackoff)" : ""
