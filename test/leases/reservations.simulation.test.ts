@@ -185,7 +185,12 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
       "if its caller is interrupted, and its reply is lost",
       onStage(function* (stage) {
         yield* stage.compete
-        stage.afterReservation(Effect.suspend(() => (taker.interruptUnsafe(), lostReply)))
+        stage.afterReservation(
+          Effect.andThen(
+            Effect.sync(() => taker.interruptUnsafe()),
+            lostReply
+          )
+        )
         const taker = yield* processOne(stage)
         yield* stage.expectAllWithin(soon)
       })

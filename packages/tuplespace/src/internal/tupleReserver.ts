@@ -12,12 +12,12 @@ import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import { isUnreadableFor } from "@weft/domain/core/values/ValueMetadata"
 import type { Collect, Reserver } from "@weft/domain/internal"
 import type * as Sessions from "@weft/domain/internal/Sessions"
-import { keyOfPlainTemplate } from "../core/Template.ts"
-import type { TakeContext } from "./blockingTakes.ts"
-import { dueTuples, isBusy, ticketsOf, tuplesFor } from "./reservationCells.ts"
+import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
+import { dueTuples, isBusy, type Queue, ticketsOf, tuplesFor } from "./reservationCells.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
+import type { SpaceWatcher } from "./SpaceWatcher.ts"
 import { ticketContent } from "./TakerTickets.ts"
 
 /** How often a reservation reads its position, before it finds its tuples by the general rules. */
@@ -40,7 +40,11 @@ export const cancelReservation = (cells: SpaceCells<any>, tx: TxView, reservatio
 
 /** Returns `undefined` for a template with a pattern, whose matches have no positions in an index. */
 export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
-  { cells, compiled, watcher }: TakeContext<T>,
+  {
+    cells,
+    compiled,
+    watcher
+  }: { readonly cells: SpaceCells<T>; readonly compiled: Compiled; readonly watcher: SpaceWatcher<T> },
   accept: Accept<T, A>
 ): Reserver<A> | undefined => {
   const templateKey = keyOfPlainTemplate(compiled)
@@ -58,17 +62,17 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
       const { count, note: firstIndex, session, version } = reserved
       const stamps = Array.from({ length: count }, (_, i) => stampBytes(version, firstIndex + i))
       const keys = stamps.map((stamp) => takesPrefix(session.id) + stamp)
-      return Effect.map(watcher.queueReader.read(takers, version, count), (queue): Collect<A> => {
-        return (tx, max, client) => {
+      const collectBy =
+        (queue: Queue | undefined): Collect<A> =>
+        (tx, max, client) => {
           const seen = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
           if (seen === "outdated" && tries + 1 < maxReads) return undefined
           const tuples = typeof seen === "string" ? dueTuples(tx, takers, stamps) : seen
           const due = stamps.flatMap((stamp, i) => {
             const [found, cleanupKey] = [tuples.get(stamp), keys[i]!]
             const wasWaiting = cells.settle(tx, cleanupKey, "cancelled")
-            return wasWaiting && found && !isUnreadableFor(found.value, client?.schemaDigest)
-              ? [{ found, cleanupKey }]
-              : []
+            const isUsable = wasWaiting && found !== undefined && !isUnreadableFor(found.value, client?.schemaDigest)
+            return isUsable ? [{ found, cleanupKey }] : []
           })
           const wanted = due.slice(0, max)
           const kept = client?.select(wanted, ({ found }) => found.value.size) ?? wanted
@@ -76,7 +80,7 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
             accept(tx, found, { session, cleanupKey, nonce: nonceOf(reserved) })
           )
         }
-      })
+      return Effect.map(watcher.queueReader.read(takers, version, count), collectBy)
     },
     cancel: (tx, reservation) => cancelReservation(cells, tx, reservation)
   }

@@ -32,6 +32,7 @@ import * as Operation from "../../stm/operations/Operation.ts"
 import { retryWhole, retryEachTransaction } from "../../stm/context/outageRetries.ts"
 import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
+import type { ClientTake } from "./ClientTake.ts"
 import { competingTake, undoneOnFailure } from "./competingTake.ts"
 import { GroupTakes, type Source } from "./GroupTake.ts"
 import {
@@ -73,14 +74,6 @@ export interface LeasedItem {
  */
 export interface Prepared {
   readonly isPrepared: true
-}
-
-/** Says that a server takes for a client. */
-export interface ClientTake {
-  /** The take skips the items that clients with this Schema digest can't decode (`schemaDigests.ts`). */
-  readonly schemaDigest: number | undefined
-  /** Returns which of the available items to take. */
-  readonly select: <T>(found: ReadonlyArray<T>, bytesOf: (item: T) => number) => ReadonlyArray<T>
 }
 
 /** How a collection takes items and returns them. Each function is a step of a transaction. */

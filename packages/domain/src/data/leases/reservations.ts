@@ -27,7 +27,7 @@ import { attemptNumberOf } from "../../stm/operations/waits.ts"
 import { outcomeAfterCommit } from "../../stm/operations/withVersion.ts"
 import { assume } from "../../stm/reads/guesses.ts"
 import type { Session } from "../sessions/Sessions.ts"
-import type { ClientTake } from "./LeasedHandlers.ts"
+import type { ClientTake } from "./ClientTake.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 
