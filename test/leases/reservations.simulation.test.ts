@@ -36,7 +36,7 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
   }
   const watched = (server: number) => (store: Backend["Service"]) => {
     const unlessDead = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E | StoreError> =>
-      Effect.suspend(() => (server === 0 && first.instead) || call)
+      Effect.suspend((): Effect.Effect<A, E | StoreError> => (server === 0 && first.instead) || call)
     const commit = Effect.fnUntraced(function* (requests: ReadonlyArray<CommitRequest>) {
       const replies = yield* unlessDead(store.commit(requests))
       for (const { _tag } of replies) counts[_tag === "Committed" ? "commits" : "conflicts"]++
@@ -99,7 +99,7 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
       return yield* lostReply
     }),
     /** Drains the rest through the second server. Each value must have had one delivery. */
-    expectAllWithin: Effect.fnUntraced(function* (seconds: number, expected = values) {
+    expectAllWithin: Effect.fnUntraced(function* (seconds: number, expected: ReadonlyArray<string> = values) {
       yield* until(() => first.fault === undefined, { pause: Effect.sleep(1), what: "the fault" })
       yield* startOn("s1")
       yield* Effect.andThen(untilRuns(expected.length, seconds), Effect.sleep(100))
@@ -121,9 +121,9 @@ const afterLease = 30
 describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) => {
   const api = { work: kind.make({ value: Schema.String }) }
   const onStage = (test: (stage: Stage, site: SimulatedApi) => Effect.fn.Return<void, unknown, any>) => () =>
-    withApi(api, function* (site) {
+    withApi<void>(api, function* (site) {
       yield* test(yield* setUp(site, kind, api), site)
-    } as Parameters<typeof withApi>[1])
+    } as Parameters<typeof withApi<void>>[1])
 
   describe("a client's reservation costs no delivery", () => {
     it(
@@ -282,5 +282,5 @@ it("a client that can read none of the tuples behind a waiting taker does not ke
     yield* Effect.sleep("1 second")
     expect(before).toBeGreaterThan(0)
     expect([runs, counts.reservations[0]]).toEqual([[], before])
-  } as Parameters<typeof withApi>[1])
+  } as Parameters<typeof withApi<void>>[1])
 })

@@ -10,6 +10,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { lossesOf } from "../../stm/contention/Contender.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { releaseInBackground, wasCommitted } from "../../stm/run/eventually.ts"
@@ -47,7 +48,10 @@ interface Slot<H> {
   next?: Taker<H> | undefined
 }
 
-/** A failure is likely to recur. So the worker then ends this many items alone. */
+/**
+ * A failure is likely to recur, and so is a conflict at the end of a short queue. So the worker then ends this many items
+ * alone. Its ends would otherwise wait for takes that keep losing, and the producers of a bounded queue for its ends.
+ */
 const unbatchedItems = 256
 
 export class SlotBatches<H extends { readonly session: Sessions.Session; readonly state?: string }> {
@@ -131,11 +135,16 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
     const takers = slots.flatMap(([, { next }]) => next ?? [])
     const commit = (session: Sessions.Session, { poll, reserver }: BatchTake<H>) => {
       const reservation = { session, name: session.uniqueName(), count: takers.length }
-      const take = readOrReserve(reserver, reservation, (tx, count) => poll(tx, count, session))
+      let isShort = false
+      const take = readOrReserve(reserver, reservation, (tx, count) => {
+        const found = poll(tx, count, session)
+        isShort = found.length < count
+        return found
+      })
       let taken: ReadonlyArray<H | Unreadable> | Reserving = []
       const transact = base.operation("process.next", (tx) => {
         taken = []
-        if (base.waitsForCodec) return undefined
+        if (base.waitsForCodec || (isShort && lossesOf(tx) > 0)) return undefined
         tx.prefetch([session.existsKey, ...ends.flatMap(([held]) => steps.keysOf(held))], [])
         if (takers.length > 0 && mayTakeBesideEnds(tx) && Sessions.exists(tx, session)) taken = take(tx)
         return ends.map(([held]) => steps.acknowledge(tx, held))

@@ -16,7 +16,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { memoize } from "effect/Function"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { lossesOf } from "../../stm/contention/Contender.ts"
+import { askForTurns, lossesOf } from "../../stm/contention/Contender.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { withoutYield } from "../../stm/kernel/withoutYield.ts"
@@ -85,7 +85,10 @@ export const competingTake = <A>(request: TakeRequest<A>): TakeEffect<A> =>
     const { base, reserver, wanted } = request
     const engine = shapeOf(fiber, base)?.engine
     if (reserver === undefined || engine === undefined || !Reservations.mayReserveIn(engine))
-      return operationOf(request)(request.label, (tx) => reported(request, request.read(tx, wanted(tx))))
+      return operationOf(request)(request.label, (tx) => {
+        askForTurns(tx)
+        return reported(request, request.read(tx, wanted(tx)))
+      })
     const take = { engine, request, reserver }
     return Reservations.isContended(engine, reserver) ? byReservation(take) : byRead(take, true)
   })

@@ -18,9 +18,10 @@ import { memoize } from "effect/Function"
 import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
+import { maxTakenBytes, maxTakenKeys } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { avoidNextLoss, lossesOf } from "../../stm/contention/Contender.ts"
+import { askForTurns, avoidNextLoss, lossesOf } from "../../stm/contention/Contender.ts"
 import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { attemptNumberOf } from "../../stm/operations/waits.ts"
@@ -101,15 +102,24 @@ const setReservationsLeft = (engine: Engine, { key }: Reserver<unknown>, count: 
   else all.delete(key)
 }
 
-/** Processes that share a file write one at a time and rarely conflict, and a second commit would cost a second sync. */
-export const mayReserveIn = ({ backend }: Engine): boolean => backend.capabilities.reach === "network"
+/**
+ * Processes that share a file write one at a time and rarely conflict, and a second commit would cost a second sync.
+ *
+ * One request must be able to give back all that the store may have moved, or the items would stay hidden forever. That
+ * reads each cell, deletes it and writes it again, and a job has some further cells.
+ */
+export const mayReserveIn = ({ backend }: Engine): boolean => {
+  const { limits, reach } = backend.capabilities
+  return reach === "network" && limits.requestBytes >= 4 * maxTakenBytes && limits.requestWrites >= 8 * maxTakenKeys
+}
 
-/** Whether this attempt of a take should reserve, and not read. */
-export const shouldReserve = (tx: TxView, reserver: Reserver<unknown>): boolean => {
+/** Whether this attempt of a take should reserve. If the take can't, it gets turns instead. */
+export const shouldReserve = (tx: TxView, reserver: Reserver<unknown> | undefined): boolean => {
   const [engine, losses] = [engineIn(tx), lossesOf(tx)]
-  if (!mayReserveIn(engine) || (losses === 0 && !isContended(engine, reserver))) return false
-  if (!reserver.canReserve(tx)) {
-    setReservationsLeft(engine, reserver, 0)
+  if (losses === 0 && (reserver === undefined || !isContended(engine, reserver))) return false
+  if (reserver === undefined || !mayReserveIn(engine) || !reserver.canReserve(tx)) {
+    if (reserver !== undefined) setReservationsLeft(engine, reserver, 0)
+    askForTurns(tx)
     return false
   }
   if (losses >= lossesBeforeReserving) setReservationsLeft(engine, reserver, reservationsInARow)
@@ -141,7 +151,7 @@ export const readOrReserve = <A extends object>(
 ) => {
   let { count } = reservation
   return (tx: TxView): ReadonlyArray<A> | Reserving => {
-    if (reserver !== undefined && shouldReserve(tx, reserver)) return reserve(tx, reserver, reservation)
+    if (shouldReserve(tx, reserver)) return reserve(tx, reserver!, reservation)
     const results = read(tx, count)
     if (reserver !== undefined && results.length === 0) reserveIfBehindOthers(tx, reserver, count)
     // A take that finds too few items has read to the end of the collection, and conflicts with each new item. So its

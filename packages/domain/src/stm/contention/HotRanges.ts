@@ -86,15 +86,37 @@ export class HotRange {
   }
 }
 
-/** Weft's own cells are never hot, so no turn delays a heartbeat or a lock. */
-export const mayBeHot = (name: Key): boolean => !isSystemKey(name)
-
 export class HotRanges {
   private readonly ranges = new Map<Key, HotRange>()
+  /** The prefixes of the collections that are never hot, each with the number of its handles. */
+  private readonly exempted = new Map<Key, number>()
+  private readonly handles = new WeakSet<object>()
+  private readonly onCollected = new FinalizationRegistry<Key>((prefix) => {
+    const left = this.exempted.get(prefix)! - 1
+    if (left > 0) this.exempted.set(prefix, left)
+    else this.exempted.delete(prefix)
+  })
   private sweptMillis = 0
 
   get isEmpty(): boolean {
     return this.ranges.size === 0
+  }
+
+  /**
+   * Exempts a collection from turns, because its consumers avoid conflicts in their own way, as in queues and job
+   * queues. An application may create any number of collections, so the exemption lasts only as long as the collection
+   * has a handle.
+   */
+  exempt(prefix: Key, handle: object): void {
+    if (this.handles.has(handle)) return
+    this.handles.add(handle)
+    this.exempted.set(prefix, (this.exempted.get(prefix) ?? 0) + 1)
+    this.onCollected.register(handle, prefix)
+  }
+
+  /** Weft's own cells are never hot, so no turn delays a heartbeat or a lock. */
+  mayBeHot(name: Key): boolean {
+    return !isSystemKey(name) && !this.exempted.has(name.slice(0, name.indexOf("\0") + 1))
   }
 
   heat(range: Range, nowMillis: number): HotRange {

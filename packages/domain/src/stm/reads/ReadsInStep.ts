@@ -8,7 +8,7 @@
  * Measured for transfers among many accounts, with 4 callers in each process: 0.5 calls per transfer instead of 1.
  *
  * There is no delay for a read without concurrent requests, a transaction that only reads, a transaction that has met
- * contention or commits with the user's SQL, reads of Weft's own cells, and operations of queues. A *writer* is a
+ * contention or commits with the user's SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a
  * transaction with the same label as one that wrote when it last ran.
  */
 import * as Deferred from "effect/Deferred"
@@ -19,7 +19,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { isTestClock } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import type { ContendedEngine } from "../contention/Contender.ts"
-import { mayBeHot } from "../contention/HotRanges.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 
 /** The longest time that a read waits for a commit, in milliseconds. If batches usually take longer, no read waits. */
@@ -33,9 +32,6 @@ const wakeIterations = 3
 
 /** After a read has waited, the reads of woken callers are still gathered into one call for this many responses. */
 const responsesInStep = 16
-
-/** The takers of these collections share their commits already. With the delay, one server would lose a fifth of its rate. */
-const kindsWithoutDelay = new Set<string | undefined>(["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"])
 
 export class ReadsInStep {
   private readonly engine: ContendedEngine
@@ -87,14 +83,14 @@ export class ReadsInStep {
     })
   }
 
-  private mayWait({ contender, operation, options }: RunningTransaction, { keys, ranges }: ReadRequest): boolean {
+  private mayWait({ contender, options }: RunningTransaction, { keys, ranges }: ReadRequest): boolean {
     if (contender !== undefined || options.external !== undefined) return false
     // Readers and writers share the label that Weft gives to a transaction without a name.
     if (options.isOwn === true) return false
-    if (kindsWithoutDelay.has(operation?.opening?.kind)) return false
     // A `TestClock` may stand still forever. If the open commits were withdrawn, nothing would end the wait.
     if (isTestClock(this.engine.clock)) return false
-    return keys.some(mayBeHot) || ranges.some(({ start }) => mayBeHot(start))
+    const { hotRanges } = this.engine.turnQueue
+    return keys.some((key) => hotRanges.mayBeHot(key)) || ranges.some(({ start }) => hotRanges.mayBeHot(start))
   }
 
   /** Whether `reads` reads should wait: there must be at least as many open requests, and at least two. */

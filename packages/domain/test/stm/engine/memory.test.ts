@@ -9,6 +9,7 @@ import { Calls } from "../../../src/backend/Calls.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import { Journal } from "../../../src/core/commits/Journal.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import { EngineMetrics, makeStats } from "../../../src/stm/client/EngineMetrics.ts"
 import type { Engine } from "../../../src/stm/engine/Engine.ts"
@@ -96,6 +97,25 @@ it("`Calls` does not retain the responses of finished store calls", async () => 
   expect(responses.map((response) => response.deref())).toEqual([undefined, undefined, undefined])
   await Effect.runPromise(calls.interruptAll)
 })
+
+it("an engine remembers the name of a DQueue only until its last handle is garbage-collected", () =>
+  run((engine) =>
+    Effect.gen(function* () {
+      const open = (name: string) => {
+        const opening = { name, kind: "DQueue", openedIn: undefined }
+        engine.markOpened(opening)
+        return opening
+      }
+      const isKnown = (name: string) => !engine.turnQueue.hotRanges.mayBeHot(encodePart(name))
+      const kept = open("kept")
+      for (const name of ["kept", "gone"]) open(name)
+      while (isKnown("gone")) {
+        collectGarbage()
+        yield* Effect.sleep(1)
+      }
+      expect(isKnown(kept.name)).toBe(true)
+    })
+  ))
 
 it("stores that are opened again and again register a bounded number of metrics", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
