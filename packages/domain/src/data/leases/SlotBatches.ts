@@ -18,7 +18,14 @@ import type { Collection } from "../collections/base/Collection.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { cancelOnError, collectOwn, undoneOnFailure } from "./competingTake.ts"
 import { shapeOf } from "./GroupTake.ts"
-import { mayTakeBesideEnds, readOrReserve, type Reserved, type Reserver, type Reserving } from "./reservations.ts"
+import {
+  isContended,
+  mayTakeBesideEnds,
+  readOrReserve,
+  type Reserved,
+  type Reserver,
+  type Reserving
+} from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
@@ -144,7 +151,8 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
       let taken: ReadonlyArray<H | Unreadable> | Reserving = []
       const transact = base.operation("process.next", (tx) => {
         taken = []
-        if (base.waitsForCodec || (isShort && lossesOf(tx) > 0)) return undefined
+        const reads = reserver === undefined || !isContended(engine, reserver)
+        if (base.waitsForCodec || (reads && isShort && lossesOf(tx) > 0)) return undefined
         tx.prefetch([session.existsKey, ...ends.flatMap(([held]) => steps.keysOf(held))], [])
         if (takers.length > 0 && mayTakeBesideEnds(tx) && Sessions.exists(tx, session)) taken = take(tx)
         return ends.map(([held]) => steps.acknowledge(tx, held))
