@@ -52,6 +52,6 @@ export const others: Record<string, string> = {
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer
     WeftPersistedQueue.layerStore WeftPersistence.layerBacking WeftRateLimiter.layerStore WeftWorkflow.Transact
-    WeftWorkflow.layer Worker.failures Worker.make Worker.toTuple WorkerRuntimes.processes WorkerRuntimes.threads
-    raft.decodeMessage raft.encodeMessage`
+    WeftWorkflow.layer WeftWorkflow.withScheduling Worker.failures Worker.make Worker.toTuple WorkerRuntimes.processes
+    WorkerRuntimes.threads raft.decodeMessage raft.encodeMessage`
 }
