@@ -41,8 +41,8 @@ export class QueueReader {
   /** The number of tickets that the last read has found. */
   private tickets = 0
 
-  constructor({ engine }: StoreShape) {
-    this.engine = engine
+  constructor(store: StoreShape) {
+    this.engine = store.engine
   }
 
   /**
