@@ -4,6 +4,7 @@
  */
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Machine } from "@weft/domain/core/machine/Machine"
+import { toCounter } from "@weft/domain/core/values/Value"
 import { type Kind, kinds } from "./api.ts"
 
 /** One run of a handler, or a tuple that `take` has returned. */
@@ -79,13 +80,15 @@ const lasting = [
   /^\(null, "session", \w+, "[^:"]+"/,
   /^\("(queue|tuples)", null, "(capacity|mask|taken)"/,
   /^\("jobs", (true|false, "completed"|null, "failure"),/,
-  /^\("jobs", null, ("(completed|waiting)"\)|"scheduler")/
+  /^\("jobs", null, ("completed"\)|"scheduler")/
 ]
 
 /** Returns a violation for each cell that a store must not have once all items are done, and all clients have left. */
 export const leftovers = (machine: Machine): Array<string> =>
   machine
     .entries("", "\xff")
+    // A counter keeps its cell when it returns to 0.
+    .filter(({ cell, key }) => !(format(key).startsWith('("jobs", null, ') && toCounter(cell.value) === 0))
     .map(({ key }) => format(key))
     .filter((key) => !lasting.some((pattern) => pattern.test(key)))
     .map((key) => `left behind: ${key}`)
