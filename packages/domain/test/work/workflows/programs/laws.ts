@@ -341,10 +341,13 @@ const legalHalts = /caused by .*(planned|interrupt|has expired)|a different payl
 const ends: Record<string, Law> = {
   *"a legal program is never refused"(life) {
     if (ownNodes(life.start.program).some(isMistake)) return
-    for (const { value } of life.all("halted")) if (!legalHalts.test(value!)) yield value!
+    const hasIllegalChild = allNodes(life.start.program).some(isMistake)
+    // A child that is refused while it is being interrupted ends with that defect, which its parent then gets.
+    const isOfChild = (why: string) =>
+      hasIllegalChild && /^The child .* has failed, caused by .* outside a step/.test(why)
+    for (const { value } of life.all("halted")) if (!legalHalts.test(value!) && !isOfChild(value!)) yield value!
     // A refusal does not stop an execution that is being interrupted. Only the function sees it.
-    for (const { value } of life.all("throws"))
-      if (/outside a step/.test(value!) && !allNodes(life.start.program).some(isMistake)) yield value!
+    for (const { value } of life.all("throws")) if (/outside a step/.test(value!) && !hasIllegalChild) yield value!
   },
   *"each failure is the program's own"(life) {
     // A child that the operator interrupts is a defect in its parent. A later life replays it, unless a resume names it.

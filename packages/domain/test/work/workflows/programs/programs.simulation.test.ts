@@ -18,11 +18,12 @@ const first = chooseSeed()
  * an interrupt waits for another. 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a
  * compensation around the start of a child has undone its steps. 123: a step with a compensation is cut off while it
  * waits for a signal. 729, 913: a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step.
- * 1000095: after a rollback, a step that the newer code had not reached ran during compensation.
+ * 1000095: after a rollback, a step that the newer code had not reached ran during compensation. 8300492: a parent gets the
+ * refusal of its interrupted child.
  */
 const knownSeeds =
   process.env["WEFT_HISTORIES"] === undefined
-    ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913, 1000095]
+    ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913, 1000095, 8300492]
     : []
 
 it(`the random programs of ${count} seeds satisfy all invariants`, { timeout: 7_200_000 }, async () => {
