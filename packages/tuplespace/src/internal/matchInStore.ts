@@ -18,9 +18,15 @@ import { fromValue, type Templates } from "./TakerTickets.ts"
 interface Space<T> {
   readonly keys: SpaceKeys
   isReady(tx: TxView, template: Compiled): boolean
-  matches(tx: TxView, template: Compiled): Iterable<Found<T>>
+  matches(tx: TxView, template: Compiled, expired?: undefined, skips?: undefined, expected?: number): Iterable<Found<T>>
   firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined
 }
+
+/**
+ * The first page of matches for a class with several tickets. Pages that grow from 1 would need so many round trips that
+ * a hundred later tuples could overtake those of these tickets.
+ */
+const sharedPageTuples = 64
 
 export type Pair<T> = matchTakers.Pair<FoundTicket, Found<T>>
 
@@ -34,18 +40,18 @@ export const plan = <T extends ReadonlyArray<unknown>>(
   templates: Templates,
   keys: ReadonlyArray<Key>
 ): ReadonlyArray<Pair<T>> => {
+  // The middle of a ticket's key is usually the class under which its matches are indexed (`SpaceKeys.ts`).
+  const classOf = (key: Key) => key.slice(cells.keys.tickets.length, -stampLength)
+  const byClass = Map.groupBy(keys, classOf)
+  const expectedIn = (ofClass: Key) => ((byClass.get(ofClass)?.length ?? 0) > 1 ? sharedPageTuples : 1)
   const reader: matchTakers.SpaceReader<FoundTicket, Found<T>> = {
-    matches: (waiting) => matchesOf(tx, cells, templates, waiting),
+    matches: (waiting) => matchesOf(tx, cells, templates, waiting, expectedIn(classOf(waiting.key))),
     first: ({ tuple }, except) => cells.firstWaiter(tx, tuple, templates, except)
   }
-  const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, 1)
-  // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. The middle of a ticket's key is
-  // usually the class under which its matches are indexed (`SpaceKeys.ts`). The second prefetch covers the exception:
-  // an index that is newer than the ticket.
-  tx.prefetch(keys, [
-    cells.keys.firstDelayed,
-    ...keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
-  ])
+  const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, expectedIn(ofClass))
+  // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. The second prefetch covers an index
+  // that is newer than the ticket.
+  tx.prefetch(keys, [cells.keys.firstDelayed, ...Array.from(byClass.keys(), firstEntry)])
   const tickets = [...ticketsAt(tx, templates, keys)].sort((a, b) => (a.stamp < b.stamp ? -1 : 1))
   tx.prefetch(
     [],
@@ -73,10 +79,11 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,
   cells: Space<T>,
   templates: Templates,
-  { content, template }: FoundTicket
+  { content, template }: FoundTicket,
+  expected: number
 ): Generator<Found<T>> {
   try {
-    yield* cells.matches(tx, template)
+    yield* cells.matches(tx, template, undefined, undefined, expected)
   } catch (error) {
     const isUnreadable = StoreError.is(error) && error.reason._tag === "Undecodable"
     if (!isUnreadable && !PredicateFailed.is(error)) throw error
